@@ -320,7 +320,8 @@ fn open_pages<F: File>(
 
 /// Maps at least `needed` bytes. Like bbolt, it rounds them up to a power of two, or to a multiple
 /// of 1 GiB if there are more than that. It maps `map_bytes` instead if these are more and there is
-/// enough address space.
+/// enough address space. A large file gets room to grow fourfold, because every page of a new map
+/// must be faulted in again.
 fn map_file<F: File>(file: &F, path: &Path, needed: u64, map_bytes: u64) -> Result<F::Map, Error> {
     const STEP: u64 = 1 << 30;
     let rounded = if needed <= STEP {
@@ -328,6 +329,8 @@ fn map_file<F: File>(file: &F, path: &Path, needed: u64, map_bytes: u64) -> Resu
     } else {
         needed.checked_next_multiple_of(STEP).unwrap_or(needed)
     };
+    let room = if needed > STEP { rounded.saturating_mul(4) } else { 0 };
+    let map_bytes = map_bytes.max(room);
     if map_bytes > rounded
         && let Ok(map) = file.map(map_bytes)
     {

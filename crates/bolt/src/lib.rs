@@ -34,6 +34,7 @@ mod layout;
 mod node;
 pub mod raw;
 mod read;
+mod readahead;
 mod spill;
 mod stats;
 pub mod surgery;
@@ -47,6 +48,7 @@ pub use db::{Db, Options, open_read_only};
 pub use error::{Damage, Error};
 pub use freelist::free_pages;
 pub use read::{Bucket, ReadTx};
+pub use readahead::Readahead;
 pub use stats::{BucketStats, PageStats, Stats, stats};
 pub use write::{BucketMut, WriteTx};
 

@@ -335,6 +335,11 @@ impl<'tx> Bucket<'tx> {
         Cursor::new(self.pages, self.root)
     }
 
+    /// The id of the root page; `None` if the bucket is stored inline.
+    pub(crate) fn root_page(&self) -> Option<u64> {
+        Some(self.header.root).filter(|id| *id != 0)
+    }
+
     /// The bucket's sequence number.
     #[must_use]
     pub fn sequence(&self) -> u64 {

@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::layout::{BucketHeader, Page};
 use crate::read::Pages;
+use crate::readahead::prefetch_pages;
 
 /// A set of page ids.
 #[derive(Debug)]
@@ -42,7 +43,9 @@ pub(crate) fn walk(
         let (header, bytes) = pages.raw(id)?;
         visit(id, u64::from(header.overflow) + 1)?;
         let page = Page::new(id, bytes).map_err(|what| pages.damaged(id, what))?;
+        let known = ahead.len();
         children(pages, page, &mut ahead)?;
+        prefetch_pages(pages, &ahead[known..]);
     }
     Ok(())
 }

@@ -139,6 +139,10 @@ impl<D: Disk, L: Layer> Disk for Layered<D, L> {
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.layer.around(path, Call::SyncDir, || self.disk.sync_dir(path))
     }
+
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        self.disk.free_bytes(path)
+    }
 }
 
 impl<F: File, L: Layer> LayeredFile<F, L> {

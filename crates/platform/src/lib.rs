@@ -7,17 +7,20 @@
 //! This is the only crate that uses `std::fs` and `Instant::now`. Storage crates are generic over
 //! `D: Disk`, which is chosen once in `server`, so that the same code runs on a simulated disk
 //! and in production.
-#![expect(unsafe_code, reason = "memory maps and a lock, allowed only here and in bolt")]
+#![expect(unsafe_code, reason = "memory maps, the heap and a lock, allowed only here and in bolt")]
 
 mod clock;
+mod heap;
 mod layered;
 mod mem;
 mod os;
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 pub use clock::{Clock, OsClock};
+pub use heap::trim_heap;
 pub use layered::{Call, Layer, Layered, LayeredFile};
 pub use mem::{Fault, Losses, MemDisk, MemFile, MemMap, Moment, Operation, Survival, Unsynced};
 pub use os::{OsDisk, OsFile, OsMap};
@@ -56,6 +59,10 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn exists(&self, path: &Path) -> io::Result<bool>;
     /// Makes the names in a directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
+    /// How many more bytes fit into a directory; `None` if the file system does not tell.
+    fn free_bytes(&self, _path: &Path) -> Option<u64> {
+        None
+    }
 }
 
 /// An open file. All offsets are absolute; there is no cursor. Calls may come from any thread.
@@ -132,6 +139,8 @@ pub trait Map: Send + Sync + std::fmt::Debug + 'static {
     /// # Panics
     /// If the range is outside the map.
     fn slice(&self, offset: u64, len: usize) -> &[u8];
+    /// Begins to read these bytes from the disk, without waiting for them. This is only a hint.
+    fn prefetch(&self, _range: Range<u64>) {}
 }
 
 /// Panics unless these bytes lie inside the map. The safety of each [`Map::slice`] depends on this check.

@@ -9,13 +9,16 @@ use std::path::Path;
 use std::ptr::NonNull;
 
 use rustix::fs::{FallocateFlags, FlockOperation};
-use rustix::mm::{MapFlags, ProtFlags};
+use rustix::mm::{Advice, MapFlags, ProtFlags};
 
 use crate::{Disk, File, Map, Open};
 
 /// The position of a byte whose shared lock means that a file is still being read after the exclusive lock was released. It
 /// lies after the end of every file.
 const READERS_LOCK_AT: libc::off_t = 1 << 62;
+
+/// The most bytes in one request to read ahead. Linux cuts off a request at the device's limit, which is seldom lower.
+const PREFETCH_BYTES_MAX: usize = 128 << 10;
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -97,6 +100,11 @@ impl Disk for OsDisk {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         fs::File::open(folder(path))?.sync_all()
+    }
+
+    fn free_bytes(&self, path: &Path) -> Option<u64> {
+        let stats = rustix::fs::statvfs(folder(path)).ok().filter(|stats| stats.f_blocks > 0)?;
+        Some(stats.f_bavail.saturating_mul(stats.f_frsize))
     }
 }
 
@@ -269,6 +277,17 @@ impl Map for OsMap {
         // uses ranges that lie inside the file and are not being written, as the contract of
         // `Map::slice` says.
         unsafe { std::slice::from_raw_parts(self.start.as_ptr().add(offset as usize), len) }
+    }
+
+    fn prefetch(&self, range: Range<u64>) {
+        let (start, end) = (range.start as usize, range.end.min(self.len) as usize);
+        for at in (start - start % rustix::param::page_size()..end).step_by(PREFETCH_BYTES_MAX) {
+            let len = (end - at).min(PREFETCH_BYTES_MAX);
+            // SAFETY: the range is inside the mapping, and this advice does not change its contents.
+            let _ = unsafe {
+                rustix::mm::madvise(self.start.as_ptr().add(at).cast(), len, Advice::WillNeed)
+            };
+        }
     }
 }
 

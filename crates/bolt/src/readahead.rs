@@ -1,0 +1,190 @@
+//! Asks the disk for the pages that a scan is about to read.
+//!
+//! Left alone, the kernel answers each page fault by reading the surrounding hundreds of kilobytes while the scan waits. That
+//! reads the whole file, one piece at a time, even if the scan skips the values. A page that was asked for causes no such read.
+
+use std::ops::Range;
+
+use crate::ReadTx;
+use crate::read::Pages;
+
+/// How many pages of the tree are asked for together.
+const BATCH_PAGES: usize = 512;
+/// How much of the start and of the end of a long row is asked for.
+const HEAD_BYTES: usize = 1024;
+const TAIL_BYTES: usize = 16;
+/// A gap up to this size between two wanted ranges is read too, because that is cheaper than another request.
+const GAP_BYTES_MAX: u64 = 16 << 10;
+
+/// Runs ahead of a scan that visits all rows of a bucket in order, and reads only both ends of long values. It only gives
+/// hints, so it just stops at a damaged page, which the scan then reports.
+#[derive(Debug)]
+pub struct Readahead<'tx> {
+    pages: &'tx Pages,
+    /// The pages that are still to be visited, for each level of the tree. The first batch of each level was asked for.
+    levels: Vec<std::vec::IntoIter<u64>>,
+    /// How many more pages the tree can have, unless it has a cycle.
+    pages_left: u64,
+    /// How many rows were asked for that the scan has not reached.
+    rows_ahead: usize,
+}
+
+impl ReadTx {
+    /// Begins to read ahead in the top-level bucket `name`.
+    #[must_use]
+    pub fn readahead(&self, name: &[u8]) -> Readahead<'_> {
+        let root = self.bucket(name).ok().flatten().and_then(|bucket| bucket.root_page());
+        let (pages, levels) = (self.pages(), vec![Vec::from_iter(root).into_iter()]);
+        let mut ahead =
+            Readahead { pages, levels, pages_left: pages.meta.high_water, rows_ahead: 0 };
+        ahead.next_row();
+        ahead
+    }
+}
+
+impl Readahead<'_> {
+    /// Notes that the scan has reached its next row.
+    #[inline]
+    pub fn next_row(&mut self) {
+        // A cursor looks at the row after its current one.
+        while self.rows_ahead <= 1 && !self.levels.is_empty() {
+            if self.visit_batch().is_none() {
+                self.levels.clear();
+            }
+        }
+        self.rows_ahead = self.rows_ahead.saturating_sub(1);
+    }
+
+    /// Visits the next pages of the lowest level, and asks for what they refer to. `None` if one is damaged.
+    fn visit_batch(&mut self) -> Option<()> {
+        let mut level = self.levels.pop()?;
+        let batch: Vec<u64> = level.by_ref().take(BATCH_PAGES).collect();
+        self.push_level(level);
+        let (mut children, mut row_ends) = (Vec::new(), Vec::new());
+        let page_size = u64::from(self.pages.meta.page_size);
+        for id in batch {
+            let page = self.pages.page(id).ok()?;
+            if page.is_leaf() {
+                self.rows_ahead += page.count();
+            } else {
+                self.pages_left = self.pages_left.checked_sub(page.count() as u64)?;
+                children.extend((0..page.count()).filter_map(|row| Some(page.branch_row(row)?.1)));
+            }
+            if page.bytes().len() as u64 > page_size {
+                let in_file = |at: usize| id * page_size + at as u64;
+                let ends =
+                    (0..page.count()).filter_map(|row| page.row_data(row)).flat_map(both_ends);
+                row_ends.extend(ends.map(|end| in_file(end.start)..in_file(end.end)));
+            }
+        }
+        prefetch(self.pages, row_ends);
+        self.push_level(children.into_iter());
+        Some(())
+    }
+
+    fn push_level(&mut self, level: std::vec::IntoIter<u64>) {
+        if let Some(batch) = level.as_slice().chunks(BATCH_PAGES).next() {
+            prefetch_pages(self.pages, batch);
+            self.levels.push(level);
+        }
+    }
+}
+
+fn both_ends(row: Range<usize>) -> [Range<usize>; 2] {
+    let (head, tail) = (row.len().min(HEAD_BYTES), row.len().min(TAIL_BYTES));
+    [row.start..row.start + head, row.end - tail..row.end]
+}
+
+/// Asks for the pages `ids`, without their overflow pages.
+pub(crate) fn prefetch_pages(pages: &Pages, ids: &[u64]) {
+    let page_size = u64::from(pages.meta.page_size);
+    let ids = ids.iter().filter(|id| **id < pages.meta.high_water);
+    prefetch(pages, ids.map(|id| id * page_size..(id + 1) * page_size).collect());
+}
+
+fn prefetch(pages: &Pages, mut ranges: Vec<Range<u64>>) {
+    ranges.sort_unstable_by_key(|range| range.start);
+    ranges.dedup_by(|next, joined| {
+        let is_near = next.start <= joined.end + GAP_BYTES_MAX;
+        if is_near {
+            joined.end = joined.end.max(next.end);
+        }
+        is_near
+    });
+    for range in ranges {
+        pages.source.map().prefetch(range);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use platform::{Map, MemDisk};
+
+    use super::*;
+    use crate::read::{Snapshot, Source};
+    use crate::{Db, Options};
+
+    /// A file that notes which of its pages were asked for.
+    #[derive(Debug)]
+    struct Noting(Arc<dyn Source>, Vec<AtomicBool>);
+
+    impl Source for Noting {
+        fn map(&self) -> &dyn Map {
+            self
+        }
+
+        fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> std::io::Result<()> {
+            self.0.read_exact_at(buf, offset)
+        }
+    }
+
+    impl Map for Noting {
+        fn len(&self) -> u64 {
+            self.0.map().len()
+        }
+
+        fn slice(&self, offset: u64, len: usize) -> &[u8] {
+            self.0.map().slice(offset, len)
+        }
+
+        fn prefetch(&self, range: Range<u64>) {
+            for page in range.start / 4096..range.end.div_ceil(4096) {
+                self.1[page as usize].store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
+    #[test]
+    fn both_ends_of_each_row_are_asked_for_in_time_but_not_the_inside_of_long_values() {
+        let mut db = Db::open(MemDisk::new(), Path::new("db"), Options::default()).expect("a file");
+        let mut tx = db.begin_write().expect("a transaction");
+        let mut bucket = tx.create_bucket_if_missing(b"rows").expect("a bucket");
+        for row in 0..3000_u32 {
+            let value = vec![1; if row % 100 < 2 { 100_000 } else { 1000 }];
+            bucket.put(&row.to_be_bytes(), &value).expect("a row");
+        }
+        tx.commit().expect("a commit");
+        let mut pages = db.begin_read().pages().clone();
+        let asked = (0..pages.meta.high_water).map(|_| AtomicBool::new(false)).collect();
+        let file = Arc::new(Noting(pages.source, asked));
+        pages.source = file.clone();
+        let tx = ReadTx::new(Arc::new(Snapshot { pages, free_pages: 0 }), Arc::default());
+        let is_asked = |bytes: &[u8]| {
+            let offset = bytes.as_ptr().addr() - file.slice(0, 0).as_ptr().addr();
+            file.1[offset / 4096].load(Ordering::Relaxed)
+        };
+
+        let mut readahead = tx.readahead(b"rows");
+        let mut cursor = tx.cursor(b"rows").expect("a page").expect("a bucket");
+        while let Some(row) = cursor.next().expect("a row") {
+            assert!(is_asked(row.key) && is_asked(&row.value[row.value.len() - 1..]));
+            let inside = row.value.get(8192..90_000).unwrap_or_default();
+            assert!(!inside.chunks(4096).any(is_asked));
+            readahead.next_row();
+        }
+    }
+}
