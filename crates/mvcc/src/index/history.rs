@@ -2,6 +2,7 @@
 
 use known_bugs::known_bug;
 
+use super::varint;
 use crate::Rev;
 
 /// What a change did to its key.
@@ -44,31 +45,28 @@ pub(crate) struct Compacted {
     pub(crate) empty: bool,
 }
 
-/// All revisions of one key. A key with a single revision takes 16 bytes.
-#[derive(Debug)]
-pub(crate) enum History {
-    /// A put that created the key, or a delete whose put was compacted.
-    Once(Change),
-    Many(Box<Many>),
+/// The place of a put in the life of its key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Origin {
+    /// The main revision that created the key.
+    pub(crate) created: i64,
+    /// The number of puts since then, including this one.
+    pub(crate) version: i64,
 }
 
-/// The revisions of a key with several. They form generations: each begins with the put that
-/// creates the key and ends with a tombstone.
-#[derive(Debug)]
-pub(crate) struct Many {
-    /// Invariant: ascending and not empty.
+/// All revisions of one key. They form generations: each begins with the put that creates the key
+/// and ends with a tombstone.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    /// Invariant: ascending.
     changes: Vec<Change>,
-    /// The main revision that created the key in the generation of the first change. Earlier
-    /// changes of this generation may have been compacted.
-    base_created: i64,
-    /// The version of the first change.
-    base_version: i64,
+    /// The origin of the first change, if earlier changes of its generation may have been compacted.
+    origin: Option<Origin>,
     /// Where the current generation starts in `changes`; `changes.len()` if the key is deleted.
     live_start: usize,
 }
 
 const _: () = assert!(size_of::<Change>() == 16);
-const _: () = assert!(size_of::<History>() == 16);
 
 impl Change {
     pub(crate) fn new(rev: Rev, mark: Mark) -> Self {
@@ -80,88 +78,84 @@ impl Change {
         Rev { main: self.main, sub: i64::from(self.sub) }
     }
 
-    fn is_tombstone(self) -> bool {
+    /// Appends two varints: the distance from the main revision `after`, and the sub revision with the mark.
+    #[inline]
+    pub(crate) fn pack(self, after: i64, out: &mut Vec<u8>) {
+        varint::put(out, (self.main - after).cast_unsigned());
+        varint::put(out, (u64::from(self.sub) << 2) | self.mark as u64);
+    }
+
+    /// Takes what [`Change::pack`] has written from the front of `bytes`.
+    #[inline]
+    pub(crate) fn unpack(after: i64, bytes: &mut &[u8]) -> Self {
+        let main = after + varint::take(bytes).cast_signed();
+        let rest = varint::take(bytes);
+        let mark = [Mark::Put, Mark::PutLeased, Mark::Tombstone][rest as usize & 3];
+        Self { main, sub: (rest >> 2) as u32, mark }
+    }
+
+    pub(super) fn is_tombstone(self) -> bool {
         self.mark == Mark::Tombstone
     }
 
-    fn found(self, created: i64, version: i64) -> Found {
+    pub(super) fn found(self, created: i64, version: i64) -> Found {
         let leased = self.mark == Mark::PutLeased;
         Found { modified: self.rev(), created, version, leased }
     }
 }
 
-impl History {
-    /// The history of a key with one change: the put that creates it, or a tombstone that a
-    /// compaction has kept.
-    pub(crate) fn new(change: Change) -> Self {
-        Self::Once(change)
+impl Origin {
+    /// The origin of a put that creates its key.
+    pub(crate) fn of(change: Change) -> Self {
+        Self { created: change.main, version: 1 }
     }
 
-    /// The history of a key whose first stored row is `change`, the `version`th put since the key
-    /// was created at revision `created`.
-    pub(crate) fn restored(change: Change, created: i64, version: i64) -> Self {
-        if change.is_tombstone() || (created == change.main && version == 1) {
-            return Self::Once(change);
-        }
-        let changes = vec![change];
-        let many = Many { changes, base_created: created, base_version: version, live_start: 0 };
-        Self::Many(Box::new(many))
+    #[inline]
+    pub(crate) fn pack(self, out: &mut Vec<u8>) {
+        varint::put(out, self.created.cast_unsigned());
+        varint::put(out, self.version.cast_unsigned());
     }
 
-    /// Adds the latest change; returns the state of the key that it replaces.
-    pub(crate) fn push(&mut self, change: Change) -> Option<Found> {
-        let replaced = self.get(i64::MAX);
-        match self {
-            Self::Once(first) => {
-                let live = !first.is_tombstone();
-                let mut many = Many {
-                    changes: vec![*first],
-                    base_created: if live { first.main } else { 0 },
-                    base_version: i64::from(live),
-                    live_start: usize::from(!live),
-                };
-                many.push(change);
-                *self = Self::Many(Box::new(many));
-            }
-            Self::Many(many) => many.push(change),
-        }
-        replaced
-    }
-
-    /// The state of the key at main revision `at`; `None` if it does not exist then.
-    pub(crate) fn get(&self, at: i64) -> Option<Found> {
-        match self {
-            Self::Once(change) if change.main > at || change.is_tombstone() => None,
-            Self::Once(change) => Some(change.found(change.main, 1)),
-            Self::Many(many) => many.get(at),
-        }
-    }
-
-    /// Removes all revisions up to `at` except the newest. The newest goes too if it is a tombstone
-    /// below `at`; a tombstone at `at` stays for watchers that start there.
-    pub(crate) fn compact(&mut self, at: i64, removed: &mut impl FnMut(Rev)) -> Compacted {
-        match self {
-            Self::Once(change) if change.main > at => Compacted { kept: false, empty: false },
-            Self::Once(change)
-                if change.is_tombstone() && (change.main < at || known_bug!("18089")) =>
-            {
-                removed(change.rev());
-                Compacted { kept: false, empty: true }
-            }
-            Self::Once(_) => Compacted { kept: true, empty: false },
-            Self::Many(many) => {
-                let compacted = many.compact(at, removed);
-                if let Some(once) = many.as_once() {
-                    *self = Self::Once(once);
-                }
-                compacted
-            }
-        }
+    /// Takes what [`Origin::pack`] has written from the front of `bytes`.
+    #[inline]
+    pub(crate) fn unpack(bytes: &mut &[u8]) -> Self {
+        let created = varint::take(bytes).cast_signed();
+        Self { created, version: varint::take(bytes).cast_signed() }
     }
 }
 
-impl Many {
-    fn push(&mut self, change: Change) {
+impl History {
+    /// Replaces the history by `changes`. `origin` is that of the first one; `None` if it creates the key.
+    pub(crate) fn refill(&mut self, origin: Option<Origin>, changes: impl Iterator<Item = Change>) {
+        self.changes.clear();
+        (self.origin, self.live_start) = (origin, 0);
+        changes.for_each(|change| self.append(change));
+    }
+
+    pub(super) fn changes(&self) -> &[Change] {
+        &self.changes
+    }
+
+    /// The origin of the first change, if it is a put that did not create the key.
+    pub(super) fn compacted_origin(&self) -> Option<Origin> {
+        let first = *self.changes.first()?;
+        self.origin.filter(|origin| !first.is_tombstone() && *origin != Origin::of(first))
+    }
+
+    /// Whether the key exists at the current revision.
+    pub(super) fn is_live(&self) -> bool {
+        self.live_start < self.changes.len()
+    }
+
+    /// Adds the latest change; returns the state of the key that it replaces.
+    pub(super) fn push(&mut self, change: Change) -> Option<Found> {
+        let replaced = self.get(i64::MAX);
+        self.append(change);
+        replaced
+    }
+
+    #[inline]
+    fn append(&mut self, change: Change) {
         assert!(
             self.changes.last().is_none_or(|last| last.rev() < change.rev()),
             "the revisions of a key ascend"
@@ -172,7 +166,8 @@ impl Many {
         }
     }
 
-    fn get(&self, at: i64) -> Option<Found> {
+    /// The state of the key at main revision `at`; `None` if it does not exist then.
+    pub(super) fn get(&self, at: i64) -> Option<Found> {
         let position = match self.changes.last() {
             Some(last) if last.main <= at => self.changes.len() - 1,
             _ => self.changes.partition_point(|change| change.main <= at).checked_sub(1)?,
@@ -181,12 +176,12 @@ impl Many {
         if change.is_tombstone() {
             return None;
         }
-        let (created, version) = self.created_and_version(position);
+        let Origin { created, version } = self.origin_at(position);
         Some(change.found(created, version))
     }
 
-    /// The creation revision and the version of the put at `position`.
-    fn created_and_version(&self, position: usize) -> (i64, i64) {
+    /// The origin of the put at `position`.
+    fn origin_at(&self, position: usize) -> Origin {
         let start = if position >= self.live_start {
             self.live_start
         } else {
@@ -194,13 +189,13 @@ impl Many {
             before.iter().rposition(|change| change.is_tombstone()).map_or(0, |at| at + 1)
         };
         let puts = i64::try_from(position - start).expect("a vector is shorter than 2^63");
-        match start {
-            0 => (self.base_created, self.base_version.saturating_add(puts)),
-            _ => (self.changes[start].main, puts + 1),
-        }
+        let first = self.origin.filter(|_| start == 0).unwrap_or(Origin::of(self.changes[start]));
+        Origin { version: first.version.saturating_add(puts), ..first }
     }
 
-    fn compact(&mut self, at: i64, removed: &mut impl FnMut(Rev)) -> Compacted {
+    /// Removes all revisions up to `at` except the newest. The newest goes too if it is a tombstone
+    /// below `at`; a tombstone at `at` stays for watchers that start there.
+    pub(super) fn compact(&mut self, at: i64, removed: &mut impl FnMut(Rev)) -> Compacted {
         let after = self.changes.partition_point(|change| change.main <= at);
         let Some(newest) = after.checked_sub(1) else {
             return Compacted { kept: false, empty: false };
@@ -208,27 +203,14 @@ impl Many {
         let change = self.changes[newest];
         let kept = !(change.is_tombstone() && (change.main < at || known_bug!("18089")));
         let first = if kept { newest } else { after };
-        if kept && !change.is_tombstone() {
-            (self.base_created, self.base_version) = self.created_and_version(newest);
-        } else if let Some(change) = self.changes.get(after) {
-            // The change after the tombstone creates the key again.
-            (self.base_created, self.base_version) = (change.main, 1);
-        }
+        self.origin = (!change.is_tombstone()).then(|| self.origin_at(newest));
         for change in self.changes.drain(..first) {
             removed(change.rev());
         }
         self.live_start = self.live_start.saturating_sub(first);
-        if self.changes.capacity() / 4 > self.changes.len() {
+        if self.changes.capacity() / 4 > self.changes.len().max(4) {
             self.changes.shrink_to_fit();
         }
         Compacted { kept, empty: self.changes.is_empty() }
-    }
-
-    fn as_once(&self) -> Option<Change> {
-        let [change] = self.changes[..] else {
-            return None;
-        };
-        let first = self.base_created == change.main && self.base_version == 1;
-        (change.is_tombstone() || first).then_some(change)
     }
 }

@@ -1,0 +1,216 @@
+//! A leaf of the index: neighbouring keys and their packed histories in one buffer.
+//!
+//! ```text
+//! leaf     the prefix that all keys share | record...
+//! record   length of the history, u8 | history | the key without the prefix
+//! ```
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+/// A leaf is full at this many keys or bytes. The limits bound the work of an insertion, which moves the records after it.
+const KEYS_MAX: usize = 128;
+const BYTES_MAX: usize = 4096;
+
+/// The steps in which the buffers grow. Doubling them would leave a third of the index's memory unused.
+const GROWTH_BYTES: usize = 256;
+const GROWTH_KEYS: usize = 16;
+
+/// Keys in ascending order, each with its packed history.
+#[derive(Debug, Default)]
+pub(super) struct Leaf {
+    bytes: Vec<u8>,
+    /// Where each record starts in `bytes`. The prefix ends where the first one starts.
+    starts: Vec<u32>,
+}
+
+impl Leaf {
+    pub(super) fn len(&self) -> usize {
+        self.starts.len()
+    }
+
+    /// Whether the leaf is to be split. A single key may have any length.
+    pub(super) fn is_full(&self) -> bool {
+        self.len() >= KEYS_MAX || (self.len() > 1 && self.bytes.len() - self.start(0) >= BYTES_MAX)
+    }
+
+    /// Whether the keys of both leaves leave room in one, even if they share no prefix.
+    pub(super) fn fits_with(&self, other: &Self) -> bool {
+        let bytes = |leaf: &Self| leaf.bytes.len() + leaf.len() * leaf.start(0);
+        self.len() + other.len() <= KEYS_MAX / 2 && bytes(self) + bytes(other) < BYTES_MAX
+    }
+
+    #[inline]
+    pub(super) fn prefix(&self) -> &[u8] {
+        &self.bytes[..self.start(0)]
+    }
+
+    /// The key at position `at` without the prefix, and its history.
+    #[inline]
+    pub(super) fn record(&self, at: usize) -> (&[u8], &[u8]) {
+        let record = &self.bytes[self.start(at)..self.start(at + 1)];
+        let (history, suffix) = record[1..].split_at(usize::from(record[0]));
+        (suffix, history)
+    }
+
+    pub(super) fn key(&self, at: usize) -> Vec<u8> {
+        [self.prefix(), self.record(at).0].concat()
+    }
+
+    pub(super) fn history(&self, at: usize) -> &[u8] {
+        self.record(at).1
+    }
+
+    /// The position of `key`, or as an error the position where it belongs.
+    pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
+        let Some(suffix) = key.strip_prefix(self.prefix()) else {
+            return Err(if key < self.prefix() { 0 } else { self.len() });
+        };
+        let (mut low, mut high) = (0, self.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.record(middle).0.cmp(suffix) {
+                Ordering::Less => low = middle + 1,
+                Ordering::Equal => return Ok(middle),
+                Ordering::Greater => high = middle,
+            }
+        }
+        Err(low)
+    }
+
+    /// Whether `key` can be inserted without making the other records much longer, as a key does that lacks a long prefix.
+    pub(super) fn suits(&self, key: &[u8]) -> bool {
+        (self.start(0) - shared_len(self.prefix(), key)) * self.len() <= BYTES_MAX
+    }
+
+    /// Inserts a key at the position that [`Leaf::search`] has returned.
+    pub(super) fn insert(&mut self, at: usize, key: &[u8], history: &[u8]) {
+        if !key.starts_with(self.prefix()) {
+            *self = self.copy(0..self.len(), &key[..shared_len(self.prefix(), key)]);
+        }
+        let (start, suffix) = (self.start(at), &key[self.start(0)..]);
+        let record = self.resize(start..start, 1 + history.len() + suffix.len(), at);
+        record[0] = length_byte(history);
+        record[1..=history.len()].copy_from_slice(history);
+        record[1 + history.len()..].copy_from_slice(suffix);
+        if self.starts.len() == self.starts.capacity() {
+            self.starts.reserve_exact(GROWTH_KEYS);
+        }
+        self.starts.insert(at, offset(start));
+    }
+
+    pub(super) fn set_history(&mut self, at: usize, history: &[u8]) {
+        let start = self.start(at);
+        let before = std::mem::replace(&mut self.bytes[start], length_byte(history));
+        let place = start + 1..start + 1 + usize::from(before);
+        self.resize(place, history.len(), at + 1).copy_from_slice(history);
+    }
+
+    pub(super) fn remove(&mut self, at: usize) {
+        self.resize(self.start(at)..self.start(at + 1), 0, at + 1);
+        self.starts.remove(at);
+    }
+
+    /// Appends a key that is above all others. `suffix` has the parts of the key after the prefix.
+    #[inline]
+    pub(super) fn push(&mut self, suffix: [&[u8]; 2], history: &[u8]) {
+        self.starts.push(offset(self.bytes.len()));
+        self.bytes.push(length_byte(history));
+        for part in [history, suffix[0], suffix[1]] {
+            if !part.is_empty() {
+                self.bytes.extend_from_slice(part);
+            }
+        }
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.bytes.clear();
+        self.starts.clear();
+    }
+
+    /// A leaf with the keys at these positions, of which there must be some, in as little memory as possible.
+    pub(super) fn part(&self, range: Range<usize>) -> Self {
+        let first = self.key(range.start);
+        let shared = shared_len(self.record(range.start).0, self.record(range.end - 1).0);
+        self.copy(range, &first[..self.start(0) + shared])
+    }
+
+    /// Appends the keys of `next`, which are above those of this leaf.
+    pub(super) fn append(&mut self, next: &Self) {
+        let mut both = self.copy(0..self.len(), b"");
+        both.extend(next, 0..next.len());
+        *self = both.part(0..both.len());
+    }
+
+    /// Frees the memory of removed keys and revisions.
+    pub(super) fn shrink(&mut self) {
+        if self.bytes.capacity() - self.bytes.len() > 2 * GROWTH_BYTES {
+            self.bytes.shrink_to_fit();
+            self.starts.shrink_to_fit();
+        }
+    }
+
+    /// The memory of the buffers.
+    #[cfg(test)]
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.bytes.capacity() + self.starts.capacity() * size_of::<u32>()
+    }
+
+    #[inline]
+    fn start(&self, at: usize) -> usize {
+        self.starts.get(at).map_or(self.bytes.len(), |start| *start as usize)
+    }
+
+    /// A leaf with the keys at these positions, which all begin with `prefix`.
+    fn copy(&self, range: Range<usize>, prefix: &[u8]) -> Self {
+        let whole = self.start(range.end) - self.start(range.start) + range.len() * self.start(0);
+        let mut bytes = Vec::with_capacity(prefix.len() + whole - range.len() * prefix.len());
+        bytes.extend_from_slice(prefix);
+        let mut leaf = Self { bytes, starts: Vec::with_capacity(range.len()) };
+        leaf.extend(self, range);
+        leaf
+    }
+
+    /// Appends keys of `other`, which all begin with this leaf's prefix.
+    fn extend(&mut self, other: &Self, range: Range<usize>) {
+        let gained = other.prefix().get(self.start(0)..).unwrap_or_default();
+        let lost = self.start(0).saturating_sub(other.start(0));
+        for (suffix, history) in range.map(|at| other.record(at)) {
+            self.push([gained, &suffix[lost..]], history);
+        }
+    }
+
+    /// Makes `place` `len` bytes long and returns it. This moves the records from position `moved` on.
+    fn resize(&mut self, place: Range<usize>, len: usize, moved: usize) -> &mut [u8] {
+        if len != place.len() {
+            let (before, after) = (self.bytes.len(), self.bytes.len() - place.len() + len);
+            if after > self.bytes.capacity() {
+                self.bytes.reserve_exact(after.next_multiple_of(GROWTH_BYTES) - before);
+            }
+            self.bytes.resize(before.max(after), 0);
+            self.bytes.copy_within(place.end..before, place.start + len);
+            self.bytes.truncate(after);
+            let distance = offset(after).wrapping_sub(offset(before));
+            for start in &mut self.starts[moved..] {
+                *start = start.wrapping_add(distance);
+            }
+        }
+        &mut self.bytes[place.start..place.start + len]
+    }
+}
+
+/// The number of leading bytes in which two keys agree.
+#[inline]
+pub(crate) fn shared_len(a: &[u8], b: &[u8]) -> usize {
+    let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
+    let len = 8 * words.take_while(|(a, b)| a == b).count();
+    len + a[len..].iter().zip(&b[len..]).take_while(|(a, b)| a == b).count()
+}
+
+fn offset(len: usize) -> u32 {
+    u32::try_from(len).expect("a key is shorter than 2 GiB, and a leaf with two long keys is split")
+}
+
+fn length_byte(history: &[u8]) -> u8 {
+    u8::try_from(history.len()).expect("a packed history is short")
+}

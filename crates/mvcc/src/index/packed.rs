@@ -1,0 +1,168 @@
+//! Packs the history of a key into a few bytes, which a leaf stores beside the key.
+//!
+//! ```text
+//! WHOLE | change...                          the first change creates the key, or is a tombstone
+//! PARTIAL | created | version | change...    earlier puts of the key were compacted
+//! LONG | id                                  the history is in a table, where it can be searched
+//! ```
+//!
+//! A change takes about five bytes (see [`Change::pack`]).
+
+use std::collections::BTreeMap;
+
+use super::history::{Change, Compacted, Found, History, Origin};
+use super::varint;
+use crate::Rev;
+
+const WHOLE: u8 = 0;
+const PARTIAL: u8 = 1;
+const LONG: u8 = 2;
+
+/// The most changes in a packed history. A lookup reads them one after the other.
+const CHANGES_MAX: usize = 12;
+
+/// Reads and changes packed histories, and holds those that are too long to be packed.
+#[derive(Debug, Default)]
+pub(super) struct Histories {
+    long: BTreeMap<u64, History>,
+    next_id: u64,
+    /// The history that is being changed. It is a field so that its memory is reused.
+    unpacked: History,
+}
+
+/// What the bytes of a history say.
+enum Packed<'a> {
+    Short(Option<Origin>, Changes<'a>),
+    Long(u64),
+}
+
+/// The changes of a packed history, oldest first.
+struct Changes<'a> {
+    bytes: &'a [u8],
+    main: i64,
+}
+
+impl Histories {
+    /// The state of a key at main revision `at`; `None` if it does not exist then.
+    #[inline]
+    pub(super) fn get(&self, packed: &[u8], at: i64) -> Option<Found> {
+        let (mut origin, changes) = match Packed::parse(packed) {
+            Packed::Short(origin, changes) => (origin, changes),
+            Packed::Long(id) => return self.long[&id].get(at),
+        };
+        let mut found = None;
+        for change in changes.take_while(|change| change.rev().main <= at) {
+            let Origin { created, version } = origin.unwrap_or(Origin::of(change));
+            found = (!change.is_tombstone()).then(|| change.found(created, version));
+            origin = found.map(|_| Origin { created, version: version.saturating_add(1) });
+        }
+        found
+    }
+
+    /// Adds the latest change to `packed`, which is empty for a new key. Writes the result to `out`, and returns the state
+    /// of the key that the change replaces.
+    pub(super) fn push(
+        &mut self,
+        packed: &[u8],
+        change: Change,
+        out: &mut Vec<u8>,
+    ) -> Option<Found> {
+        self.change(packed, out, |history| history.push(change))
+    }
+
+    /// Does [`History::compact`] to `packed`, and writes the result to `out`.
+    pub(super) fn compact(
+        &mut self,
+        packed: &[u8],
+        at: i64,
+        removed: &mut impl FnMut(Rev),
+        out: &mut Vec<u8>,
+    ) -> Compacted {
+        self.change(packed, out, |history| history.compact(at, removed))
+    }
+
+    /// Unpacks a history, calls `change` with it, and packs it into `out`.
+    pub(super) fn change<T>(
+        &mut self,
+        packed: &[u8],
+        out: &mut Vec<u8>,
+        change: impl FnOnce(&mut History) -> T,
+    ) -> T {
+        out.clear();
+        match Packed::parse(packed) {
+            Packed::Short(origin, changes) => {
+                self.unpacked.refill(origin, changes);
+                let result = change(&mut self.unpacked);
+                if !pack(&self.unpacked, out) {
+                    out.push(LONG);
+                    varint::put(out, self.next_id);
+                    self.long.insert(self.next_id, std::mem::take(&mut self.unpacked));
+                    self.next_id += 1;
+                }
+                result
+            }
+            Packed::Long(id) => {
+                let history = self.long.get_mut(&id).expect("a long history is in the table");
+                let result = change(history);
+                if pack(history, out) {
+                    self.long.remove(&id);
+                } else {
+                    out.extend_from_slice(packed);
+                }
+                result
+            }
+        }
+    }
+
+    /// How many histories are too long to be packed.
+    #[cfg(test)]
+    pub(super) fn long(&self) -> usize {
+        self.long.len()
+    }
+}
+
+/// Writes `history` to `out` unless it is too long; returns whether it did.
+fn pack(history: &History, out: &mut Vec<u8>) -> bool {
+    if history.changes().len() > CHANGES_MAX {
+        return false;
+    }
+    match history.compacted_origin() {
+        None => out.push(WHOLE),
+        Some(origin) => {
+            out.push(PARTIAL);
+            origin.pack(out);
+        }
+    }
+    let mut main = 0;
+    for change in history.changes() {
+        change.pack(main, out);
+        main = change.rev().main;
+    }
+    true
+}
+
+impl<'a> Packed<'a> {
+    #[inline]
+    fn parse(mut bytes: &'a [u8]) -> Self {
+        let origin = match bytes.split_off_first() {
+            Some(&LONG) => return Self::Long(varint::take(&mut bytes)),
+            Some(&PARTIAL) => Some(Origin::unpack(&mut bytes)),
+            _ => None,
+        };
+        Self::Short(origin, Changes { bytes, main: 0 })
+    }
+}
+
+impl Iterator for Changes<'_> {
+    type Item = Change;
+
+    #[inline]
+    fn next(&mut self) -> Option<Change> {
+        if self.bytes.is_empty() {
+            return None;
+        }
+        let change = Change::unpack(self.main, &mut self.bytes);
+        self.main = change.rev().main;
+        Some(change)
+    }
+}

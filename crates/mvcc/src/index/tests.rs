@@ -1,0 +1,129 @@
+//! Compares the index with a plain map of histories, with enough keys to split and merge leaves.
+
+use super::*;
+
+const ALL: Span<'static> = Span { from: b"", end: End::Unbounded };
+
+/// A number that looks random.
+fn scramble(number: u64) -> u64 {
+    let mixed = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    (mixed ^ (mixed >> 31)).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 8
+}
+
+/// Keys that change often, keys with long prefixes, keys longer than a leaf, and keys that begin with other keys.
+fn some_key(seed: u64) -> Vec<u8> {
+    let number = scramble(seed) as usize;
+    match seed % 16 {
+        0 | 1 => format!("hot{}", number % 5).into_bytes(),
+        2 | 3 => format!("{}{}", "p".repeat(300), number % 500).into_bytes(),
+        4 => format!("{}{}", "p".repeat(number % 7 * 900), ["a", "z"][number % 2]).into_bytes(),
+        5 => vec![0; 1 + number % 200],
+        _ => format!("key/{}", number % 3000).into_bytes(),
+    }
+}
+
+#[derive(Default)]
+struct Both {
+    index: Index,
+    model: BTreeMap<Vec<u8>, History>,
+}
+
+impl Both {
+    fn put(&mut self, key: Vec<u8>, rev: Rev) {
+        let replaced = self.index.put(&key, rev, true);
+        let change = Change::new(rev, Mark::PutLeased);
+        assert_eq!(replaced, self.model.entry(key).or_default().push(change));
+    }
+
+    fn expected(&self, span: &Span<'_>, at: i64) -> Vec<(Vec<u8>, Found)> {
+        let keys = self.model.range(span.from.to_vec()..).take_while(|(key, _)| match span.end {
+            End::Single => *key == span.from,
+            End::Before(end) => key.as_slice() < end,
+            End::Unbounded => true,
+        });
+        keys.filter_map(|(key, history)| Some((key.clone(), history.get(at)?))).collect()
+    }
+
+    fn check(&self, span: &Span<'_>, at: i64) {
+        let (mut cursor, mut seen) = (Cursor::default(), Vec::new());
+        while !cursor.is_done() {
+            self.index
+                .walk(span, &mut cursor, at, 50, |key, found| seen.push((key.to_vec(), found)));
+        }
+        assert_eq!(seen, self.expected(span, at));
+        assert!(seen.iter().all(|(key, found)| self.index.get(key, at) == Some(*found)));
+    }
+
+    fn delete(&mut self, span: &Span<'_>, rev: Rev) {
+        let mut expected = self.expected(span, i64::MAX).into_iter();
+        let mut cursor = Cursor::default();
+        while !cursor.is_done() {
+            self.index.delete(span, &mut cursor, 70, |key, found| {
+                assert_eq!(Some((key.to_vec(), found)), expected.next());
+                self.model.get_mut(key).expect("a key").push(Change::new(rev, Mark::Tombstone));
+                rev
+            });
+        }
+        assert_eq!(expected.next(), None);
+    }
+
+    fn compact(&mut self, at: i64) {
+        let (mut cursor, mut removed, mut expected) = (Cursor::default(), Vec::new(), Vec::new());
+        while !cursor.is_done() {
+            self.index.compact(&mut cursor, at, 90, |rev| removed.push(rev));
+        }
+        self.model.retain(|_, history| !history.compact(at, &mut |rev| expected.push(rev)).empty);
+        removed.sort_unstable();
+        expected.sort_unstable();
+        assert_eq!(removed, expected);
+        assert_eq!(self.index.live(), self.expected(&ALL, i64::MAX).len());
+    }
+
+    fn rebuild(&mut self) {
+        let mut builder = Builder::default();
+        for (key, old) in &self.model {
+            builder
+                .push(key, |new| new.refill(old.compacted_origin(), old.changes().iter().copied()));
+        }
+        self.index = builder.finish();
+    }
+}
+
+#[test]
+fn the_index_agrees_with_a_plain_map() {
+    let mut both = Both::default();
+    for main in 1..40_000 {
+        let seed = scramble(main as u64);
+        let (key, end) = (some_key(scramble(seed)), some_key(scramble(seed + 1)));
+        let rev = Rev { main, sub: i64::from(seed as u32) };
+        let span = Span::new(&key, &end).unwrap_or(ALL);
+        match seed % 4000 {
+            0 => both.rebuild(),
+            1 | 2 => both.delete(&span, rev),
+            3..8 => both.compact(main - 100),
+            8..20 => both.check(&span, main - 50),
+            20..400 => both.delete(&Span { from: &key, end: End::Single }, rev),
+            _ => both.put(key, rev),
+        }
+    }
+    both.delete(&ALL, Rev::first_of(40_000));
+    both.compact(40_001);
+    assert_eq!((both.index.leaves.len(), both.index.histories.long()), (1, 0));
+}
+
+#[test]
+fn a_key_of_32_bytes_takes_less_than_50_in_any_order() {
+    const KEYS: u64 = 20_000;
+    let bytes_per_key = |key: fn(u64) -> String| {
+        let mut index = Index::default();
+        for number in 0..KEYS {
+            index.put(key(number).as_bytes(), Rev::first_of(1_000_000 + number as i64), false);
+        }
+        let leaves = index.leaves.iter();
+        let bytes = leaves.map(|(from, leaf)| from.len() + size_of::<Leaf>() + leaf.heap_bytes());
+        bytes.sum::<usize>() as u64 / KEYS
+    };
+    assert!(bytes_per_key(|number| format!("{:<32x}", scramble(number))) < 50);
+    assert!(bytes_per_key(|number| format!("{number:032}")) < 20);
+    assert!(bytes_per_key(|number| format!("{:032}", KEYS - number)) < 20);
+}

@@ -1,0 +1,159 @@
+//! Merges runs with a tree of losers and offset-value coding.
+//!
+//! A key is represented by a code: where it first differs from a smaller key, and its bytes at that place. Codes that refer
+//! to the same smaller key order as their keys do. So most matches compare two numbers, and the time for a row hardly grows
+//! with the number of runs.
+
+use std::hint::select_unpredictable;
+
+use super::run::{Row, Run};
+use crate::index::shared_len;
+
+/// Keys are coded in columns of this many bytes.
+const COLUMN_BYTES: usize = 4;
+/// The code of a key that equals the one it refers to, and that of a run without further rows.
+const SAME: u64 = 0;
+const ENDED: u64 = u64::MAX;
+
+/// The rows of several runs in key order. Rows of the same key come in the order of their runs.
+pub(super) struct Merge {
+    runs: Vec<Run>,
+    /// The loser of each match, coded against the winner of that match. Node `n` is the parent of `2n` and `2n + 1`, and
+    /// run `r` is node `runs.len() + r`.
+    losers: Vec<Player>,
+    /// The run with the next row, coded against the previous row.
+    winner: Player,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Player {
+    code: u64,
+    run: usize,
+}
+
+impl Merge {
+    /// Begins to merge at least one run.
+    pub(super) fn new(runs: Vec<Run>) -> Self {
+        let losers = vec![Player::default(); runs.len()];
+        let mut merge = Self { runs, losers, winner: Player::default() };
+        merge.winner = merge.play_below(1);
+        merge
+    }
+
+    /// The next row, with its key.
+    pub(super) fn peek(&self) -> Option<(&[u8], Row)> {
+        let run = &self.runs[self.winner.run];
+        Some((&run.key, run.row?))
+    }
+
+    /// Takes all rows of the next key.
+    pub(super) fn take_key(&mut self) -> impl Iterator<Item = Row> {
+        let mut is_first = true;
+        std::iter::from_fn(move || {
+            if std::mem::take(&mut is_first) || self.winner.code == SAME {
+                self.take()
+            } else {
+                None
+            }
+        })
+    }
+
+    fn take(&mut self) -> Option<Row> {
+        let row = self.runs[self.winner.run].row?;
+        let mut winner = self.advance(self.winner.run);
+        let mut node = (self.runs.len() + winner.run) / 2;
+        while node > 0 {
+            (winner, self.losers[node]) = self.play(winner, self.losers[node]);
+            node /= 2;
+        }
+        self.winner = winner;
+        Some(row)
+    }
+
+    /// Plays the first match at `node` and at all nodes below it; returns the winner.
+    fn play_below(&mut self, node: usize) -> Player {
+        if let Some(run) = node.checked_sub(self.runs.len()) {
+            return self.advance(run);
+        }
+        let (left, right) = (self.play_below(2 * node), self.play_below(2 * node + 1));
+        let (winner, loser) = self.play(left, right);
+        self.losers[node] = loser;
+        winner
+    }
+
+    fn advance(&mut self, run: usize) -> Player {
+        let shared = self.runs[run].advance();
+        Player { code: shared.map_or(ENDED, |shared| code(&self.runs[run].key, shared)), run }
+    }
+
+    /// Returns the winner and the loser. If their codes differ, that of the loser also holds against the winner.
+    #[inline]
+    fn play(&self, a: Player, b: Player) -> (Player, Player) {
+        if a.code == b.code && a.code != ENDED {
+            return self.play_by_keys(a, b);
+        }
+        let is_a = a.code < b.code;
+        (select_unpredictable(is_a, a, b), select_unpredictable(is_a, b, a))
+    }
+
+    fn play_by_keys(&self, a: Player, b: Player) -> (Player, Player) {
+        let key = |player: Player| self.runs[player.run].key.as_slice();
+        let shared = shared_len(key(a), key(b));
+        let is_a = (key(a).get(shared), a.run) < (key(b).get(shared), b.run);
+        let (winner, loser) = if is_a { (a, b) } else { (b, a) };
+        (winner, Player { code: code(key(loser), shared), ..loser })
+    }
+}
+
+/// The code of `key` against a key that is not greater and has the same first `shared` bytes. From the highest bit: the
+/// inverted number of the column (29 bits, since a key is shorter than 2 GiB), its bytes (32), and how many they are (3).
+#[inline]
+fn code(key: &[u8], shared: usize) -> u64 {
+    if shared == key.len() {
+        return SAME;
+    }
+    let column = shared / COLUMN_BYTES;
+    let rest = &key[column * COLUMN_BYTES..];
+    let padded = || std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0));
+    let bytes = u32::from_be_bytes(rest.first_chunk().copied().unwrap_or_else(padded));
+    (!(column as u64) << 35) | (u64::from(bytes) << 3) | rest.len().min(COLUMN_BYTES) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::Rev;
+    use crate::index::{Change, Mark, Origin};
+    use crate::restore::batch::Batch;
+
+    proptest! {
+        #[test]
+        fn rows_come_in_key_order_and_then_in_revision_order(
+            batches in vec(vec(vec(prop_oneof![5 => Just(0_u8), 1 => Just(255)], 0..14), 0..20), 1..9),
+        ) {
+            let mut expected = BTreeMap::<_, Vec<Row>>::new();
+            let (mut batch, mut runs, mut main) = (Batch::default(), Vec::new(), 0);
+            for keys in batches {
+                for key in keys {
+                    main += 1;
+                    let change = Change::new(Rev::first_of(main), Mark::PutLeased);
+                    let row = Row { change, origin: Origin::of(change), lease: -main };
+                    batch.push(&key, row);
+                    expected.entry(key).or_default().push(row);
+                }
+                runs.push(batch.take_sorted());
+            }
+            let mut merge = Merge::new(runs);
+            for (key, rows) in expected {
+                prop_assert_eq!(merge.peek(), Some((key.as_slice(), rows[0])));
+                prop_assert_eq!(merge.take_key().collect::<Vec<_>>(), rows);
+            }
+            prop_assert_eq!(merge.peek(), None);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! A run: rows in key order, packed about as tightly as in the index.
+//!
+//! ```text
+//! row   bytes shared with the previous key | length of the rest | the rest | change | origin | lease
+//! ```
+
+use crate::index::{Change, Origin, shared_len, varint};
+
+/// A run is stored in blocks of about this size, each of which is freed as soon as it is read.
+const BLOCK_BYTES: usize = 16 << 10;
+
+/// What the index needs of a row, besides its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Row {
+    pub(super) change: Change,
+    pub(super) origin: Origin,
+    pub(super) lease: i64,
+}
+
+/// Sorted rows that are read once.
+pub(super) struct Run {
+    /// The current row and its key; `None` before the first row and after the last.
+    pub(super) row: Option<Row>,
+    pub(super) key: Vec<u8>,
+    block: Vec<u8>,
+    /// How many bytes of `block` were read.
+    read: usize,
+    later_blocks: std::vec::IntoIter<Vec<u8>>,
+}
+
+impl Run {
+    pub(super) fn new<'a>(sorted: impl Iterator<Item = (&'a [u8], Row)>) -> Self {
+        let (mut blocks, mut block) = (Vec::new(), Vec::new());
+        let mut previous: &[u8] = b"";
+        for (key, row) in sorted {
+            let shared = shared_len(previous, key);
+            varint::put(&mut block, shared as u64);
+            varint::put(&mut block, (key.len() - shared) as u64);
+            block.extend_from_slice(&key[shared..]);
+            row.change.pack(0, &mut block);
+            row.origin.pack(&mut block);
+            varint::put(&mut block, row.lease.cast_unsigned());
+            previous = key;
+            if block.len() >= BLOCK_BYTES {
+                // A clone has no spare capacity.
+                blocks.push(block.clone());
+                block.clear();
+            }
+        }
+        block.shrink_to_fit();
+        blocks.push(block);
+        let later_blocks = blocks.into_iter();
+        Self { row: None, key: Vec::new(), block: Vec::new(), read: 0, later_blocks }
+    }
+
+    /// Goes to the next row. Returns how many leading bytes its key shares with the previous one; `None` at the end.
+    pub(super) fn advance(&mut self) -> Option<usize> {
+        self.row = None;
+        while self.read == self.block.len() {
+            (self.block, self.read) = (self.later_blocks.next()?, 0);
+        }
+        let mut bytes = &self.block[self.read..];
+        let shared = varint::take(&mut bytes) as usize;
+        let len = varint::take(&mut bytes) as usize;
+        let (rest, mut bytes) = bytes.split_at(len);
+        self.key.truncate(shared);
+        self.key.extend_from_slice(rest);
+        let (change, origin) = (Change::unpack(0, &mut bytes), Origin::unpack(&mut bytes));
+        self.row = Some(Row { change, origin, lease: varint::take(&mut bytes).cast_signed() });
+        self.read = self.block.len() - bytes.len();
+        Some(shared)
+    }
+}
