@@ -92,6 +92,7 @@ pub(crate) fn read_error(err: mvcc::Error) -> api::Error {
     match err {
         mvcc::Error::Compacted => api::Error::Compacted,
         mvcc::Error::Future => api::Error::FutureRev,
+        mvcc::Error::Retired => api::Error::Timeout,
         err @ (mvcc::Error::Backend(_) | mvcc::Error::Damaged { .. }) => {
             panic!("reading the store: {err}")
         }

@@ -111,6 +111,10 @@ pub fn evaluate_read_only(
 ) -> Result<TxnOutcome, api::Error> {
     let view = Pinned { reader, revision: reader.current_revision() };
     let succeeded = request.compare.iter().all(|compare| holds(&view, compare));
+    if reader.is_retired() {
+        // A compare that could not read its key has not failed.
+        return Err(kv::read_error(mvcc::Error::Retired));
+    }
     let ops = if succeeded { &request.success } else { &request.failure };
     let ranges = || {
         ops.iter().map(|op| match &op.request {

@@ -41,6 +41,9 @@ pub enum Error {
     /// The requested revision does not exist yet.
     #[error("mvcc: required revision is a future revision")]
     Future,
+    /// The store has freed its index to make room for that of a snapshot, see [`Store::retire`].
+    #[error("mvcc: this member is installing a snapshot; try again, or use another member")]
+    Retired,
     /// The backend is damaged or its disk failed; the caller stops the process.
     #[error(transparent)]
     Backend(#[from] backend::Error),

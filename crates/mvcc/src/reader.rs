@@ -1,7 +1,7 @@
 //! Reads from any thread.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use backend::Row;
 use bytes::Bytes;
@@ -18,9 +18,17 @@ use crate::{Error, KvHash, RangeArgs, RangeChunk, RangeResult, hash};
 pub struct Reader {
     pub(crate) shared: Arc<Shared>,
     pub(crate) backend: backend::Reader,
+    /// Set before the index is freed. So a read that finds it unset at its end has seen the whole index.
+    pub(crate) retired: Arc<AtomicBool>,
 }
 
 impl Reader {
+    /// Whether reads fail with [`Error::Retired`].
+    #[must_use]
+    pub fn is_retired(&self) -> bool {
+        self.retired.load(Ordering::SeqCst)
+    }
+
     /// The revision of the last finished transaction.
     #[must_use]
     pub fn current_revision(&self) -> i64 {
@@ -42,15 +50,14 @@ impl Reader {
     /// Reads a range and passes each row, a serialized `mvccpb.KeyValue`, to `sink`.
     ///
     /// # Errors
-    /// [`Error::Compacted`] or [`Error::Future`], before `sink` gets a row. After any other error
-    /// the caller stops the process.
+    /// [`Error::Compacted`] or [`Error::Future`], before `sink` gets a row; [`Error::Retired`],
+    /// after any part of the rows. After any other error the caller stops the process.
     pub fn range(
         &self,
         args: &RangeArgs<'_>,
         mut sink: impl FnMut(Row<'_>),
     ) -> Result<RangeResult, Error> {
-        let _guard = self.shared.enter();
-        self.view().range(args, &mut sink)
+        self.read(|view| view.range(args, &mut sink))
     }
 
     /// Like [`Reader::range`], but stops soon after `is_over` is set. Then the result is `None`, and `sink` may have got any
@@ -64,10 +71,11 @@ impl Reader {
         is_over: &AtomicBool,
         mut sink: impl FnMut(Row<'_>),
     ) -> Result<Option<RangeResult>, Error> {
-        let _guard = self.shared.enter();
-        let view = View { is_over: Some(is_over), ..self.view() };
-        let result = view.range(args, &mut sink)?;
-        Ok((!view.is_over()).then_some(result))
+        self.read(|view| {
+            let view = View { is_over: Some(is_over), ..view };
+            let result = view.range(args, &mut sink)?;
+            Ok((!view.is_over()).then_some(result))
+        })
     }
 
     /// Reads one chunk of a range stream: the next `args.limit` rows in key order. `args.key` is
@@ -82,8 +90,7 @@ impl Reader {
         args: &RangeArgs<'_>,
         mut sink: impl FnMut(Row<'_>),
     ) -> Result<RangeChunk, Error> {
-        let _guard = self.shared.enter();
-        self.view().range_chunk(args, &mut sink)
+        self.read(|view| view.range_chunk(args, &mut sink))
     }
 
     /// Reads one row at the current revision.
@@ -91,9 +98,7 @@ impl Reader {
     /// # Errors
     /// If the backend fails.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        let _guard = self.shared.enter();
-        let view = self.view();
-        view.row_at(key, view.current)
+        self.read(|view| view.row_at(key, view.current))
     }
 
     /// The hash of the key space at `revision` (0 for the current one), and the current revision.
@@ -108,14 +113,20 @@ impl Reader {
         if let Some(cached) = cached {
             return Ok((cached, self.shared.current()));
         }
-        let _guard = self.shared.enter();
-        hash::hash_kv(&self.view(), revision)
+        self.read(|view| hash::hash_kv(&view, revision))
     }
 
     /// The hashes of the last compactions, oldest first; at most 10.
     #[must_use]
     pub fn compaction_hashes(&self) -> Vec<KvHash> {
         self.shared.hashes.read().clone()
+    }
+
+    /// Runs a read, during which no compaction removes rows.
+    fn read<T>(&self, read: impl FnOnce(View<'_>) -> Result<T, Error>) -> Result<T, Error> {
+        let _guard = self.shared.enter();
+        let result = read(self.view());
+        if self.is_retired() { Err(Error::Retired) } else { result }
     }
 
     /// The view of a read that holds a `ReadGuard`.

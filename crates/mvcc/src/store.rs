@@ -1,6 +1,7 @@
 //! The write side of the store, owned by apply.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use backend::{Backend, Bucket};
 use bytes::Bytes;
@@ -62,7 +63,22 @@ impl Store {
             shared.set_compact(scheduled);
             compactor.schedule(scheduled, compact);
         }
-        Ok((Self { reader: Reader { shared, backend: rows }, compactor }, restored.leases))
+        let reader = Reader { shared, backend: rows, retired: Arc::default() };
+        Ok((Self { reader, compactor }, restored.leases))
+    }
+
+    /// Prepares the store for being replaced by a snapshot; it must not be written any more. A large index is freed at
+    /// once, so that the member never holds two of them, and reads then fail with [`Error::Retired`].
+    ///
+    /// DIFF(etcd): etcd lets reads wait until the new index is built.
+    pub fn retire(&mut self) {
+        let index = &self.reader.shared.index;
+        if index.read().is_large() {
+            self.reader.retired.store(true, Ordering::SeqCst);
+            let old = std::mem::take(&mut *index.write());
+            drop(old);
+            platform::trim_heap();
+        }
     }
 
     /// A handle for reading from any thread.

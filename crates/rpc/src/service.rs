@@ -180,6 +180,7 @@ fn store_error(error: &mvcc::Error) -> Status {
     match error {
         mvcc::Error::Compacted => Error::Compacted.into(),
         mvcc::Error::Future => Error::FutureRev.into(),
+        mvcc::Error::Retired => Status::new(Code::Unavailable, error.to_string()),
         damaged => {
             tracing::error!(error = %damaged, "failed to read the backend");
             Status::new(Code::Unknown, damaged.to_string())

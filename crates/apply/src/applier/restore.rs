@@ -50,7 +50,8 @@ impl Applier {
         snapshot_index: u64,
         now: Duration,
     ) -> Result<(Self, Hub), RestoreError> {
-        let (store, lessor) = restore_keys(&mut backend, &options)?;
+        let mut lessor = Lessor::restore(&backend, lease_options(&options))?;
+        let store = restore_keys(&mut backend, &mut lessor)?;
         let alarms = Alarms::restore(&backend)?;
         let auth = auth::Store::restore(&mut backend)?;
         let hub = Hub::new(options.watch.clone(), store.reader());
@@ -124,9 +125,12 @@ impl Applier {
         now: Duration,
         out: &mut Output,
     ) -> Result<(), RestoreError> {
-        let (store, mut lessor) = restore_keys(backend, &self.options)?;
+        // The old keys leave memory before the new ones are read.
+        self.lessor = Lessor::restore(backend, lease_options(&self.options))?;
+        self.store.retire();
+        self.store = restore_keys(backend, &mut self.lessor)?;
         if self.leads.is_some() {
-            lessor.promote(self.options.election_timeout, now);
+            self.lessor.promote(self.options.election_timeout, now);
         }
         let mut cluster = Cluster::restore(backend)?;
         // The member rows in a database from an older leader may be wrong.
@@ -139,20 +143,19 @@ impl Applier {
             self.auth.replace(backend, &mut out.tokens)?;
             out.auth = Some(self.auth.reader().clone());
         }
-        (self.store, self.lessor, self.cluster) = (store, lessor, cluster);
+        self.cluster = cluster;
         Ok(())
     }
 }
 
-/// Restores the keys, and the leases with the keys that are attached to them.
-fn restore_keys(backend: &mut Backend, options: &Options) -> Result<(Store, Lessor), RestoreError> {
+/// Restores the keys, and attaches them to their leases.
+fn restore_keys(backend: &mut Backend, lessor: &mut Lessor) -> Result<Store, RestoreError> {
     let (store, attachments) = Store::restore(backend)?;
-    let mut lessor = Lessor::restore(backend, lease_options(options))?;
     for (key, lease) in attachments {
         // A key whose lease no longer exists keeps the lease id and never expires, as in etcd.
         lessor.attach(lease, &key);
     }
-    Ok((store, lessor))
+    Ok(store)
 }
 
 fn lease_options(options: &Options) -> lease::Options {

@@ -69,6 +69,10 @@ impl Hub {
         let first = self.watchers[*first].min_revision;
         let mut pass = Pass::new(self, reader.view(), compact, &chosen);
         let end = pass.walk(first)?;
+        if reader.is_retired() {
+            // The events may lack their previous values. The watchers catch up from the next store.
+            return Ok(());
+        }
         let (events, own) = (pass.events, pass.own);
         self.deliver(&chosen, &events, own, end, out);
         self.answer_progress(out);

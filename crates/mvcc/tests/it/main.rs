@@ -3,6 +3,7 @@
 mod concurrent;
 mod damage;
 mod harness;
+mod large;
 mod model;
 mod script;
 mod store;

@@ -170,7 +170,8 @@ fn read(shared: &Shared) -> Result<(), String> {
     let requests = &metrics.server_request_duration_seconds;
     requests.with_label_values(&["Range", success]).observe(took);
     match result {
-        Ok(_) => Ok(()),
+        // A member that installs a snapshot is alive, and must not be restarted for it.
+        Ok(_) | Err(mvcc::Error::Retired) => Ok(()),
         Err(mvcc::Error::Compacted) => Err(Error::Compacted.to_string()),
         Err(error) => Err(error.to_string()),
     }

@@ -1,0 +1,85 @@
+//! Restoring and replacing stores with long values or a large index.
+
+use backend::{Backend, Bucket};
+use bytes::Bytes;
+use mvcc::{Error, RangeArgs, Store};
+use platform::{Disk, MemDisk, OsDisk};
+use rustix::mm::{MprotectFlags, mprotect};
+
+use crate::harness::Member;
+
+/// Makes the pages of a mapped row unreadable, except for those at its ends. Reading one then kills the test.
+#[expect(unsafe_code, reason = "only the processor can tell which pages of a map are read")]
+fn forbid_inside(row: &[u8]) {
+    let (page, inside) = (rustix::param::page_size(), &row[64..row.len() - 16]);
+    let inside = &inside[inside.as_ptr().align_offset(page)..];
+    let (start, len) = (inside.as_ptr().cast_mut().cast(), inside.len() / page * page);
+    assert!(len > 0);
+    // SAFETY: the pages belong to the map of this test's own file.
+    unsafe { mprotect(start, len, MprotectFlags::empty()) }.expect("whole pages");
+}
+
+#[test]
+fn a_restart_reads_no_page_inside_a_long_value() {
+    let name = format!("long-values-{}", std::process::id());
+    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let options = backend::Options { no_sync: true, ..Default::default() };
+    let open = || Backend::open(OsDisk, &path, options.clone()).expect("a file");
+    let keys: Vec<(Bytes, i64)> = (10..30).map(|at| (format!("key{at}").into(), at)).collect();
+    {
+        let (mut backend, mut committer) = open();
+        let (mut store, _) = Store::restore(&mut backend).expect("an empty store");
+        let mut txn = store.begin(&mut backend, false);
+        for (key, lease) in &keys {
+            txn.put(key, &vec![7; 200_000], *lease, false).expect("a put");
+        }
+        assert!(txn.finish().is_some());
+        committer.commit(backend.freeze().expect("rows")).expect("a commit");
+    }
+    let (mut backend, mut committer) = open();
+    OsDisk.remove(&path).expect("the file exists");
+    let file = committer.view();
+    let mut rows = file.cursor(Bucket::Key.name()).expect("a page").expect("a bucket");
+    while let Some(row) = rows.next().expect("a row") {
+        forbid_inside(row.value);
+    }
+
+    let (_, leases) = Store::restore(&mut backend).expect("a store");
+    assert_eq!(leases, keys);
+    // The first commit walks the tree to find the free pages.
+    backend.set_consistent_index(1, 1);
+    committer.commit(backend.freeze().expect("rows")).expect("a commit");
+}
+
+/// A member whose keys are so long that two of them fill a leaf of the index. Each key is written twice.
+fn member_with(keys: usize) -> Member {
+    let mut member = Member::open(MemDisk::new());
+    for lease in [0, 5] {
+        let mut txn = member.store.begin(&mut member.backend, false);
+        for key in 0..keys {
+            txn.put(format!("{key:<2100}").as_bytes(), b"", lease, false).expect("a put");
+        }
+        assert!(txn.finish().is_some());
+    }
+    member
+}
+
+#[test]
+fn a_large_index_is_freed_before_its_successor_is_built_and_gives_no_wrong_answers() {
+    let all = RangeArgs { key: b"\0", range_end: b"\0", keys_only: true, ..RangeArgs::default() };
+    let mut small = member_with(10);
+    small.store.retire();
+    assert_eq!(small.range(&all).expect("a small store goes on").0.count, 10);
+
+    let mut large = member_with(2100);
+    let (reader, (_, before)) = (large.store.reader(), large.range(&all).expect("rows"));
+    let interrupted = reader.range(&all, |_| large.store.retire());
+    assert!(matches!(interrupted, Err(Error::Retired)));
+    assert!(matches!(reader.get(b"1"), Err(Error::Retired)));
+    assert!(matches!(reader.hash_kv(0), Err(Error::Retired)));
+    assert_eq!(reader.keys(), 0);
+
+    (large.store, large.leases) = Store::restore(&mut large.backend).expect("a store");
+    assert!(large.range(&all).expect("rows").1 == before);
+    assert_eq!(large.leases.len(), 2100);
+}
