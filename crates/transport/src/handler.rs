@@ -17,17 +17,50 @@ use tracing::debug;
 use crate::io::{Connection, Timed};
 use crate::response::{Page, TEXT, content, error, redirect, with_cluster_id, wrong_method};
 use crate::shared::Shared;
+use crate::snapshot::{self, resume};
 use crate::{pages, probe, raft_pages};
 
 /// How long a connection may be idle, or take to send a request's head.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves one connection until it ends or the transport stops.
+/// Serves one connection until it ends or the transport stops. While it brings a snapshot, it is served on the thread
+/// `snapshots`. It returns with the next other request, because etcd uses the same connection for raft's messages.
 pub(crate) async fn serve(shared: Arc<Shared>, connection: Box<dyn Connection>) {
+    let (has_snapshot, mut changes) = watch::channel(false);
+    let mut serving = Box::pin(serve_requests(Arc::clone(&shared), connection, has_snapshot));
+    while run_until(&mut serving, &mut changes, true).await {
+        let moved = shared.snapshots.spawn(async move {
+            run_until(&mut serving, &mut changes, false).await.then_some((serving, changes))
+        });
+        let Ok(Some(back)) = moved.await else { return };
+        (serving, changes) = back;
+    }
+}
+
+/// Runs `serving` until `flag` has the value `wanted`. Returns false if it ends before that.
+async fn run_until(
+    serving: impl Future<Output = ()>,
+    flag: &mut watch::Receiver<bool>,
+    wanted: bool,
+) -> bool {
+    tokio::select! {
+        biased;
+        changed = flag.wait_for(|value| *value == wanted) => changed.is_ok(),
+        () = serving => false,
+    }
+}
+
+async fn serve_requests(
+    shared: Arc<Shared>,
+    connection: Box<dyn Connection>,
+    has_snapshot: watch::Sender<bool>,
+) {
     let io = Timed::new(connection, shared.config.write_timeout);
     let mut stopped = shared.stopped.subscribe();
-    let service = service_fn(|request| {
+    let service = service_fn(|request: Request<Incoming>| {
         let shared = Arc::clone(&shared);
+        let is_snapshot = request.uri().path().starts_with(snapshot::PATH);
+        has_snapshot.send_if_modified(|was| std::mem::replace(was, is_snapshot) != is_snapshot);
         async move { Ok::<_, Infallible>(answer(&shared, request).await) }
     });
     let serving = http1::Builder::new()
@@ -66,7 +99,8 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Page {
             }
             with_cluster_id(shared, raft_pages::message(shared, &head.headers, &mut body).await)
         }
-        "/raft/snapshot" => {
+        resume::PATH if method == Method::GET => raft_pages::snapshot_offset(shared, &head.headers),
+        snapshot::PATH | resume::PATH => {
             if method != Method::POST {
                 raft_pages::count_unknown_snapshot(shared);
                 return wrong_method(Some("POST"));

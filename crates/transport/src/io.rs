@@ -10,7 +10,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper::rt::ReadBufCursor;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Sleep;
 
 /// A connection to or from a peer, of whatever kind.
@@ -60,19 +61,9 @@ impl hyper::rt::Read for Timed {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        mut cursor: ReadBufCursor<'_>,
+        cursor: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut chunk = [std::mem::MaybeUninit::uninit(); 16 * 1024];
-        let len = chunk.len().min(cursor.remaining());
-        let mut buffer = ReadBuf::uninit(&mut chunk[..len]);
-        match Pin::new(&mut self.connection).poll_read(cx, &mut buffer) {
-            Poll::Ready(Ok(())) => {
-                cursor.put_slice(buffer.filled());
-                Poll::Ready(Ok(()))
-            }
-            Poll::Ready(Err(err)) => Poll::Ready(Err(err)),
-            Poll::Pending => Poll::Pending,
-        }
+        hyper::rt::Read::poll_read(Pin::new(&mut TokioIo::new(&mut self.connection)), cx, cursor)
     }
 }
 

@@ -18,7 +18,7 @@
 //! two members. A member that accepts no connections can still receive on the streams that it opens, and send through
 //! the pipeline.
 //!
-//! [`codec`] does no I/O.
+//! Snapshots travel on a second thread, `snapshots`, which has a lower priority. [`codec`] does no I/O.
 
 mod accept;
 mod body;
@@ -60,7 +60,7 @@ pub use io::Connection;
 pub use metrics::{Collectors, Metrics};
 pub use pipeline::PIPELINE_MESSAGES_MAX;
 pub use secure::{Tls, TlsError, TlsFiles, TlsVersion};
-pub use snapshot::{OutSnapshot, human_size};
+pub use snapshot::{OutSnapshot, SnapshotDb, human_size};
 pub use stream_writer::STREAM_MESSAGES_MAX;
 pub use transport::Transport;
 pub use url::PeerUrl;

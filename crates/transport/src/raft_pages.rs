@@ -17,6 +17,7 @@ use crate::incoming::read_body;
 use crate::response::{Early, Page, early, error, no_content, with_cluster_id, wrong_method};
 use crate::shared::{MessageOutcome, Shared};
 use crate::snapshot::receive;
+use crate::snapshot::resume::{self, Standing, Transfer};
 use crate::stream_writer::StreamType;
 
 /// Checks the version and the cluster of the sender. Remembers the URLs of a sender that is not known yet.
@@ -84,9 +85,26 @@ pub(crate) async fn snapshot(shared: &Arc<Shared>, headers: &HeaderMap, body: In
         count_unknown_snapshot(shared);
         return *page;
     }
-    match receive::receive(shared, body).await {
+    match receive::receive(shared, headers, body).await {
         Ok(()) => no_content(),
         Err(err) => error(err.status(), &err.to_string()),
+    }
+}
+
+/// `GET /raft/snapshot/resume`: where a transfer whose connection broke can continue.
+pub(crate) fn snapshot_offset(shared: &Arc<Shared>, headers: &HeaderMap) -> Page {
+    if let Err(page) = check(shared, headers) {
+        return *page;
+    }
+    let transfer = Transfer::from_headers(headers);
+    match transfer.map_or(Standing::Unknown, |transfer| shared.latest_transfer.standing(transfer)) {
+        Standing::Unknown => error(StatusCode::NOT_FOUND, "unknown transfer"),
+        Standing::Busy => error(StatusCode::CONFLICT, "the previous connection is still open"),
+        Standing::At(offset) => {
+            let mut page = no_content();
+            page.headers_mut().insert(resume::OFFSET, offset.into());
+            page
+        }
     }
 }
 

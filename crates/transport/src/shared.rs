@@ -16,6 +16,7 @@ use crate::hex;
 use crate::metrics::Metrics;
 use crate::peer::{Peer, Remote};
 use crate::snapshot::Store;
+use crate::snapshot::resume::Latest;
 use crate::url::PeerUrl;
 
 /// The pause before an event for which the owner had no room is offered again.
@@ -31,6 +32,9 @@ pub(crate) struct Shared {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) metrics: Metrics,
     pub(crate) handle: Handle,
+    /// The runtime of the thread `snapshots`.
+    pub(crate) snapshots: Handle,
+    pub(crate) latest_transfer: Latest,
     pub(crate) members: RwLock<Members>,
     /// Becomes true at the stop.
     pub(crate) stopped: watch::Sender<bool>,

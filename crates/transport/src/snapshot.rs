@@ -1,31 +1,30 @@
 //! Snapshots with their databases. The body of one request has the message and then the database file, which the
 //! receiver saves beside its own.
 
+mod progress;
 pub(crate) mod receive;
+pub(crate) mod resume;
+mod save;
 pub(crate) mod send;
+pub(crate) mod thread;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
 
-use bytes::Bytes;
 use prometheus::IntGauge;
 use raft::Message;
-use tokio::sync::mpsc;
 use tracing::info;
 use wal::snap::{DbFile, Snapshotter};
 
-pub use self::send::OutSnapshot;
-use crate::metrics::Metrics;
+pub use self::send::{OutSnapshot, SnapshotDb};
 
+pub(crate) const PATH: &str = "/raft/snapshot";
 /// How many parts of a database may wait for the socket or the disk.
 const PARTS_MAX: usize = 4;
-/// bbolt's magic number in a meta page, after the page's header.
-const DATABASE_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
-const DATABASE_HEAD: usize = 20;
 
 /// Stores the databases that are received.
 pub(crate) trait Store: Send + Sync {
-    fn create(&self, index: u64) -> Result<Box<dyn Incomplete>, wal::Error>;
+    /// Creates the file for the snapshot at `index`, unless there is no room for `bytes`.
+    fn create(&self, index: u64, bytes: u64) -> Result<Box<dyn Incomplete>, wal::Error>;
 }
 
 /// A database that is being received.
@@ -49,7 +48,8 @@ impl<D: platform::Disk> Folder<D> {
 }
 
 impl<D: platform::Disk> Store for Folder<D> {
-    fn create(&self, index: u64) -> Result<Box<dyn Incomplete>, wal::Error> {
+    fn create(&self, index: u64, bytes: u64) -> Result<Box<dyn Incomplete>, wal::Error> {
+        self.snapshotter.check_room(bytes)?;
         let unique = self.received.fetch_add(1, Ordering::Relaxed);
         Ok(Box::new(self.snapshotter.receive_db(index, unique)?))
     }
@@ -69,45 +69,6 @@ impl<D: platform::Disk> Incomplete for DbFile<D> {
     fn abort(self: Box<Self>) {
         Self::abort(*self);
     }
-}
-
-/// Writes parts until `None` marks the end. If the channel closes before that, the transfer was interrupted.
-fn write_parts(
-    store: &dyn Store,
-    metrics: &Metrics,
-    index: u64,
-    mut parts: mpsc::Receiver<Option<Bytes>>,
-) -> Result<u64, String> {
-    let begun = Instant::now();
-    let mut file = store.create(index).map_err(|err| err.to_string())?;
-    let mut head = Vec::new();
-    while let Some(part) = parts.blocking_recv() {
-        let Some(part) = part else {
-            if is_database(&head) {
-                let complete = Instant::now();
-                let bytes = file.finish().map_err(|err| err.to_string())?;
-                let (saving, syncing) = (begun.elapsed(), complete.elapsed());
-                metrics.snap_db_fsync_duration_seconds.observe(syncing.as_secs_f64());
-                metrics.snap_db_save_total_duration_seconds.observe(saving.as_secs_f64());
-                return Ok(bytes);
-            }
-            file.abort();
-            return Err("invalid database".to_owned());
-        };
-        head.extend(part.iter().take(DATABASE_HEAD - head.len()));
-        if let Err(err) = file.write(&part) {
-            file.abort();
-            return Err(err.to_string());
-        }
-    }
-    file.abort();
-    Err("unexpected EOF".to_owned())
-}
-
-/// Whether the first bytes of a file are those of a database, whose first page is a meta page. DIFF(etcd): etcd accepts
-/// any file, and stops when it can't open it.
-fn is_database(head: &[u8]) -> bool {
-    head.get(DATABASE_HEAD - DATABASE_MAGIC.len()..) == Some(DATABASE_MAGIC.as_slice())
 }
 
 /// Counts a transfer until it ends, even if its task is aborted.

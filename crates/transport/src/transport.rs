@@ -23,12 +23,15 @@ use crate::io::Connection;
 use crate::metrics::Metrics;
 use crate::peer::Peer;
 use crate::shared::{Members, Shared};
-use crate::snapshot::{Folder, OutSnapshot, send};
+use crate::snapshot::resume::Latest;
+use crate::snapshot::send::{self, Outgoing};
+use crate::snapshot::thread::SnapshotThread;
+use crate::snapshot::{Folder, OutSnapshot, SnapshotDb};
 use crate::url::PeerUrl;
 
 /// How long connections have to send what is queued when the transport stops.
 const STOP_TIMEOUT: Duration = Duration::from_millis(200);
-/// The most threads for work that blocks: reading and writing databases, and looking up host names.
+/// The most threads for work that blocks, like looking up host names.
 const BLOCKING_THREADS: usize = 64;
 
 /// Exchanges messages and snapshots with the other members, on a thread of its own. Stops when it is dropped.
@@ -56,12 +59,15 @@ impl Transport {
             .max_blocking_threads(BLOCKING_THREADS)
             .thread_name("peer-disk")
             .build()?;
+        let snapshots = SnapshotThread::start()?;
         let shared = Arc::new(Shared {
             config,
             owner,
             store: Arc::new(Folder::new(snapshotter)),
             metrics,
             handle: runtime.handle().clone(),
+            snapshots: snapshots.handle().clone(),
+            latest_transfer: Latest::default(),
             members: RwLock::new(Members::default()),
             stopped: watch::Sender::new(false),
         });
@@ -73,7 +79,9 @@ impl Transport {
                 let _ = stopped.wait_for(|stopped| *stopped).await;
                 let _ = tokio::time::timeout(STOP_TIMEOUT, ended.recv()).await;
             });
-            // Does not wait for threads that read or write databases, because they may be waiting for a disk.
+            // A connection on that thread may still use the timers of this one.
+            snapshots.stop();
+            // Does not wait for threads that block, because they may be waiting for a disk.
             runtime.shutdown_background();
         })?;
         Ok(Self { shared, served: Some(served), thread: Some(thread) })
@@ -103,13 +111,30 @@ impl Transport {
 
     /// Sends a snapshot with its database. [`Event::Snapshot`] reports the result.
     pub fn send_snapshot(&self, snapshot: OutSnapshot) {
+        self.start_sending(snapshot.into());
+    }
+
+    /// Like [`Transport::send_snapshot`], but after a broken connection the transfer continues where it stopped, if the
+    /// receiver supports that. `message` is the `MsgSnap`.
+    pub fn send_resumable_snapshot(&self, message: Message, db: impl SnapshotDb) {
+        self.start_sending(Outgoing::resumable(message, Box::new(db)));
+    }
+
+    fn start_sending(&self, snapshot: Outgoing) {
         let to = snapshot.message.to;
         let Some(peer) = self.shared.peer(to) else {
             self.shared.report(Event::Snapshot { to, status: SnapshotStatus::Failure });
             return;
         };
-        let task = self.shared.handle.spawn(send::send(Arc::clone(&peer), snapshot));
+        let task = self.shared.snapshots.spawn(send::send(Arc::clone(&peer), snapshot));
         peer.own(task.abort_handle());
+        let shared = Arc::clone(&self.shared);
+        self.shared.handle.spawn(async move {
+            // The task is aborted if the peer is removed. The owner needs a result then too, because it keeps its log
+            // while a snapshot is on its way.
+            let status = task.await.unwrap_or(SnapshotStatus::Failure);
+            shared.report(Event::Snapshot { to, status });
+        });
     }
 
     /// Serves a connection that was accepted on the peer port. `guard` is dropped when the connection ends.

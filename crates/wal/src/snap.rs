@@ -18,6 +18,9 @@ const SNAP_MODE: u32 = 0o644;
 const DB_MODE: u32 = 0o600;
 /// Largest snapshot file that is read. A real one holds the membership, which takes kilobytes.
 const SNAP_BYTES_MAX: u64 = 512 << 20;
+/// A database that is being received is synced whenever it has grown by this much. The log's syncs wait behind those of
+/// other files on the same disk, so these must be short.
+const SYNC_BYTES: u64 = 1 << 20;
 
 /// The directory `member/snap`.
 #[derive(Clone, Debug)]
@@ -176,6 +179,18 @@ impl<D: Disk> Snapshotter<D> {
         if exists { Ok(path) } else { Err(Error::NoDbSnapshot) }
     }
 
+    /// Checks that a database of `bytes` fits on the disk, if the file system tells.
+    ///
+    /// # Errors
+    /// Of the kind [`io::ErrorKind::StorageFull`] if it does not fit.
+    pub fn check_room(&self, bytes: u64) -> Result<(), Error> {
+        let Some(free) = self.disk.free_bytes(&self.dir).filter(|free| *free < bytes) else {
+            return Ok(());
+        };
+        let why = format!("the database has {bytes} bytes, but only {free} are free");
+        Err(io::Error::new(io::ErrorKind::StorageFull, why)).context("write", &self.dir)
+    }
+
     /// Begins to receive the database of the snapshot at `index`. `unique` distinguishes transfers
     /// that run at the same time.
     ///
@@ -195,7 +210,11 @@ impl<D: Disk> DbFile<D> {
     /// If the disk fails; the caller then has to call [`abort`](Self::abort).
     pub fn write(&mut self, part: &[u8]) -> Result<(), Error> {
         self.file.write_all_at(part, self.len).context("write", &self.tmp)?;
+        let step = self.len / SYNC_BYTES;
         self.len += part.len() as u64;
+        if self.len / SYNC_BYTES > step {
+            self.file.sync_data().context("sync", &self.tmp)?;
+        }
         Ok(())
     }
 

@@ -1,10 +1,10 @@
 //! Sends snapshots with the database as it was when they were made.
 
-use std::io::{self, Read};
+use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
-use transport::{OutSnapshot, Transport};
+use transport::{SnapshotDb, Transport};
 
 /// Sends a snapshot's message and the database that belongs to it.
 pub(crate) fn send(
@@ -13,20 +13,13 @@ pub(crate) fn send(
     message: raft::Message,
     view: apply::SnapshotView,
 ) {
-    let db_bytes = view.tx.size();
-    let db = Box::new(Database {
-        tx: view.tx,
-        offset: 0,
-        metrics: Arc::clone(metrics),
-        opened: Instant::now(),
-    });
-    transport.send_snapshot(OutSnapshot { message, db, db_bytes });
+    let db = Database { tx: view.tx, metrics: Arc::clone(metrics), opened: Instant::now() };
+    transport.send_resumable_snapshot(message, db);
 }
 
-/// The whole file of a database as a transaction sees it, for reading from its first byte to its last.
+/// The whole file of a database as a transaction sees it.
 struct Database {
     tx: Arc<bolt::ReadTx>,
-    offset: u64,
     metrics: Arc<rpc::Metrics>,
     opened: Instant,
 }
@@ -39,10 +32,12 @@ impl Drop for Database {
     }
 }
 
-impl Read for Database {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let read = self.tx.read_copy_at(self.offset, into).map_err(io::Error::other)?;
-        self.offset += read as u64;
-        Ok(read)
+impl SnapshotDb for Database {
+    fn size(&self) -> u64 {
+        self.tx.size()
+    }
+
+    fn read_at(&mut self, into: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.tx.read_copy_at(offset, into).map_err(io::Error::other)
     }
 }

@@ -2,20 +2,23 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use hyper::body::Incoming;
 use raft::{Message, MessageType};
-use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
-use super::{InFlight, PARTS_MAX, human_size, index_of, write_parts};
+use super::save::{Announced, SaveError, save};
+use super::{InFlight, human_size, index_of};
 use crate::codec::{CodecError, MessageDecoder};
 use crate::hex;
 use crate::incoming::InBody;
 use crate::shared::{MessageOutcome, Refused, Shared};
+
+/// How long the answer is delayed if the disk is full, because the leader sends the next snapshot at once.
+const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 
 /// Why a received snapshot is refused, with etcd's text.
 #[derive(Debug, thiserror::Error)]
@@ -25,7 +28,7 @@ pub(crate) enum ReceiveError {
     #[error("wrong raft message type")]
     WrongType,
     #[error("failed to save KV snapshot ({0})")]
-    Save(String),
+    Save(SaveError),
     #[error("failed to process raft message ({0})")]
     Refused(Refused),
     #[error("failed to process raft message (receiving buffer is full)")]
@@ -56,7 +59,11 @@ impl ReceiveError {
 }
 
 /// Receives a snapshot: saves the database, and then passes the message to raft.
-pub(crate) async fn receive(shared: &Arc<Shared>, mut body: Incoming) -> Result<(), ReceiveError> {
+pub(crate) async fn receive(
+    shared: &Arc<Shared>,
+    headers: &HeaderMap,
+    mut body: Incoming,
+) -> Result<(), ReceiveError> {
     let begun = Instant::now();
     let metrics = &shared.metrics;
     let mut body = InBody::new(&mut body, shared.config.read_timeouts());
@@ -104,7 +111,7 @@ pub(crate) async fn receive(shared: &Arc<Shared>, mut body: Incoming) -> Result<
     );
     let in_flight =
         InFlight::new(metrics.snapshot_receive_inflights_total.with_label_values(&[&from]));
-    let saved = save(shared, index, rest, &mut body).await;
+    let saved = save(shared, Announced::new(&message, headers), rest, &mut body).await;
     drop(in_flight);
     let bytes = match saved {
         Ok(bytes) => bytes,
@@ -113,10 +120,13 @@ pub(crate) async fn receive(shared: &Arc<Shared>, mut body: Incoming) -> Result<
                 "local-member-id" = hex(shared.config.id),
                 "remote-snapshot-sender-id" = sender,
                 "incoming-snapshot-index" = index,
-                error = err,
+                error = %err,
                 "failed to save incoming database snapshot"
             );
             fail();
+            if matches!(err, SaveError::DiskFull(_)) {
+                tokio::time::sleep(DISK_FULL_PAUSE).await;
+            }
             return Err(ReceiveError::Save(err));
         }
     };
@@ -159,42 +169,5 @@ async fn read_message(body: &mut InBody<'_>) -> Result<(Message, Bytes), DecodeE
             return Err(if is_between { DecodeError::Eof } else { DecodeError::UnexpectedEof });
         };
         decoder.push(&part);
-    }
-}
-
-/// Saves the rest of the body in the store; returns the number of bytes. The error is a text for people.
-async fn save(
-    shared: &Arc<Shared>,
-    index: u64,
-    mut part: Bytes,
-    body: &mut InBody<'_>,
-) -> Result<u64, String> {
-    let (parts, received) = mpsc::channel(PARTS_MAX);
-    let (done, result) = oneshot::channel();
-    let (store, metrics) = (Arc::clone(&shared.store), shared.metrics.clone());
-    tokio::task::spawn_blocking(move || {
-        // The receiver is gone if the connection was lost. The file is complete or removed in that case too.
-        let _ = done.send(write_parts(&*store, &metrics, index, received));
-    });
-    let broken = loop {
-        // Sending fails if the disk has failed; `result` has the error.
-        if !part.is_empty() && parts.send(Some(part)).await.is_err() {
-            break None;
-        }
-        match body.next().await {
-            Ok(Some(next)) => part = next,
-            Ok(None) => {
-                let _ = parts.send(None).await;
-                break None;
-            }
-            Err(err) => break Some(err),
-        }
-    };
-    drop(parts);
-    match result.await {
-        _ if broken.is_some() => Err(broken.map_or_else(String::new, |err| err.to_string())),
-        Ok(Ok(bytes)) => Ok(bytes),
-        Ok(Err(err)) => Err(err),
-        Err(_) => Err("stopped".to_owned()),
     }
 }

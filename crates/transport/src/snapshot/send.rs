@@ -9,7 +9,9 @@ use raft::{Message, SnapshotStatus};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
-use super::{InFlight, PARTS_MAX, human_size, index_of};
+use super::progress::Progress;
+use super::resume::{self, Transfer};
+use super::{InFlight, PARTS_MAX, PATH, human_size, index_of};
 use crate::body::OutBody;
 use crate::client::ClientConnection;
 use crate::codec::MessageEncoder;
@@ -20,9 +22,10 @@ use crate::incoming::read_answer;
 use crate::peer::Peer;
 use crate::pipeline::{PostError, check_answer, post_request};
 use crate::status::Failure;
+use crate::url::PeerUrl;
 
 /// The size of the parts in which a database is read.
-const PART_BYTES: usize = 128 << 10;
+const PART_BYTES: usize = 256 << 10;
 /// How long the receiver may read nothing before the transfer is given up. etcd waits forever.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -42,8 +45,85 @@ impl std::fmt::Debug for OutSnapshot {
     }
 }
 
-/// Sends a snapshot, and reports the result to the owner.
-pub(crate) async fn send(peer: Arc<Peer>, snapshot: OutSnapshot) {
+/// The database of a snapshot that can be read from any position, so that a transfer can be resumed.
+pub trait SnapshotDb: Send + 'static {
+    /// The size in bytes.
+    fn size(&self) -> u64;
+
+    /// Reads at `offset`, on a thread that may block; returns how many bytes, 0 only at the end. All calls must read the
+    /// same state of the database.
+    ///
+    /// # Errors
+    /// If the disk fails; the snapshot is then given up.
+    fn read_at(&mut self, into: &mut [u8], offset: u64) -> io::Result<usize>;
+}
+
+/// A snapshot that is being sent.
+pub(crate) struct Outgoing {
+    pub(crate) message: Message,
+    db_bytes: u64,
+    db: Source,
+}
+
+enum Source {
+    Once(Box<dyn Read + Send>),
+    Resumable(Box<dyn SnapshotDb>, Transfer),
+}
+
+impl From<OutSnapshot> for Outgoing {
+    fn from(OutSnapshot { message, db, db_bytes }: OutSnapshot) -> Self {
+        Self { message, db_bytes, db: Source::Once(db) }
+    }
+}
+
+impl Outgoing {
+    pub(crate) fn resumable(message: Message, db: Box<dyn SnapshotDb>) -> Self {
+        let db_bytes = db.size();
+        Self { message, db_bytes, db: Source::Resumable(db, Transfer::new(db_bytes)) }
+    }
+
+    fn transfer(&self) -> Option<Transfer> {
+        match self.db {
+            Source::Once(_) => None,
+            Source::Resumable(_, transfer) => Some(transfer),
+        }
+    }
+
+    /// Passes on the message and then the database from `offset` on, until its end or until the channel is closed. Returns
+    /// the snapshot for another attempt, unless it can't be read.
+    fn read_parts(
+        mut self,
+        mut offset: u64,
+        parts: &mpsc::Sender<io::Result<Bytes>>,
+    ) -> Option<Self> {
+        let mut progress = Progress::new("sending", self.message.to, Some(self.db_bytes), offset);
+        let mut part = Vec::new();
+        MessageEncoder::encode(&self.message, &mut part);
+        while !part.is_empty() && parts.blocking_send(Ok(part.into())).is_ok() {
+            progress.update(offset);
+            part = self.read_part(offset).map_err(|err| parts.blocking_send(Err(err))).ok()?;
+            offset += part.len() as u64;
+        }
+        Some(self)
+    }
+
+    fn read_part(&mut self, offset: u64) -> io::Result<Vec<u8>> {
+        let mut part = vec![0; PART_BYTES];
+        loop {
+            let read = match &mut self.db {
+                Source::Once(db) => db.read(&mut part),
+                Source::Resumable(db, _) => db.read_at(&mut part, offset),
+            };
+            if !read.as_ref().is_err_and(|err| err.kind() == io::ErrorKind::Interrupted) {
+                part.truncate(read?);
+                return Ok(part);
+            }
+        }
+    }
+}
+
+/// Sends a snapshot, and returns whether the receiver has it.
+pub(crate) async fn send(peer: Arc<Peer>, snapshot: Outgoing) -> SnapshotStatus {
     let begun = Instant::now();
     let index = index_of(&snapshot.message);
     let to = hex(peer.id);
@@ -58,9 +138,9 @@ pub(crate) async fn send(peer: Arc<Peer>, snapshot: OutSnapshot) {
     );
     let metrics = peer.metrics().clone();
     let in_flight = InFlight::new(metrics.snapshot_send_inflights_total.with_label_values(&[&to]));
-    let result = post(&peer, snapshot).await;
+    let result = post_and_resume(&peer, snapshot).await;
     drop(in_flight);
-    let status = match &result {
+    match &result {
         Ok(()) => {
             peer.status.activate();
             info!(
@@ -96,53 +176,63 @@ pub(crate) async fn send(peer: Arc<Peer>, snapshot: OutSnapshot) {
             metrics.snapshot_send_failures.with_label_values(&[&to]).inc();
             SnapshotStatus::Failure
         }
-    };
-    peer.shared().report(Event::Snapshot { to: peer.id, status });
+    }
 }
 
-async fn post(peer: &Peer, snapshot: OutSnapshot) -> Result<(), PostError> {
-    let url = peer.picker.pick();
-    let config = peer.config();
-    let result = async {
-        let (sender, parts) = mpsc::channel(PARTS_MAX);
-        tokio::task::spawn_blocking(move || read_parts(snapshot, &sender));
-        let body = OutBody::Parts(parts);
-        let request = post_request(config, "/raft/snapshot", "application/octet-stream", body)?;
-        let mut connection =
-            ClientConnection::open(&url, config.tls.as_ref(), config.dial_timeout, WRITE_TIMEOUT)
-                .await?;
-        let (head, mut body) = connection.send(request).await?.into_parts();
-        let text = read_answer(&mut body, config).await?;
-        check_answer(config, peer.id, &url, "/raft/snapshot", head.status, &head.headers, &text)
-    }
-    .await;
-    if result.is_err() {
-        peer.picker.unreachable(&url);
-    }
-    result
-}
-
-/// Reads the database until its end, or until the other end of the channel is closed.
-fn read_parts(snapshot: OutSnapshot, parts: &mpsc::Sender<io::Result<Bytes>>) {
-    let OutSnapshot { message, mut db, .. } = snapshot;
-    let mut head = Vec::new();
-    MessageEncoder::encode(&message, &mut head);
-    if parts.blocking_send(Ok(head.into())).is_err() {
-        return;
-    }
+/// Posts the snapshot, and after each broken connection the rest of it, for as long as that makes progress.
+async fn post_and_resume(peer: &Peer, mut snapshot: Outgoing) -> Result<(), PostError> {
+    let transfer = snapshot.transfer();
+    let (mut offset, mut stuck_since) = (None, None);
     loop {
-        let mut part = vec![0; PART_BYTES];
-        let sent = match db.read(&mut part) {
-            Ok(0) => return,
-            Ok(len) => {
-                part.truncate(len);
-                parts.blocking_send(Ok(part.into()))
-            }
-            Err(err) if err.kind() == io::ErrorKind::Interrupted => continue,
-            Err(err) => parts.blocking_send(Err(err)),
+        let (sender, parts) = mpsc::channel(PARTS_MAX);
+        let reading =
+            tokio::task::spawn_blocking(move || snapshot.read_parts(offset.unwrap_or(0), &sender));
+        let url = peer.picker.pick();
+        let Err(err) = post(peer, &url, transfer, offset, OutBody::Parts(parts)).await else {
+            return Ok(());
         };
-        if sent.is_err() {
-            return;
+        peer.picker.unreachable(&url);
+        let may_have_part = match err {
+            PostError::Refused(_) => false,
+            PostError::Unsent(_) => offset.is_some(),
+            // A proxy reports a broken connection with a status, and so does a receiver that has waited too long.
+            PostError::Io(_) | PostError::Status { .. } => true,
+        };
+        let Some(transfer) = transfer.filter(|_| may_have_part) else { return Err(err) };
+        let Ok(Some(readable)) = reading.await else { return Err(err) };
+        let since = *stuck_since.get_or_insert_with(Instant::now);
+        let Some(next) = resume::find_offset(peer, transfer, since).await else { return Err(err) };
+        if Some(next) > offset {
+            stuck_since = None;
         }
+        (snapshot, offset) = (readable, Some(next));
+        info!(
+            "snapshot-index" = index_of(&snapshot.message),
+            "remote-peer-id" = hex(peer.id),
+            offset = next,
+            error = %err,
+            "resuming database snapshot"
+        );
     }
+}
+
+/// Makes one request. `offset` is set if it resumes the transfer.
+async fn post(
+    peer: &Peer,
+    url: &PeerUrl,
+    transfer: Option<Transfer>,
+    offset: Option<u64>,
+    body: OutBody,
+) -> Result<(), PostError> {
+    let config = peer.config();
+    let path = if offset.is_some() { resume::PATH } else { PATH };
+    let mut request = post_request(config, path, "application/octet-stream", body)?;
+    request.headers_mut().extend(transfer.into_iter().flat_map(Transfer::headers));
+    request.headers_mut().extend(offset.map(|offset| (resume::OFFSET, offset.into())));
+    let opening =
+        ClientConnection::open(url, config.tls.as_ref(), config.dial_timeout, WRITE_TIMEOUT);
+    let mut connection = opening.await.map_err(PostError::Unsent)?;
+    let (head, mut body) = connection.send(request).await?.into_parts();
+    let text = read_answer(&mut body, config).await?;
+    check_answer(config, peer.id, url, path, head.status, &head.headers, &text)
 }

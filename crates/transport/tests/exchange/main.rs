@@ -2,6 +2,7 @@
 
 mod node;
 mod requests;
+mod resume;
 mod slow;
 
 use std::io::{Read, Write};

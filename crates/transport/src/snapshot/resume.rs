@@ -1,0 +1,160 @@
+//! Resumes a transfer whose connection broke. DIFF(etcd): etcd starts again from the first byte.
+//!
+//! ```text
+//! POST /raft/snapshot          id, size           the message and the database, as etcd expects them; the connection breaks
+//! GET  /raft/snapshot/resume   id, size           the answer has the offset: how many bytes the receiver has
+//! POST /raft/snapshot/resume   id, size, offset   the message and the rest of the database
+//! ```
+//!
+//! Id, size and offset are headers, which etcd ignores. It answers the second request with 404, and the sender gives up. The
+//! sender draws a new id for each snapshot, and keeps the same state of the database open until the transfer ends. The
+//! receiver continues a file only if id, size, offset and message all match, so it never joins two snapshots.
+
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::time::{Duration, Instant};
+
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use parking_lot::Mutex;
+
+use super::save::Partial;
+use crate::client::Call;
+use crate::headers;
+use crate::peer::Peer;
+use crate::url::PeerUrl;
+
+pub(crate) const PATH: &str = "/raft/snapshot/resume";
+const ID: HeaderName = HeaderName::from_static("x-snapshot-id");
+const SIZE: HeaderName = HeaderName::from_static("x-snapshot-size");
+pub(crate) const OFFSET: HeaderName = HeaderName::from_static("x-snapshot-offset");
+
+/// How long the sender tries to resume without getting further. The leader can't shorten its log meanwhile.
+const RETRY_TIME: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the receiver keeps a partial file. The sender may notice a broken connection much later than the receiver.
+pub(super) const KEEP_TIME: Duration = Duration::from_secs(120);
+
+/// Identifies the sending of one snapshot, over any number of connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Transfer {
+    id: u64,
+    /// The size of the database in bytes.
+    pub(super) size: u64,
+}
+
+/// What the receiver has of a transfer.
+pub(crate) enum Standing {
+    Unknown,
+    /// It has not noticed yet that the connection broke.
+    Busy,
+    /// It has this many bytes.
+    At(u64),
+}
+
+/// The transfer that the receiver began last. No other can be resumed, so at most one partial file waits on the disk.
+/// Files that the methods return are the caller's to continue or to remove.
+#[derive(Default)]
+pub(crate) struct Latest(Mutex<Slot>);
+
+#[derive(Default)]
+struct Slot {
+    transfer: Option<Transfer>,
+    /// The file of `transfer` while it has no connection, and since when.
+    parked: Option<(Partial, Instant)>,
+}
+
+impl Transfer {
+    pub(super) fn new(size: u64) -> Self {
+        // Each `RandomState` has other keys, which begin with random numbers from the system.
+        Self { id: RandomState::new().hash_one(size), size }
+    }
+
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
+        Some(Self { id: number(headers, &ID)?, size: number(headers, &SIZE)? })
+    }
+
+    pub(super) fn headers(self) -> [(HeaderName, HeaderValue); 2] {
+        [(ID, self.id.into()), (SIZE, self.size.into())]
+    }
+}
+
+pub(super) fn number(headers: &HeaderMap, name: &HeaderName) -> Option<u64> {
+    headers::text(headers, name).parse().ok()
+}
+
+impl Latest {
+    /// Notes a new transfer; `None` if it can't be resumed. Returns the file of the previous one.
+    pub(super) fn begin(&self, transfer: Option<Transfer>) -> Option<Partial> {
+        let before = std::mem::replace(&mut *self.0.lock(), Slot { transfer, parked: None });
+        before.parked.map(|(partial, _)| partial)
+    }
+
+    /// Notes that a transfer has succeeded, or has failed for good.
+    pub(super) fn end(&self, transfer: Option<Transfer>) {
+        self.0.lock().transfer.take_if(|latest| Some(*latest) == transfer);
+    }
+
+    /// Keeps the file of a transfer whose connection broke, or returns it if the transfer can't be resumed.
+    pub(super) fn park(&self, transfer: Option<Transfer>, partial: Partial) -> Option<Partial> {
+        let mut slot = self.0.lock();
+        if transfer.is_none() || slot.transfer != transfer || slot.parked.is_some() {
+            return Some(partial);
+        }
+        slot.parked = Some((partial, Instant::now()));
+        None
+    }
+
+    /// Takes the parked file if `is_wanted` says so, given the file and how long it has waited.
+    pub(super) fn take_if(
+        &self,
+        is_wanted: impl FnOnce(&Partial, Duration) -> bool,
+    ) -> Option<Partial> {
+        let taken =
+            self.0.lock().parked.take_if(|(partial, since)| is_wanted(partial, since.elapsed()));
+        taken.map(|(partial, _)| partial)
+    }
+
+    pub(crate) fn standing(&self, transfer: Transfer) -> Standing {
+        let slot = self.0.lock();
+        match &slot.parked {
+            _ if slot.transfer != Some(transfer) => Standing::Unknown,
+            Some((partial, _)) => Standing::At(partial.len()),
+            None => Standing::Busy,
+        }
+    }
+}
+
+/// Asks the receiver where to continue, until it answers. `None` if the transfer can't be resumed.
+pub(super) async fn find_offset(
+    peer: &Peer,
+    transfer: Transfer,
+    stuck_since: Instant,
+) -> Option<u64> {
+    while stuck_since.elapsed() < RETRY_TIME {
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        let url = peer.picker.pick();
+        match ask(peer, url.clone(), transfer).await {
+            Ok(Standing::At(offset)) => return (offset <= transfer.size).then_some(offset),
+            Ok(Standing::Unknown) => return None,
+            Ok(Standing::Busy) => {}
+            // The receiver's process has ended, and its next start removes the partial file.
+            Err(err) if err.kind() == io::ErrorKind::ConnectionRefused => return None,
+            Err(_) => peer.picker.unreachable(&url),
+        }
+    }
+    None
+}
+
+async fn ask(peer: &Peer, url: PeerUrl, transfer: Transfer) -> io::Result<Standing> {
+    let config = peer.config();
+    let mut all = HeaderMap::from_iter(transfer.headers());
+    headers::identify(config, &mut all);
+    let mut call = Call::get(url, PATH, config.dial_timeout).with_tls(config.tls.as_ref());
+    call.headers.extend(all.iter().map(|(name, value)| (name.clone(), value.clone())));
+    let answer = call.send().await?;
+    Ok(match number(&answer.headers, &OFFSET) {
+        Some(offset) => Standing::At(offset),
+        None if answer.status == StatusCode::CONFLICT => Standing::Busy,
+        None => Standing::Unknown,
+    })
+}
