@@ -12,7 +12,7 @@ const RANKS: &[&[&str]] = &[
     &["apply"],
     &["replica"],
     &["client", "rpc", "sim", "transport"],
-    &["server"],
+    &["backup", "server"],
     &["proxy"],
     &["benchmark", "etcd", "etcdctl", "etcdutl", "raftexample"],
     &["harness"],
