@@ -1,1 +1,44 @@
-//! Point-in-time backups of a cluster.
+//! Point-in-time backups: follows a cluster as a client, keeps every revision with its time, and rebuilds the database
+//! at any of them. `etcdutl backup` is the command line, and `docs/backup.md` describes the format.
+//!
+//! A [`Store`] holds *timelines*. A [`Timeline`] is an unbroken run of revisions of one cluster. It consists of *bases*,
+//! which are snapshots, and *segments*, which hold consecutive revisions. [`follow()`] writes them. A reader loads the
+//! [`Catalog`], turns a [`Point`] into a [`Target`] with [`resolve()`], and passes that to [`rebuild()`] or [`keys_at`].
+//! [`Revisions`] reads the history, [`verify()`] checks it, and [`prune()`] thins it out.
+//!
+//! Bases and segments never change, and segments may overlap. So a write that is repeated, or arrives late, does no harm,
+//! and the store needs neither locks nor conditional writes.
+
+mod base;
+mod catalog;
+mod error;
+mod follow;
+mod format;
+mod keys;
+mod name;
+mod point;
+mod progress;
+mod prune;
+mod rebuild;
+mod resolve;
+mod revisions;
+mod store;
+mod time;
+mod timeline;
+mod verify;
+
+pub use catalog::Catalog;
+pub use error::{Error, Result};
+pub use follow::{FollowOptions, follow};
+pub use format::{Base, Change, Mark, Revision};
+pub use keys::{KeyFilter, keys_at};
+pub use name::TimelineId;
+pub use point::Point;
+pub use prune::{Pruned, Retention, prune};
+pub use rebuild::rebuild;
+pub use resolve::{Target, resolve};
+pub use revisions::Revisions;
+pub use store::{Store, StoreOptions};
+pub use time::{Nanos, format_time, now, parse_age};
+pub use timeline::Timeline;
+pub use verify::verify;

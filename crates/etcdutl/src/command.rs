@@ -1,5 +1,6 @@
 //! The commands. Each takes the flags and arguments of its command line.
 
+pub(crate) mod backup;
 pub(crate) mod bbolt;
 pub(crate) mod defrag;
 pub(crate) mod dump_db;

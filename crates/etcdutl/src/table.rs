@@ -1,5 +1,6 @@
 //! The commands and flags, with etcd's names, defaults and help texts.
 
+mod backup;
 mod inspection;
 
 use cobra::{Arguments, Command, Flag, Input, Kind, Program};
@@ -40,6 +41,8 @@ const COMMANDS: &[Command<Action>] = &[
     leaf("version", "Prints the version of etcdutl", command::version),
     Command::completion(Action::Plain(command::completion)),
     leaf("migrate", "Migrates schema of etcd data dir files to make them compatible with different etcd version", migrate::run).flags(MIGRATE),
+    // DIFF(etcd): etcd has no point-in-time backups.
+    Command { extra: true, ..backup::BACKUP },
     // DIFF(etcd): these are separate programs in etcd.
     Command { extra: true, ..inspection::BBOLT },
     Command { extra: true, ..inspection::DUMP_DB },
@@ -71,15 +74,30 @@ const MIGRATE: &[Flag] = &[
 
 #[rustfmt::skip]
 const RESTORE: &[Flag] = &[
-    Flag::directory("data-dir", "Path to the output data directory"),
-    Flag::directory("wal-dir", "Path to the WAL directory (use --data-dir if none given)"),
-    Flag::new("initial-cluster", Kind::Text, "default=http://localhost:2380", "Initial cluster configuration for restore bootstrap"),
-    Flag::new("initial-cluster-token", Kind::Text, "etcd-cluster", "Initial cluster token for the etcd cluster during restore bootstrap"),
-    Flag::new("initial-advertise-peer-urls", Kind::Text, "http://localhost:2380", "List of this member's peer URLs to advertise to the rest of the cluster"),
-    Flag::new("name", Kind::Text, "default", "Human-readable name for this member"),
+    member::DATA_DIR,
+    member::WAL_DIR,
+    member::CLUSTER,
+    member::TOKEN,
+    member::PEER_URLS,
+    member::NAME,
     Flag::switch("skip-hash-check", "Ignore snapshot integrity hash value (required if copied from data directory)"),
     // DIFF(etcd): this flag is only logged. The database maps no more than it needs if address space is short.
     Flag::new("initial-memory-map-size", Kind::Uint, "10737418240", "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0"),
-    Flag::new("bump-revision", Kind::Uint, "0", "How much to increase the latest revision after restore"),
-    Flag::switch("mark-compacted", "Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, disallowed otherwise)"),
+    member::BUMP,
+    member::MARK_COMPACTED,
 ];
+
+/// The flags that describe a restored member, in `snapshot restore` and `backup restore`.
+#[rustfmt::skip]
+mod member {
+    use cobra::{Flag, Kind};
+
+    pub(super) const DATA_DIR: Flag = Flag::directory("data-dir", "Path to the output data directory");
+    pub(super) const WAL_DIR: Flag = Flag::directory("wal-dir", "Path to the WAL directory (use --data-dir if none given)");
+    pub(super) const CLUSTER: Flag = Flag::new("initial-cluster", Kind::Text, "default=http://localhost:2380", "Initial cluster configuration for restore bootstrap");
+    pub(super) const TOKEN: Flag = Flag::new("initial-cluster-token", Kind::Text, "etcd-cluster", "Initial cluster token for the etcd cluster during restore bootstrap");
+    pub(super) const PEER_URLS: Flag = Flag::new("initial-advertise-peer-urls", Kind::Text, "http://localhost:2380", "List of this member's peer URLs to advertise to the rest of the cluster");
+    pub(super) const NAME: Flag = Flag::new("name", Kind::Text, "default", "Human-readable name for this member");
+    pub(super) const BUMP: Flag = Flag::new("bump-revision", Kind::Uint, "0", "How much to increase the latest revision after restore");
+    pub(super) const MARK_COMPACTED: Flag = Flag::switch("mark-compacted", "Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, disallowed otherwise)");
+}

@@ -6,6 +6,7 @@
 mod destination;
 
 use std::net::ToSocketAddrs;
+use std::path::Path;
 
 use backend::Reader;
 use cluster::{Cluster, InitialCluster, Member, Names, Version};
@@ -17,9 +18,9 @@ use raft::{
 use wal::snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 
-use crate::backup::Backup;
 use crate::database::{self, Database, LockTimeout};
 use crate::failure::{Failure, Result};
+use crate::snapshot_file::Backup;
 use crate::{log, progress};
 use destination::Destination;
 
@@ -28,12 +29,8 @@ const TERM: u64 = 1;
 
 pub(crate) fn run(input: &Input) -> Result {
     let path = super::file_argument(input, "snapshot restore")?;
-    let bump = input.uint("bump-revision");
-    if (bump > 0) != input.bool("mark-compacted") {
-        return Err(Failure::arguments("--mark-compacted required if --revision-bump > 0"));
-    }
-    let cluster = new_cluster(input)?;
-    let mut destination = Destination::of(input)?;
+    let restore = Restore::of(input)?;
+    let destination = &restore.destination;
     let fields = [
         ("path", path.to_string_lossy().into()),
         ("wal-dir", destination.wal_dir.to_string_lossy().into()),
@@ -42,26 +39,50 @@ pub(crate) fn run(input: &Input) -> Result {
         ("initial-memory-map-size", input.uint("initial-memory-map-size").into()),
     ];
     log::info("restoring snapshot", &fields);
-    let timeout = LockTimeout::of(input);
-    let backup = Backup::open(path, input.bool("skip-hash-check"), timeout)?;
-    refuse_newer_release(&backup)?;
-
-    destination.create()?;
-    let db_path = database::db_path(&destination.data_dir);
-    backup.copy_to(&db_path)?;
-    let mut database = Database::open(&db_path, timeout)?;
-    if bump > 0 {
-        bump_revision(&mut database, bump)?;
-    }
-    cluster.replace_members(&mut database.backend)?;
-    database.backend.set_consistent_index(last_index(&cluster), TERM);
-    database.commit()?;
-    // The log comes last: a member refuses a database without one, so it never serves a restore that was killed.
-    write_log(&cluster, &destination)?;
-    destination.keep();
-    cluster.members().for_each(|member| log_member(&cluster, member));
+    let backup = Backup::open(path, input.bool("skip-hash-check"), restore.timeout)?;
+    refuse_newer_release(&Reader::of_file(backup.database.clone()))?;
+    restore.write(|db_path| backup.copy_to(db_path))?;
     log::info("restored snapshot", &fields);
     Ok(())
+}
+
+/// A restore whose flags were checked. `backup restore` uses it, too.
+pub(super) struct Restore {
+    cluster: Cluster,
+    destination: Destination,
+    bump: u64,
+    timeout: LockTimeout,
+}
+
+impl Restore {
+    pub(super) fn of(input: &Input) -> Result<Self> {
+        let bump = input.uint("bump-revision");
+        if (bump > 0) != input.bool("mark-compacted") {
+            return Err(Failure::arguments("--mark-compacted required if --revision-bump > 0"));
+        }
+        let (cluster, destination) = (new_cluster(input)?, Destination::of(input)?);
+        Ok(Self { cluster, destination, bump, timeout: LockTimeout::of(input) })
+    }
+
+    /// Makes the data directory around the database that `write_database` puts at the given path.
+    pub(super) fn write<T>(self, write_database: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
+        let Self { cluster, mut destination, bump, timeout } = self;
+        destination.create()?;
+        let db_path = database::db_path(&destination.data_dir);
+        let written = write_database(&db_path)?;
+        let mut database = Database::open(&db_path, timeout)?;
+        if bump > 0 {
+            bump_revision(&mut database, bump)?;
+        }
+        cluster.replace_members(&mut database.backend)?;
+        database.backend.set_consistent_index(last_index(&cluster), TERM);
+        database.commit()?;
+        // The log comes last: a member refuses a database without one, so it never serves a restore that was killed.
+        write_log(&cluster, &destination)?;
+        destination.keep();
+        cluster.members().for_each(|member| log_member(&cluster, member));
+        Ok(written)
+    }
 }
 
 /// The cluster that the flags describe, with the id of the member that is restored.
@@ -85,8 +106,8 @@ fn new_cluster(input: &Input) -> Result<Cluster> {
 }
 
 /// DIFF(etcd): etcd's tool restores such a backup, although it does not know the format that it changes.
-fn refuse_newer_release(backup: &Backup<'_>) -> Result {
-    match cluster::load_storage_version(&Reader::of_file(backup.database.clone()))? {
+pub(super) fn refuse_newer_release(database: &Reader) -> Result {
+    match cluster::load_storage_version(database)? {
         Some(version) if version.cluster() > Version::STORAGE_MAX => Err(Failure::new(format!(
             "version \"{version}\" is not supported"
         ))

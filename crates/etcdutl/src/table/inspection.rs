@@ -7,7 +7,7 @@ use crate::command::bbolt::{buckets, check, compact, encoding, meta, pages, stat
 use crate::command::{Action, Out, dump_db, dump_logs, dump_metrics};
 use crate::failure::Result;
 
-const fn leaf(
+pub(super) const fn leaf(
     usage: &'static str,
     arguments: Arguments,
     short: &'static str,
@@ -16,11 +16,11 @@ const fn leaf(
     Command::new(usage, short, Action::Buffered(run)).arguments(arguments)
 }
 
-const fn text(name: &'static str, usage: &'static str) -> Flag {
+pub(super) const fn text(name: &'static str, usage: &'static str) -> Flag {
     Flag::new(name, Kind::Text, "", usage)
 }
 
-const fn number(name: &'static str, usage: &'static str) -> Flag {
+pub(super) const fn number(name: &'static str, usage: &'static str) -> Flag {
     Flag::new(name, Kind::Uint, "0", usage)
 }
 

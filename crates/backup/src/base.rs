@@ -1,0 +1,102 @@
+//! Reads bases from the store, and inspects local copies of them.
+
+use std::fs::File;
+use std::io::{Seek, Write};
+use std::os::fd::AsRawFd;
+use std::path::Path;
+
+use api::mvccpb::KeyValue;
+use backend::Bucket;
+use bolt::ReadTx;
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use mvcc::Rev;
+use platform::OsDisk;
+use prost::Message;
+use tracing::{info, warn};
+
+use crate::name::Name;
+use crate::progress::Progress;
+use crate::revisions::READ_AHEAD;
+use crate::{
+    Base, Change, Error, Nanos, Result, Revisions, Store, Target, TimelineId, format_time,
+};
+
+/// Copies the database of a base to `out`, and checks each part on the way.
+pub(crate) async fn download(
+    store: &Store,
+    id: TimelineId,
+    base: &Base,
+    mut out: impl Write,
+) -> Result {
+    let read = async |index| store.get::<Bytes>(&id.path(Name::Part(base.mark, index))).await;
+    let mut parts = stream::iter(0..base.parts()).map(read).buffered(READ_AHEAD);
+    let mut progress = Progress::new("reading a base", base.bytes);
+    while let Some(part) = parts.try_next().await? {
+        out.write_all(&part)?;
+        progress.advance(part.len());
+    }
+    Ok(())
+}
+
+/// Fills a file with the newest intact base of a target. Returns its time, and the revisions that remain to be applied.
+pub(crate) async fn download_for<'a>(
+    store: &'a Store,
+    target: &Target<'a>,
+    mut file: &File,
+) -> Result<(Nanos, Revisions<'a>)> {
+    for base in &target.bases {
+        file.set_len(0)?;
+        file.rewind()?;
+        let (revision, time) = (base.mark.revision, format_time(base.mark.reached));
+        match download(store, target.timeline.id, base, file).await {
+            Ok(()) => {
+                info!(revision, time, "read a base");
+                let rest = revision.saturating_add(1)..=target.revision;
+                return Ok((base.mark.reached, Revisions::new(store, target.timeline, rest)));
+            }
+            Err(error) if error.is_loss() => {
+                warn!(%error, "looking for an earlier base, which may have older users and roles");
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Err(Error::Refused(format!(
+        "no intact base leads to revision {}. `backup verify` lists the damage",
+        target.revision
+    )))
+}
+
+/// Creates a file without a name, so that a killed process leaves nothing behind.
+pub(crate) fn scratch_file(work_dir: &Path) -> Result<File> {
+    tempfile::tempfile_in(work_dir).map_err(|error| {
+        std::io::Error::other(format!("{work_dir:?}: {}", gotext::os_error(&error))).into()
+    })
+}
+
+/// Opens the database in a scratch file, and checks its pages.
+pub(crate) fn open_checked(file: &File) -> Result<ReadTx> {
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    let database = bolt::open_read_only(&OsDisk, path.as_ref()).map_err(invalid)?;
+    bolt::check(&database).first().map_or(Ok(database), |damage| Err(invalid(damage)))
+}
+
+/// Calls `visit` with each change in a database, in order, and with its revision. Keys and values stay in the file's map.
+pub(crate) fn scan(database: &ReadTx, mut visit: impl FnMut(i64, Change)) -> Result {
+    let mut rows =
+        database.cursor(Bucket::Key.name())?.ok_or_else(|| invalid("no bucket of keys"))?;
+    while let Some(row) = rows.next()? {
+        let (rev, is_delete) =
+            Rev::from_key(row.key).ok_or_else(|| invalid("a malformed revision"))?;
+        // `--bump-revision` leaves an empty row.
+        if !row.value.is_empty() {
+            let kv = KeyValue::decode(database.lend(row.value)).map_err(invalid)?;
+            visit(rev.main, Change { is_delete, kv });
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn invalid(reason: impl ToString) -> Error {
+    Error::Snapshot(reason.to_string())
+}

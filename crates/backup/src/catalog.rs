@@ -1,0 +1,43 @@
+//! Lists the timelines of a store.
+
+use crate::{Error, Result, Store, Timeline, TimelineId};
+
+/// What a store holds.
+#[derive(Debug)]
+pub struct Catalog {
+    /// The timelines, oldest first. There is at least one.
+    pub timelines: Vec<Timeline>,
+}
+
+impl Catalog {
+    /// Loads all timelines, or only the one with this number.
+    ///
+    /// # Errors
+    /// If the store fails, or has no such timeline. Lost objects are not errors, but [`Timeline::problems`].
+    pub async fn load(store: &Store, number: Option<u64>) -> Result<Self> {
+        let mut timelines = Vec::new();
+        for id in timeline_ids(store).await? {
+            if number.is_none_or(|number| number == id.number) {
+                timelines.push(Timeline::load(store, id).await?);
+            }
+        }
+        timelines.retain(|timeline| !timeline.objects.is_empty());
+        if timelines.is_empty() {
+            return Err(Error::Refused(match number {
+                Some(number) => {
+                    format!("the store has no timeline {number}. `backup list` shows them")
+                }
+                None => "the store has no backup. `backup follow` makes one".to_owned(),
+            }));
+        }
+        Ok(Self { timelines })
+    }
+}
+
+/// The timelines of a store, oldest first.
+pub(crate) async fn timeline_ids(store: &Store) -> Result<Vec<TimelineId>> {
+    let folders = store.folders().await?;
+    let mut ids = Vec::from_iter(folders.iter().filter_map(|folder| TimelineId::parse(folder)));
+    ids.sort_unstable();
+    Ok(ids)
+}

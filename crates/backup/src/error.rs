@@ -1,0 +1,52 @@
+//! The errors of this crate.
+
+/// The result of this crate's functions.
+pub type Result<T = (), E = Error> = std::result::Result<T, E>;
+
+/// Why a backup could not be written or read.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The store is slow, unreachable or full, or denies access.
+    #[error(
+        "cannot {action}: {reason}. Check that the store is reachable, allows access and has free space"
+    )]
+    Store {
+        /// What was tried.
+        action: String,
+        /// The store's error.
+        reason: String,
+    },
+    /// An object or a range of revisions is not in the store.
+    #[error("missing from the store: {0}")]
+    Missing(String),
+    /// The object with this name is not as it was written.
+    #[error("{0} is damaged: {1}")]
+    Damaged(String, &'static str),
+    /// A snapshot is not an intact database.
+    #[error("the snapshot failed verification: {0}")]
+    Snapshot(String),
+    /// The operation cannot succeed as it was requested. The text says what to do instead.
+    #[error("{0}")]
+    Refused(String),
+    /// The cluster does not continue the timeline, for this reason.
+    #[error("{0}")]
+    Discontinuity(String),
+    /// A call to the cluster has failed.
+    #[error(transparent)]
+    Cluster(#[from] client::Error),
+    /// The local copy of a database could not be read or written.
+    #[error(
+        "cannot use the local copy of the database: {0}. Its directory needs room for a whole base"
+    )]
+    File(#[from] std::io::Error),
+    /// The local copy of a database could not be opened or changed.
+    #[error(transparent)]
+    Database(#[from] bolt::Error),
+}
+
+impl Error {
+    /// Whether a piece of the backup is lost, so that trying again does not help.
+    pub(crate) fn is_loss(&self) -> bool {
+        matches!(self, Self::Missing(_) | Self::Damaged(..) | Self::Snapshot(_))
+    }
+}

@@ -1,0 +1,142 @@
+//! Bounds the times of revisions.
+//!
+//! A *probe* is a linearizable read. If it returns revision R, then R + 1 did not exist when it was sent, and R existed
+//! when it was answered. Probes go on while the store is slow, so revisions that are read late still get close bounds.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use client::Client;
+use tracing::warn;
+
+use super::is_fatal;
+use crate::time::between;
+use crate::{Error, Mark, Nanos, Result, now};
+
+/// How many probes may wait for their revisions. Beyond that, the bounds get wider.
+const MARKS_MAX: usize = 1 << 20;
+/// How far the wall clock may go back within a timeline. The recorded time then stands still until it has caught up.
+const STEP_BACK_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Probe {
+    pub(super) cluster: u64,
+    pub(super) mark: Mark,
+}
+
+impl Probe {
+    pub(super) async fn send(client: &Client) -> Result<Self> {
+        let until = now();
+        let header = client.get([0]).count_only().await?.header.unwrap_or_default();
+        let mark = Mark { revision: header.revision, reached: now(), until };
+        Ok(Self { cluster: header.cluster_id, mark })
+    }
+
+    /// Fails unless this probe can follow `earlier` in one timeline.
+    pub(super) fn check_follows(self, earlier: Self) -> Result {
+        let (old, new) = (earlier.mark, self.mark);
+        let step_back = between(new.reached, old.reached.max(old.until));
+        Err(Error::Discontinuity(if self.cluster != earlier.cluster {
+            format!("the cluster's id changed from {:x} to {:x}", earlier.cluster, self.cluster)
+        } else if new.revision < old.revision {
+            format!("the cluster went back from revision {} to {}", old.revision, new.revision)
+        } else if step_back > STEP_BACK_MAX {
+            format!("the follower's clock went back by {}", gotext::std_duration(step_back))
+        } else {
+            return Ok(());
+        }))
+    }
+}
+
+pub(super) struct Clock {
+    /// One mark for each probed revision, from the last that the recorder has passed. Never empty.
+    marks: RefCell<VecDeque<Mark>>,
+    newest: Cell<Probe>,
+}
+
+impl Clock {
+    pub(super) fn new(start: Mark, probe: Probe) -> Self {
+        let clock = Self { marks: RefCell::new([start].into()), newest: Cell::new(probe) };
+        clock.add(probe.mark);
+        clock
+    }
+
+    pub(super) async fn run(&self, client: &Client, interval: Duration) -> Result<Infallible> {
+        let mut was_failing = false;
+        loop {
+            tokio::time::sleep(interval).await;
+            let result = Probe::send(client).await;
+            let is_failing = result.is_err();
+            match result {
+                Ok(probe) => {
+                    probe.check_follows(self.newest.replace(probe))?;
+                    self.add(probe.mark);
+                }
+                Err(error) if is_fatal(&error) => return Err(error),
+                Err(_) if was_failing => {}
+                Err(error) => warn!(%error, "the cluster does not answer; times will be imprecise"),
+            }
+            was_failing = is_failing;
+        }
+    }
+
+    fn add(&self, mark: Mark) {
+        let mut marks = self.marks.borrow_mut();
+        let has_room = marks.len() < MARKS_MAX;
+        match marks.back_mut() {
+            Some(last) if last.revision == mark.revision => last.until = last.until.max(mark.until),
+            _ if has_room => marks.push_back(mark),
+            _ => {}
+        }
+    }
+
+    /// The cluster's revision at the last probe.
+    pub(super) fn cluster_revision(&self) -> i64 {
+        self.newest.get().mark.revision
+    }
+
+    /// The last time at which no revision after this one existed. Earlier revisions are forgotten.
+    pub(super) fn until(&self, revision: i64) -> Nanos {
+        let mut marks = self.marks.borrow_mut();
+        while marks.get(1).is_some_and(|next| next.revision <= revision) {
+            marks.pop_front();
+        }
+        marks[0].until
+    }
+
+    /// The first time at which a revision is known to have existed, given that it has arrived by now.
+    pub(super) fn reached(&self, revision: i64) -> Nanos {
+        let marks = self.marks.borrow();
+        marks.iter().find(|mark| mark.revision >= revision).map_or_else(now, |mark| mark.reached)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn probe(revision: i64, sent: Nanos) -> Probe {
+        Probe { cluster: 1, mark: Mark { revision, reached: sent + 1, until: sent } }
+    }
+
+    #[test]
+    fn revisions_that_are_read_late_get_the_times_of_the_probes() {
+        let clock = Clock::new(probe(5, 10).mark, probe(5, 20));
+        for (revision, sent) in [(7, 30), (7, 40), (8, 50)] {
+            clock.add(probe(revision, sent).mark);
+        }
+        let bounds = [6, 7, 8].map(|revision| (clock.until(revision - 1), clock.reached(revision)));
+        assert_eq!(bounds, [(20, 31), (20, 31), (40, 51)]);
+    }
+
+    #[test]
+    fn another_cluster_or_a_step_back_ends_the_timeline() {
+        let earlier = probe(5, 9_000_000_000);
+        assert!(probe(5, 8_500_000_000).check_follows(earlier).is_ok());
+        for later in [probe(4, 9_000_000_000), probe(6, 0), Probe { cluster: 2, ..earlier }] {
+            assert!(matches!(later.check_follows(earlier), Err(Error::Discontinuity(_))));
+        }
+    }
+}

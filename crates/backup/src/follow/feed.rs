@@ -1,0 +1,142 @@
+//! Reads whole revisions from one watch stream.
+//!
+//! The client's own watcher resumes by itself, even on a cluster that was restored in the meantime. A feed ends with its
+//! stream instead, so that the follower checks the history first. While it is not read, flow control stops the member.
+
+use std::collections::VecDeque;
+
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use api::service::Rpc;
+use bytes::Bytes;
+use client::relay::{Relay, Stream};
+use client::{Client, EventType, KeyValue};
+use prost::Message;
+
+use crate::{Change, Error, Result, Revision};
+
+pub(super) struct Feed {
+    /// Owns the connection of the stream.
+    _client: Client,
+    stream: Stream,
+    cluster: u64,
+    assembler: Assembler,
+}
+
+impl Feed {
+    /// Watches all keys from a revision on.
+    pub(super) async fn open(client: Client, cluster: u64, start_revision: i64) -> Result<Self> {
+        let create = WatchCreateRequest {
+            key: Bytes::from_static(&[0]),
+            range_end: Bytes::from_static(&[0]),
+            start_revision,
+            fragment: true,
+            ..WatchCreateRequest::default()
+        };
+        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let relay = Relay::new(&client, None, true);
+        let stream = relay.stream(Rpc::Watch, [request.encode_to_vec().into()]).await;
+        let stream = stream.map_err(client::Error::from)?;
+        let assembler = Assembler { next: start_revision, ..Assembler::default() };
+        Ok(Self { _client: client, stream, cluster, assembler })
+    }
+
+    /// Waits for the next revision, which has no times yet. If the future is dropped, nothing is lost.
+    pub(super) async fn next(&mut self) -> Result<Revision> {
+        loop {
+            if let Some(revision) = self.assembler.complete.pop_front() {
+                return Ok(revision);
+            }
+            let message = self.stream.next().await.map_err(client::Error::from)?;
+            let response = message.and_then(|message| WatchResponse::decode(message).ok());
+            let response =
+                response.ok_or(client::Error::Unexpected("the end of the watch stream"))?;
+            if !response.events.is_empty()
+                && response.header.is_some_and(|it| it.cluster_id != self.cluster)
+            {
+                return Err(client::Error::Unexpected("events of another cluster").into());
+            }
+            self.assembler.push(response)?;
+        }
+    }
+}
+
+/// Groups events by revision. A fragment may end in the middle of one.
+#[derive(Default)]
+struct Assembler {
+    complete: VecDeque<Revision>,
+    /// The revision to which `changes` belong.
+    next: i64,
+    changes: Vec<Change>,
+}
+
+impl Assembler {
+    fn push(&mut self, response: WatchResponse) -> Result {
+        if response.compact_revision != 0 {
+            return Err(Error::Discontinuity(format!(
+                "the cluster was compacted to revision {} while the follower was at {}",
+                response.compact_revision, self.next
+            )));
+        }
+        if response.canceled {
+            let text = response.cancel_reason.rsplit("desc = ").next().unwrap_or_default();
+            let known = api::Error::from_message(text).map(client::Error::from);
+            return Err(known
+                .unwrap_or(client::Error::WatchCanceled(response.cancel_reason))
+                .into());
+        }
+        for event in response.events {
+            let is_delete = event.r#type() == EventType::Delete;
+            let kv = event.kv.unwrap_or_default();
+            if kv.mod_revision != self.next {
+                self.finish_revision();
+            }
+            if kv.mod_revision != self.next {
+                let (sent, due) = (kv.mod_revision, self.next);
+                return Err(Error::Discontinuity(format!(
+                    "the cluster sent revision {sent} instead of {due}"
+                )));
+            }
+            let kv = if is_delete { KeyValue { key: kv.key, ..KeyValue::default() } } else { kv };
+            self.changes.push(Change { is_delete, kv });
+        }
+        if !response.fragment {
+            self.finish_revision();
+        }
+        Ok(())
+    }
+
+    fn finish_revision(&mut self) {
+        if !self.changes.is_empty() {
+            let mut changes = std::mem::take(&mut self.changes);
+            changes.shrink_to_fit();
+            self.complete.push_back(Revision { number: self.next, changes, ..Revision::default() });
+            self.next = self.next.saturating_add(1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_and_consecutive_revisions_come_out() {
+        let mut assembler = Assembler { next: 2, ..Assembler::default() };
+        let mut push = |revisions: &[i64], fragment| {
+            let kvs = revisions
+                .iter()
+                .map(|&mod_revision| KeyValue { mod_revision, ..KeyValue::default() });
+            let events =
+                kvs.map(|kv| client::Event { kv: Some(kv), ..Default::default() }).collect();
+            assembler.push(WatchResponse { events, fragment, ..WatchResponse::default() }).ok()?;
+            Some(Vec::from_iter(
+                assembler.complete.drain(..).map(|it| (it.number, it.changes.len())),
+            ))
+        };
+        assert_eq!(push(&[2, 2, 3], true), Some(vec![(2, 2)]));
+        assert_eq!(push(&[3], true), Some(vec![]));
+        assert_eq!(push(&[3, 4], false), Some(vec![(3, 3), (4, 1)]));
+        assert_eq!(push(&[6], false), None);
+    }
+}

@@ -1,0 +1,68 @@
+//! Fetches a snapshot from a member into a local file, and verifies it.
+//!
+//! Only the database itself tells a snapshot's revision. The local file also keeps a slow store from holding a read
+//! transaction open on the member.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::Path;
+
+use client::{Client, Snapshot};
+use sha2::{Digest, Sha256};
+use tokio::time::timeout;
+
+use super::clock::Probe;
+use super::{STALL_TIMEOUT, stalled};
+use crate::base::{self, invalid};
+use crate::format::fingerprint;
+use crate::progress::Progress;
+use crate::{Base, Mark, Result, now};
+
+/// Returns a verified database and its description. `member` has only one endpoint.
+pub(super) async fn fetch(member: &Client, cluster: u64, work_dir: &Path) -> Result<(File, Base)> {
+    let file = base::scratch_file(work_dir)?;
+    // The member has applied what these two calls report, so the snapshot includes it.
+    let auth = member.auth_status().await?;
+    let probe = Probe::send(member).await?;
+    let snapshot = Box::pin(member.with_timeout(STALL_TIMEOUT).snapshot()).await?;
+    let (reached, bytes) = (now(), snapshot.total_bytes);
+    receive(snapshot, &file).await?;
+    let copy = file.try_clone()?;
+    let inspected = tokio::task::spawn_blocking(move || inspect(&copy)).await;
+    let (revision, fingerprint) = inspected.map_err(io::Error::other)??;
+    if probe.cluster != cluster || revision < probe.mark.revision {
+        return Err(invalid("it is outdated, or from another cluster"));
+    }
+    let mark = Mark { revision, reached, until: probe.mark.until };
+    let (auth_revision, auth_enabled) = (auth.auth_revision, auth.enabled);
+    Ok((file, Base { mark, bytes, fingerprint, auth_revision, auth_enabled }))
+}
+
+/// Writes the database to a file, and compares it with the SHA-256 that follows it.
+async fn receive(mut snapshot: Snapshot, mut file: &File) -> Result {
+    let (mut hasher, mut remaining) = (Sha256::new(), snapshot.total_bytes);
+    let mut progress = Progress::new("receiving a snapshot", remaining);
+    loop {
+        let chunk = timeout(STALL_TIMEOUT, snapshot.next()).await.map_err(|_| stalled())??;
+        let chunk = chunk.ok_or_else(|| invalid("it is cut short"))?;
+        let Some(rest) = remaining.checked_sub(chunk.len() as u64) else {
+            let is_intact = remaining == 0 && hasher.finalize()[..] == chunk;
+            return if is_intact { Ok(()) } else { Err(invalid("its SHA-256 does not match")) };
+        };
+        remaining = rest;
+        hasher.update(&chunk);
+        file.write_all(&chunk)?;
+        progress.advance(chunk.len());
+    }
+}
+
+/// Checks all pages and rows. Returns the database's revision, and the fingerprint of that revision.
+fn inspect(file: &File) -> Result<(i64, Vec<u8>)> {
+    let database = base::open_checked(file)?;
+    let stored = mvcc::stored_revision(&backend::Reader::of_file(database.clone()));
+    // A cluster without any write is at revision 1.
+    let revision = stored.map_err(invalid)?.max(1);
+    let mut changes = Vec::new();
+    base::scan(&database, |number, change| changes.extend((number == revision).then_some(change)))?;
+    Ok((revision, fingerprint(&changes)))
+}

@@ -1,0 +1,94 @@
+//! The names of the objects in a store. They hold revisions and times, so a listing shows what can be restored.
+
+use std::fmt::{self, Display, Formatter};
+
+use crate::Mark;
+
+/// The object that names the follower which may write to the store.
+pub(crate) const OWNER: &str = "owner";
+
+/// Identifies a timeline. It is displayed as the name of the timeline's folder.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TimelineId {
+    /// Counts the timelines of a store, from 1.
+    pub number: u64,
+    /// The id of the cluster.
+    pub cluster: u64,
+}
+
+impl TimelineId {
+    pub(crate) fn parse(folder: &str) -> Option<Self> {
+        let (number, cluster) = folder.strip_prefix("timeline-")?.split_once('-')?;
+        let id =
+            Self { number: number.parse().ok()?, cluster: u64::from_str_radix(cluster, 16).ok()? };
+        (id.to_string() == folder).then_some(id)
+    }
+
+    /// The full name of one of the timeline's objects.
+    pub(crate) fn path(self, name: Name) -> String {
+        format!("{self}/{name}")
+    }
+}
+
+impl Display for TimelineId {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "timeline-{:06}-{:x}", self.number, self.cluster)
+    }
+}
+
+/// The revisions in a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Extent {
+    pub(crate) first: i64,
+    pub(crate) last: Mark,
+}
+
+/// An object of a timeline. Pruning deletes in the order of the variants: each object goes before those it refers to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Name {
+    Head,
+    Base(Mark),
+    Part(Mark, u64),
+    Segment(Extent),
+    /// Holds the revision up to which segments were removed on purpose.
+    Pruned,
+}
+
+impl Name {
+    /// Returns `None` for the files of other programs.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let mut words = text.split('-');
+        let kind = words.next()?;
+        // Readers add 1 to revisions.
+        let number = |word: &str| word.parse().ok().filter(|number| *number < i64::MAX);
+        let numbers: Vec<i64> = words.map(number).collect::<Option<_>>()?;
+        let name = match (kind, numbers.as_slice()) {
+            ("head", []) => Self::Head,
+            ("pruned", []) => Self::Pruned,
+            ("base", &[revision, reached, until]) => Self::Base(Mark { revision, reached, until }),
+            ("part", &[revision, reached, until, index]) => {
+                Self::Part(Mark { revision, reached, until }, index.unsigned_abs())
+            }
+            ("segment", &[first, revision, reached, until]) if first <= revision => {
+                Self::Segment(Extent { first, last: Mark { revision, reached, until } })
+            }
+            _ => return None,
+        };
+        (name.to_string() == text).then_some(name)
+    }
+}
+
+impl Display for Name {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let text = |mark: &Mark| format!("{:012}-{}-{}", mark.revision, mark.reached, mark.until);
+        match self {
+            Self::Head => f.write_str("head"),
+            Self::Pruned => f.write_str("pruned"),
+            Self::Base(mark) => write!(f, "base-{}", text(mark)),
+            Self::Part(mark, index) => write!(f, "part-{}-{index:06}", text(mark)),
+            Self::Segment(Extent { first, last }) => {
+                write!(f, "segment-{first:012}-{}", text(last))
+            }
+        }
+    }
+}

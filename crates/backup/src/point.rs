@@ -1,0 +1,103 @@
+//! Parses points in a cluster's history as people write them.
+
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime, civil};
+
+use crate::time::{before, nanos_of};
+use crate::{Error, Nanos, Result, parse_age};
+
+/// A point in a cluster's history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Point {
+    /// The newest revision that was backed up.
+    Latest,
+    /// The state after this revision.
+    Revision(i64),
+    /// The state at this time.
+    Time(Nanos),
+}
+
+impl Point {
+    /// Parses `latest`, a revision, or a time. `now` supplies a missing day or time zone.
+    ///
+    /// # Errors
+    /// If the text is none of these, or a local time that a change of the clocks skips or repeats.
+    pub fn parse(text: &str, now: &ZonedDateTime) -> Result<Self> {
+        let text = text.trim();
+        if text.eq_ignore_ascii_case("latest") {
+            return Ok(Self::Latest);
+        }
+        if let Ok(revision) = text.parse() {
+            return Ok(Self::Revision(revision));
+        }
+        if let Some(age) = text.strip_suffix(" ago") {
+            return Ok(Self::Time(before(nanos_of(now.timestamp()), parse_age(age)?)));
+        }
+        let time = match with_offset(text) {
+            Some(time) => time,
+            None => without_offset(text, now)?,
+        };
+        Ok(Self::Time(nanos_of(time)))
+    }
+}
+
+fn with_offset(text: &str) -> Option<Timestamp> {
+    if let Some(seconds) = text.strip_prefix('@') {
+        return Timestamp::from_second(seconds.parse().ok()?).ok();
+    }
+    let text = text.replace(" +", "+").replace(" -", "-");
+    text.parse().ok().or_else(|| Some(text.parse::<ZonedDateTime>().ok()?.timestamp()))
+}
+
+fn without_offset(text: &str, now: &ZonedDateTime) -> Result<Timestamp> {
+    let (local, zone) = match text.strip_suffix(" UTC") {
+        Some(local) => (local, TimeZone::UTC),
+        None => (text, now.time_zone().clone()),
+    };
+    let today = || {
+        let mut formats = ["%H:%M:%S%.f", "%H:%M"].into_iter();
+        let time = formats.find_map(|format| civil::Time::strptime(format, local).ok())?;
+        Some(zone.to_datetime(now.timestamp()).date().to_datetime(time))
+    };
+    // The parser of local times would ignore an offset or a zone.
+    let has_zone = local.contains(['+', '[']) || local.matches('-').count() > 2;
+    let Some(local) = local.parse().ok().filter(|_| !has_zone).or_else(today) else {
+        return Err(Error::Refused(format!(
+            "{text:?} is not a point. Write a revision, \"latest\", \"10m ago\", \"HH:MM\" or \
+             \"YYYY-MM-DD HH:MM:SS\", which may end with Z or an offset"
+        )));
+    };
+    zone.to_ambiguous_timestamp(local).unambiguous().map_err(|_| {
+        Error::Refused(format!("the local time zone skips or repeats {text:?}. Add an offset"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_as_people_write_them() {
+        let now = "2020-07-01T15:00[Europe/Berlin]".parse().expect("a time");
+        let parse = |text| Point::parse(text, &now).ok();
+        for text in [
+            "2020-07-01T12:30:00Z",
+            "2020-07-01 12:30 UTC",
+            "2020-07-01 08:30:00 -0400",
+            "2020-07-01T13:30[Europe/London]",
+            " 2020-07-01 14:30\n",
+            "14:30",
+            "12:30:00 UTC",
+            "30m ago",
+            "30 minutes ago",
+            "@1593606600",
+        ] {
+            assert_eq!(parse(text), Some(Point::Time(1_593_606_600_000_000_000)), "{text}");
+        }
+        assert_eq!(parse("1430"), Some(Point::Revision(1430)));
+        for text in ["", "-5m ago", "14:30+05:00", "2020-10-25 02:30", "2020-07-01T13:30[No/Zone]"]
+        {
+            assert_eq!(parse(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Rebuilds the database of a point: a base, followed by the same rows that the cluster wrote after it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use api::leasepb::Lease;
+use backend::Bucket;
+use bolt::Db;
+use mvcc::Rev;
+use platform::OsDisk;
+use prost::Message;
+use tracing::warn;
+
+use crate::format::Segment;
+use crate::{Change, Nanos, Result, Store, Target, base};
+
+/// The TTL, in seconds, of a lease that ended before the follower could ask for it.
+const FALLBACK_TTL: i64 = 60;
+/// Revisions only ascend, so their pages need little room for later rows (etcd's value).
+const FILL_PERCENT: f64 = 0.9;
+
+/// Writes the database of a target to a new file, and returns the time of the base that it used. After an error
+/// the caller removes the file.
+pub async fn rebuild(store: &Store, target: &Target<'_>, path: &Path) -> Result<Nanos> {
+    let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    let (base_time, mut rest) = base::download_for(store, target, &file).await?;
+    let options = bolt::Options { no_sync: true, ..bolt::Options::default() };
+    let mut database = Db::open(OsDisk, path, options)?;
+    let mut leases = Leases::default();
+    while let Some(segment) = rest.next_segment().await? {
+        append(&mut database, &segment)?;
+        leases.track(&segment);
+    }
+    leases.save(&mut database)?;
+    file.sync_all()?;
+    Ok(base_time)
+}
+
+fn append(database: &mut Db<OsDisk>, segment: &Segment) -> Result {
+    let mut tx = database.begin_write()?;
+    let mut rows = tx.create_bucket_if_missing(Bucket::Key.name())?;
+    rows.set_fill_percent(FILL_PERCENT);
+    for revision in &segment.revisions {
+        for (change, sub) in revision.changes.iter().zip(0..) {
+            let rev = Rev { main: revision.number, sub };
+            let key: &[u8] = if change.is_delete { &rev.to_tombstone_key() } else { &rev.to_key() };
+            rows.put(key, &change.kv.encode_to_vec())?;
+        }
+    }
+    Ok(tx.commit()?)
+}
+
+/// The lease and its TTL for each existing key that was put with one after the base.
+#[derive(Default)]
+struct Leases(HashMap<Vec<u8>, (i64, i64)>);
+
+impl Leases {
+    fn track(&mut self, segment: &Segment) {
+        for Change { kv, .. } in segment.revisions.iter().flat_map(|revision| &revision.changes) {
+            if kv.lease == 0 {
+                self.0.remove(&kv.key[..]);
+            } else {
+                let ttl = segment.ttls.get(&kv.lease).copied().unwrap_or(0);
+                self.0.insert(kv.key.to_vec(), (kv.lease, ttl));
+            }
+        }
+    }
+
+    /// Writes the leases. Without them, their keys would never expire.
+    fn save(self, database: &mut Db<OsDisk>) -> Result {
+        let mut ttls = BTreeMap::new();
+        for (id, ttl) in self.0.into_values() {
+            ttls.entry(id).and_modify(|known| *known = ttl.max(*known)).or_insert(ttl);
+        }
+        let mut tx = database.begin_write()?;
+        let mut rows = tx.create_bucket_if_missing(Bucket::Lease.name())?;
+        for (id, mut ttl) in ttls {
+            if ttl <= 0 {
+                if rows.get(&id.to_be_bytes())?.is_some() {
+                    continue;
+                }
+                ttl = FALLBACK_TTL;
+                warn!(
+                    lease = format!("{id:016x}"),
+                    ttl, "the TTL of a lease is unknown; using a default"
+                );
+            }
+            rows.put(&id.to_be_bytes(), &Lease { id, ttl, remaining_ttl: 0 }.encode_to_vec())?;
+        }
+        Ok(tx.commit()?)
+    }
+}

@@ -1,0 +1,194 @@
+//! Finds the revision that a point stands for, and the bases from which it can be restored.
+
+use std::time::Duration;
+
+use tracing::{info, warn};
+
+use crate::revisions::read_segment;
+use crate::time::between;
+use crate::{Base, Catalog, Error, Mark, Nanos, Point, Result, Store, Timeline, format_time};
+
+const ADVICE: &str = "`backup list` shows what can be restored";
+
+/// A revision that the store can restore.
+#[derive(Debug)]
+pub struct Target<'a> {
+    /// The timeline that has the revision.
+    pub timeline: &'a Timeline,
+    /// The revision.
+    pub revision: i64,
+    /// The bases that lead to it, newest first. There is at least one.
+    pub(crate) bases: Vec<&'a Base>,
+}
+
+impl Target<'_> {
+    /// Allows only the base with this time. Members that are restored from different bases may differ in their users,
+    /// leases and compact revision.
+    pub fn with_base(mut self, time: Nanos) -> Result<Self> {
+        self.bases.retain(|base| base.mark.reached == time);
+        if self.bases.is_empty() {
+            let (time, revision) = (format_time(time), self.revision);
+            return Err(Error::Refused(format!(
+                "no base of {time} leads to revision {revision}. {ADVICE}"
+            )));
+        }
+        Ok(self)
+    }
+}
+
+/// Resolves a point. A time stands for the last revision that certainly existed then, so it never includes a later change.
+///
+/// # Errors
+/// If the point is not kept, or is in several timelines. For a time, also if the revision may lack changes that were made
+/// more than `tolerance` before it.
+pub async fn resolve<'a>(
+    store: &Store,
+    catalog: &'a Catalog,
+    point: Point,
+    tolerance: Duration,
+) -> Result<Target<'a>> {
+    let (timeline, revision) = match point {
+        Point::Latest => latest(catalog)?,
+        Point::Revision(revision) => (timeline_with(catalog, revision)?, revision),
+        Point::Time(time) => {
+            let timeline = timeline_at(catalog, time)?;
+            (timeline, bounds_at(store, timeline, time).await?.choose(tolerance)?)
+        }
+    };
+    // A later base may have the same revision, but other users and roles.
+    let is_later = |base: &Base| matches!(point, Point::Time(time) if base.mark.reached > time);
+    let bases = Vec::from_iter(timeline.bases_for(revision).filter(|base| !is_later(base)));
+    if bases.is_empty() {
+        let mut lines = vec![format!("revision {revision} cannot be restored. {ADVICE}")];
+        lines.extend(timeline.problems.iter().map(Error::to_string));
+        return Err(Error::Refused(lines.join("\n")));
+    }
+    timeline.problems.iter().for_each(|problem| warn!(%problem, "the timeline has lost a piece"));
+    Ok(Target { timeline, revision, bases })
+}
+
+fn latest(catalog: &Catalog) -> Result<(&Timeline, i64)> {
+    match catalog.timelines.last() {
+        Some(timeline) if !timeline.bases.is_empty() || !timeline.problems.is_empty() => {
+            Ok((timeline, timeline.end().revision))
+        }
+        _ => Err(Error::Refused(format!(
+            "the newest timeline has no base yet. Wait for the follower, or pass --timeline. {ADVICE}"
+        ))),
+    }
+}
+
+fn timeline_with(catalog: &Catalog, revision: i64) -> Result<&Timeline> {
+    let spans = |timeline: &&Timeline| {
+        revision <= timeline.end().revision
+            && timeline.bases.first().is_some_and(|base| base.mark.revision <= revision)
+    };
+    // A timeline that has lost the revision still counts: the same number in another may stand for other data.
+    match Vec::from_iter(catalog.timelines.iter().filter(spans)).as_slice() {
+        [] => Err(Error::Refused(format!("revision {revision} is not in the backup. {ADVICE}"))),
+        [timeline] => Ok(timeline),
+        several => Err(Error::Refused(format!(
+            "revision {revision} is in the timelines {:?}. Choose one with --timeline, or name a time",
+            Vec::from_iter(several.iter().map(|timeline| timeline.id.number))
+        ))),
+    }
+}
+
+fn timeline_at(catalog: &Catalog, time: Nanos) -> Result<&Timeline> {
+    let has_begun =
+        |timeline: &&Timeline| timeline.bases.iter().any(|base| base.mark.reached <= time);
+    catalog.timelines.iter().rfind(has_begun).ok_or_else(|| {
+        Error::Refused(format!(
+            "the backup has no base from before {}. {ADVICE}",
+            format_time(time)
+        ))
+    })
+}
+
+/// Takes the bounds from the listing, and narrows them with the segments in which they lie.
+async fn bounds_at(store: &Store, timeline: &Timeline, time: Nanos) -> Result<Bounds> {
+    let mut marks: Vec<Mark> = timeline.marks().collect();
+    let rough = Bounds::of(&marks, time);
+    if rough.doubt.is_zero() {
+        return Ok(rough);
+    }
+    for extent in timeline.segments() {
+        let has = |revision| (extent.first..=extent.last.revision).contains(&revision);
+        if has(rough.low.saturating_add(1)) || rough.high.is_some_and(has) {
+            for it in read_segment(store, timeline.id, extent).await?.revisions {
+                // Both times hold for the revision and for the one before it.
+                let mark = |revision| Mark { revision, reached: it.latest, until: it.earliest };
+                marks.extend([mark(it.number - 1), mark(it.number)]);
+            }
+        }
+    }
+    Ok(Bounds::of(&marks, time))
+}
+
+/// The revisions between which the cluster was at a time.
+#[derive(Debug)]
+struct Bounds {
+    time: Nanos,
+    low: i64,
+    /// `None` if the timeline ends before the time.
+    high: Option<i64>,
+    /// How long before the time the revision after `low` may have been made.
+    doubt: Duration,
+}
+
+impl Bounds {
+    fn of(marks: &[Mark], time: Nanos) -> Self {
+        let revision = |mark: &Mark| mark.revision;
+        let low = marks.iter().filter(|mark| mark.reached <= time).map(revision).max().unwrap_or(0);
+        let high = marks.iter().filter(|mark| mark.until >= time).map(revision).min();
+        let until = marks.iter().filter(|mark| mark.revision <= low).map(|mark| mark.until).max();
+        Self { time, low, high, doubt: between(until.unwrap_or(0), time) }
+    }
+
+    fn choose(&self, tolerance: Duration) -> Result<i64> {
+        let (time, revision) = (format_time(self.time), self.low);
+        let doubt = gotext::std_duration(self.doubt);
+        if self.doubt > tolerance {
+            let range = match self.high {
+                Some(high) => format!("a revision from {revision} to {high}"),
+                None => format!("revision {revision} or later"),
+            };
+            return Err(Error::Refused(format!(
+                "at {time} the cluster was at {range}: the backup has no record of the {doubt} before that \
+                 time. Name a revision (`backup history` shows them), or raise --tolerance to take {revision}"
+            )));
+        }
+        if self.doubt.is_zero() {
+            info!(time, revision, "the cluster was at exactly this revision");
+        } else {
+            info!(
+                time,
+                revision, "this revision may lack changes of the last {doubt} before the time"
+            );
+        }
+        Ok(revision)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_never_includes_later_changes_and_is_refused_if_in_doubt() {
+        // The follower was away from 40 to 100, while revisions 7 to 9 were made.
+        let marks = [(5, 10, 20), (6, 23, 40), (7, 100, 40), (9, 100, 120)]
+            .map(|(revision, reached, until)| Mark { revision, reached, until });
+        let at = |time| {
+            Bounds::of(&marks, time)
+                .choose(Duration::from_nanos(5))
+                .map_err(|error| error.to_string())
+        };
+        for (time, revision) in [(10, 5), (22, 5), (23, 6), (45, 6), (100, 9), (125, 9)] {
+            assert_eq!(at(time), Ok(revision), "{time}");
+        }
+        for (time, range) in [(46, "from 6 to 9"), (99, "from 6 to 9"), (126, "9 or later")] {
+            assert!(at(time).is_err_and(|text| text.contains(range)), "{time}");
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Times of the wall clock, and ages.
+
+use std::time::Duration;
+
+use jiff::{Span, SpanRelativeTo, Timestamp};
+
+use crate::{Error, Result};
+
+/// A time, in nanoseconds since the Unix epoch.
+pub type Nanos = i64;
+
+/// Reads the wall clock.
+#[must_use]
+pub fn now() -> Nanos {
+    nanos_of(Timestamp::now())
+}
+
+/// Formats a time as in RFC 3339, in UTC. Nothing is rounded, so the text names exactly this point.
+#[must_use]
+pub fn format_time(time: Nanos) -> String {
+    format!("{:.9}", Timestamp::UNIX_EPOCH + jiff::SignedDuration::from_nanos(time))
+}
+
+/// Parses a duration such as `90s`, `1h30m`, `7d` or `2 weeks`. A day has 24 hours.
+pub fn parse_age(text: &str) -> Result<Duration> {
+    if text == "0" {
+        return Ok(Duration::ZERO);
+    }
+    let span = text.trim().parse::<Span>().ok();
+    let age = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
+    age.and_then(|age| age.try_into().ok()).ok_or_else(|| {
+        Error::Refused(format!("{text:?} is not a duration such as 90s, 1h30m or 7d"))
+    })
+}
+
+pub(crate) fn nanos_of(time: Timestamp) -> Nanos {
+    time.as_nanosecond().max(0).try_into().unwrap_or(Nanos::MAX)
+}
+
+pub(crate) fn before(time: Nanos, age: Duration) -> Nanos {
+    time.saturating_sub(age.as_nanos().try_into().unwrap_or(Nanos::MAX))
+}
+
+/// The time from `start` to `end`; zero if `end` comes first.
+pub(crate) fn between(start: Nanos, end: Nanos) -> Duration {
+    Duration::from_nanos(end.saturating_sub(start).try_into().unwrap_or(0))
+}

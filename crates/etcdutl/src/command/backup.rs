@@ -1,0 +1,128 @@
+//! The commands under `backup`. They read flags and print results; the crate `backup` does the work.
+
+pub(crate) mod follow;
+pub(crate) mod search;
+pub(crate) mod upkeep;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use backend::Reader;
+use backup::{Catalog, Point, Store, StoreOptions, Target};
+use cobra::Input;
+use rustix::fs::Mode;
+use serde_json::json;
+use tokio::runtime::{Builder, Runtime};
+
+use super::Out;
+use super::restore::{Restore, refuse_newer_release};
+use crate::database::{self, LockTimeout};
+use crate::failure::{Failure, Result};
+use crate::log::BackupEvents;
+use crate::printer::Format;
+
+pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
+    let (restore, at) = (Restore::of(input)?, point(input, "at")?);
+    let session = Session::open(input)?;
+    let catalog = session.catalog()?;
+    let mut target = session.resolve(&catalog, at)?;
+    if input.changed("base") {
+        let Point::Time(time) = point(input, "base")? else {
+            return Err(invalid(
+                "base",
+                "it must be the time of a base, as `backup list` prints it",
+            ));
+        };
+        target = target.with_base(time)?;
+    }
+    let base = restore.write(|path| {
+        let base_time = session.wait(backup::rebuild(&session.store, &target, path))?;
+        let database = database::open_unchecked(path, LockTimeout::of(input))?;
+        refuse_newer_release(&Reader::of_file(database))?;
+        Ok(backup::format_time(base_time))
+    })?;
+    let (timeline, revision) = (target.timeline.id.number, target.revision);
+    if session.is_json {
+        let result = json!({ "timeline": timeline, "revision": revision, "base": base });
+        return Ok(writeln!(out, "{result}")?);
+    }
+    writeln!(out, "Restored revision {revision}. Restore the other members with these flags:")?;
+    Ok(writeln!(out, "--timeline {timeline} --at {revision} --base {base}")?)
+}
+
+/// One run of a command, with the store that its first argument names.
+struct Session<'a> {
+    input: &'a Input,
+    store: Store,
+    is_json: bool,
+    runtime: Runtime,
+    _log: tracing::subscriber::DefaultGuard,
+}
+
+impl<'a> Session<'a> {
+    fn open(input: &'a Input) -> Result<Self> {
+        Self::new(input, false)
+    }
+
+    fn open_or_create(input: &'a Input) -> Result<Self> {
+        Self::new(input, true)
+    }
+
+    fn new(input: &'a Input, create: bool) -> Result<Self> {
+        let is_json = match Format::of(input)? {
+            Format::Json => true,
+            Format::Simple | Format::Table => false,
+            Format::Fields => return Err(Failure::arguments("use --write-out simple or json")),
+        };
+        // A backup holds all secrets of the cluster, and `object_store` has no option for the modes of files.
+        rustix::process::umask(Mode::RWXG | Mode::RWXO);
+        let options = StoreOptions {
+            create,
+            timeout: interval(input, "store-timeout")?,
+            s3_endpoint: Some(input.text("s3-endpoint")).filter(|url| !url.is_empty()),
+            s3_role_credentials: input.bool("s3-role-credentials"),
+        };
+        Ok(Self {
+            input,
+            store: Store::open(super::path(&input.args[0]), &options)?,
+            is_json,
+            runtime: Builder::new_current_thread().enable_all().build()?,
+            _log: tracing::subscriber::set_default(BackupEvents),
+        })
+    }
+
+    fn wait<T>(&self, work: impl Future<Output = backup::Result<T>>) -> Result<T> {
+        Ok(self.runtime.block_on(work)?)
+    }
+
+    fn catalog(&self) -> Result<Catalog> {
+        let number = Some(self.input.uint("timeline")).filter(|number| *number > 0);
+        self.wait(Catalog::load(&self.store, number))
+    }
+
+    fn resolve<'c>(&self, catalog: &'c Catalog, point: Point) -> Result<Target<'c>> {
+        self.wait(backup::resolve(&self.store, catalog, point, age(self.input, "tolerance")?))
+    }
+}
+
+fn point(input: &Input, flag: &str) -> Result<Point> {
+    Point::parse(&input.text(flag), &jiff::ZonedDateTime::now())
+        .map_err(|error| invalid(flag, error))
+}
+
+fn age(input: &Input, flag: &str) -> Result<Duration> {
+    backup::parse_age(&input.text(flag)).map_err(|error| invalid(flag, error))
+}
+
+fn interval(input: &Input, flag: &str) -> Result<Duration> {
+    let nanos = u64::try_from(input.nanos(flag)).ok().filter(|nanos| *nanos > 0);
+    nanos.map(Duration::from_nanos).ok_or_else(|| invalid(flag, "it must be greater than 0"))
+}
+
+fn work_dir(input: &Input) -> PathBuf {
+    super::path_flag(input, "work-dir").map_or_else(std::env::temp_dir, Path::to_owned)
+}
+
+fn invalid(flag: &str, reason: impl std::fmt::Display) -> Failure {
+    Failure::arguments(format!("invalid --{flag}: {reason}"))
+}

@@ -1,0 +1,160 @@
+//! The commands `backup history`, `backup get` and `backup diff`.
+
+use std::collections::BTreeSet;
+
+use api::mvccpb::KeyValue;
+use backup::{
+    Change, KeyFilter, Nanos, Point, Revision, Revisions, Timeline, format_time, keys_at,
+};
+use cobra::Input;
+use data_encoding::BASE64;
+use serde_json::{Value, json};
+
+use super::{Session, point, work_dir};
+use crate::command::Out;
+use crate::failure::Result;
+use crate::log;
+
+pub(crate) fn history(input: &Input, out: Out<'_>) -> Result {
+    let from = if input.changed("from") { point(input, "from")? } else { Point::Revision(0) };
+    let to = point(input, "to")?;
+    let session = Session::open(input)?;
+    let timelines = session.catalog()?.timelines;
+    let skipped = if from == Point::Latest { timelines.len() - 1 } else { 0 };
+    timelines[skipped..]
+        .iter()
+        .try_for_each(|timeline| write_history(&session, out, timeline, from, to))
+}
+
+/// Prints the changes that may have been made between two points.
+fn write_history(
+    session: &Session<'_>,
+    out: Out<'_>,
+    timeline: &Timeline,
+    from: Point,
+    to: Point,
+) -> Result {
+    let time = |point, open| if let Point::Time(time) = point { time } else { open };
+    let number = |point, open| match point {
+        Point::Latest => timeline.end().revision,
+        Point::Revision(revision) => revision,
+        Point::Time(_) => open,
+    };
+    let (since, until) = (time(from, Nanos::MIN), time(to, Nanos::MAX));
+    let (first, last) = Revisions::around(timeline, &(since..=until)).into_inner();
+    let (first, last) = (first.max(number(from, first)), last.min(number(to, last)));
+    if first > last {
+        return Ok(());
+    }
+    out.flush()?;
+    let fields =
+        [("timeline", timeline.id.number.into()), ("first", first.into()), ("last", last.into())];
+    log::info("searching the kept revisions", &fields);
+    let filter = filter(session.input);
+    let mut revisions = Revisions::new(&session.store, timeline, first..=last);
+    while let Some(batch) = session.wait(revisions.next())? {
+        for revision in batch.iter().filter(|it| it.latest >= since && it.earliest <= until) {
+            for change in revision.changes.iter().filter(|change| filter.matches(&change.kv.key)) {
+                writeln!(out, "{}", change_line(session, timeline, revision, change))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn change_line(
+    session: &Session<'_>,
+    timeline: &Timeline,
+    revision: &Revision,
+    change: &Change,
+) -> String {
+    let (number, kv) = (revision.number, &change.kv);
+    let [earliest, latest] = [revision.earliest, revision.latest].map(format_time);
+    let kind = if change.is_delete { "DELETE" } else { "PUT" };
+    if session.is_json {
+        let line = json!({
+            "timeline": timeline.id.number,
+            "revision": number,
+            "earliest": earliest,
+            "latest": latest,
+            "type": kind,
+            "kv": kv_json(session.input, kv),
+        });
+        return line.to_string();
+    }
+    let what = if change.is_delete { gotext::quote(&kv.key) } else { kv_text(session.input, kv) };
+    format!("{number} {earliest} {latest} {kind} {what}")
+}
+
+pub(crate) fn get(input: &Input, out: Out<'_>) -> Result {
+    let at = point(input, "at")?;
+    let session = Session::open(input)?;
+    let catalog = session.catalog()?;
+    let target = session.resolve(&catalog, at)?;
+    for kv in
+        session.wait(keys_at(&session.store, &target, filter(input), &work_dir(input)))?.values()
+    {
+        let line =
+            if session.is_json { kv_json(input, kv).to_string() } else { kv_text(input, kv) };
+        writeln!(out, "{line}")?;
+    }
+    Ok(())
+}
+
+/// Prints the keys whose existence, value or lease differs.
+pub(crate) fn diff(input: &Input, out: Out<'_>) -> Result {
+    let (from, to) = (point(input, "from")?, point(input, "to")?);
+    let session = Session::open(input)?;
+    let catalog = session.catalog()?;
+    let (from, to) = (session.resolve(&catalog, from)?, session.resolve(&catalog, to)?);
+    let read =
+        |target| session.wait(keys_at(&session.store, target, filter(input), &work_dir(input)));
+    let (from, to) = (read(&from)?, read(&to)?);
+    for key in BTreeSet::from_iter(from.keys().chain(to.keys())) {
+        let (old, new) = (from.get(key), to.get(key));
+        if old.zip(new).is_some_and(|(old, new)| old.value == new.value && old.lease == new.lease) {
+            continue;
+        }
+        if session.is_json {
+            let [old, new] = [old, new].map(|kv| kv.map(|kv| kv_json(input, kv)));
+            writeln!(out, "{}", json!({ "from": old, "to": new }))?;
+            continue;
+        }
+        for (sign, kv) in [('-', old), ('+', new)] {
+            kv.map_or(Ok(()), |kv| writeln!(out, "{sign} {}", kv_text(input, kv)))?;
+        }
+    }
+    Ok(())
+}
+
+fn filter(input: &Input) -> KeyFilter<'_> {
+    match input.args.get(1) {
+        None => KeyFilter::Prefix(&[]),
+        Some(key) if input.bool("prefix") => KeyFilter::Prefix(key),
+        Some(key) => KeyFilter::Key(key),
+    }
+}
+
+/// Keys and values are quoted, so that binary data and escape sequences can't reach the terminal.
+fn kv_text(input: &Input, kv: &KeyValue) -> String {
+    let key = gotext::quote(&kv.key);
+    match kv.lease {
+        _ if input.bool("keys-only") => key,
+        0 => format!("{key} {}", gotext::quote(&kv.value)),
+        lease => format!("{key} {} lease {lease:016x}", gotext::quote(&kv.value)),
+    }
+}
+
+/// The fields of etcdctl's JSON. As there, empty ones are left out.
+fn kv_json(input: &Input, kv: &KeyValue) -> Value {
+    let value: &[u8] = if input.bool("keys-only") { &[] } else { &kv.value };
+    let fields: [(&str, Value); 6] = [
+        ("key", BASE64.encode(&kv.key).into()),
+        ("create_revision", kv.create_revision.into()),
+        ("mod_revision", kv.mod_revision.into()),
+        ("version", kv.version.into()),
+        ("value", BASE64.encode(value).into()),
+        ("lease", kv.lease.into()),
+    ];
+    fields.into_iter().filter(|(_, value)| *value != 0 && *value != "").collect()
+}

@@ -1,0 +1,119 @@
+//! The commands `backup list`, `backup verify` and `backup prune`.
+
+use std::time::Duration;
+
+use backup::{Base, Catalog, Error, Pruned, Retention, Timeline, format_time};
+use cobra::Input;
+use serde_json::{Value, json};
+
+use super::{Session, age, work_dir};
+use crate::command::Out;
+use crate::failure::{Failure, Result};
+
+pub(crate) fn list(input: &Input, out: Out<'_>) -> Result {
+    let max_age = input.changed("max-age").then(|| age(input, "max-age")).transpose()?;
+    let session = Session::open(input)?;
+    let catalog = session.catalog()?;
+    for timeline in &catalog.timelines {
+        if session.is_json {
+            writeln!(out, "{}", timeline_json(timeline))?;
+        } else {
+            write_timeline(out, timeline)?;
+        }
+    }
+    fail_for_problems(&catalog, &[])?;
+    max_age.map_or(Ok(()), |max_age| check_age(&catalog, max_age))
+}
+
+fn timeline_json(timeline: &Timeline) -> Value {
+    let base = |base: &Base| {
+        let reach = timeline.reach(base);
+        json!({
+            "revision": base.mark.revision,
+            "time": format_time(base.mark.reached),
+            "bytes": base.bytes,
+            "last_revision": reach.revision,
+            "last_time": format_time(reach.until.max(base.mark.reached)),
+        })
+    };
+    json!({
+        "timeline": timeline.id.number,
+        "cluster_id": format!("{:x}", timeline.id.cluster),
+        "reason": timeline.reason(),
+        "bases": Vec::from_iter(timeline.bases.iter().map(base)),
+    })
+}
+
+fn write_timeline(out: Out<'_>, timeline: &Timeline) -> Result {
+    write!(out, "Timeline {} of cluster {:x}", timeline.id.number, timeline.id.cluster)?;
+    match timeline.reason() {
+        "" => writeln!(out)?,
+        reason => writeln!(out, " (started: {})", reason.replace(char::is_control, " "))?,
+    }
+    let row = |base: &Base| {
+        let reach = timeline.reach(base);
+        let revisions = format!("{} to {}", base.mark.revision, reach.revision);
+        let [from, to] = [base.mark.reached, reach.until.max(base.mark.reached)].map(format_time);
+        vec![gotext::size(base.bytes), revisions, from, to]
+    };
+    let rows = Vec::from_iter(timeline.bases.iter().map(row));
+    if rows.is_empty() {
+        return Ok(writeln!(out, "It has no complete base, so it cannot be restored.")?);
+    }
+    Ok(write!(out, "{}", gotext::table(&["base", "restores revisions", "from", "to"], &rows))?)
+}
+
+fn check_age(catalog: &Catalog, max_age: Duration) -> Result {
+    let ends = catalog.timelines.iter().filter_map(|it| Some(it.reach(it.bases.last()?).until));
+    let problem = match ends.max() {
+        Some(end) if Duration::from_nanos(backup::now().abs_diff(end)) <= max_age => return Ok(()),
+        Some(end) => format!("the backup ends at {}", format_time(end)),
+        None => "the backup has no base".to_owned(),
+    };
+    Err(Failure::new(problem).with_advice("Check that the follower runs, and read its log."))
+}
+
+pub(crate) fn verify(input: &Input, out: Out<'_>) -> Result {
+    let session = Session::open(input)?;
+    let catalog = session.catalog()?;
+    let mut problems = Vec::new();
+    for timeline in &catalog.timelines {
+        problems.extend(session.wait(backup::verify(
+            &session.store,
+            timeline,
+            &work_dir(input),
+        ))?);
+    }
+    fail_for_problems(&catalog, &problems)?;
+    let revision = session
+        .wait(backup::resolve(&session.store, &catalog, backup::Point::Latest, Duration::ZERO))?
+        .revision;
+    if session.is_json {
+        return Ok(writeln!(out, "{}", json!({ "last_revision": revision }))?);
+    }
+    Ok(writeln!(out, "The backup is intact. Its last revision is {revision}.")?)
+}
+
+fn fail_for_problems(catalog: &Catalog, more: &[Error]) -> Result {
+    let problems = catalog.timelines.iter().flat_map(|timeline| &timeline.problems).chain(more);
+    let lines = Vec::from_iter(problems.map(|problem| format!("\n  {problem}")));
+    if lines.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(format!("the backup has lost pieces:{}", lines.concat())).with_advice(
+        "Points before a lost piece, and from the next base on, can still be restored. Put the pieces back from a \
+         copy. Or move damaged ones out of the store and restart the follower, which takes a new base if it needs one.",
+    ))
+}
+
+pub(crate) fn prune(input: &Input, out: Out<'_>) -> Result {
+    let retention = Retention { everything: age(input, "keep")?, daily: age(input, "keep-daily")? };
+    let (session, dry_run) = (Session::open(input)?, input.bool("dry-run"));
+    let Pruned { objects, bytes } =
+        session.wait(backup::prune(&session.store, retention, backup::now(), dry_run))?;
+    if session.is_json {
+        return Ok(writeln!(out, "{}", json!({ "objects": objects, "bytes": bytes }))?);
+    }
+    let verb = if dry_run { "Would remove" } else { "Removed" };
+    Ok(writeln!(out, "{verb} {objects} objects with {}.", gotext::size(bytes))?)
+}

@@ -1,0 +1,142 @@
+//! Stores that fail or lose pieces, and snapshots that arrive damaged.
+
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::{fs, thread};
+
+use crate::mock_s3::{Fault, MockS3};
+use crate::support::Setup;
+
+#[test]
+fn a_lost_piece_is_reported_and_other_points_stay_restorable() {
+    let setup = Setup::new();
+    drop(setup.record_two_bases());
+    // This completes the head. Stopping the first follower might write its last segment twice.
+    setup.follow("", "following").stop();
+    for (kind, revision, lost, kept) in [
+        ("segment", 2, Some(2), 5),
+        ("segment", 5, Some(5), 4),
+        ("part", 1, Some(2), 3),
+        ("part", 3, None, 5),
+        ("base", 1, Some(2), 3),
+        ("base", 3, None, 5),
+    ] {
+        let path = setup.object(kind, revision);
+        let intact = fs::read(&path).expect("read");
+        let check = |problem| {
+            setup.refuses("verify", problem);
+            lost.into_iter()
+                .for_each(|lost| setup.refuses(&format!("restore --at {lost}"), "Error"));
+            setup.has(kept);
+        };
+        fs::write(&path, &intact[1..]).expect("write");
+        check("is damaged");
+        if (kind, revision) == ("part", 3) {
+            setup.refuses("prune --keep 0s", "nothing was removed");
+        }
+        fs::remove_file(&path).expect("remove");
+        check("missing from the store");
+        fs::write(&path, intact).expect("write");
+    }
+    setup.succeeds("verify");
+    fs::remove_file(setup.object("segment", 5)).expect("remove");
+    setup.refuses("restore", "revisions 5 to 5");
+    setup.follow("", "revisions 5 to 5").logs("stored a base");
+    assert_eq!(setup.succeeds("get"), "\"k\" \"5\"\n");
+}
+
+#[test]
+fn the_follower_waits_for_a_store_that_is_full_unreachable_or_slow() {
+    let mut setup = Setup::new();
+    let s3 = MockS3::attach(&mut setup);
+    let follower = setup.follow("--store-timeout 4s", "stored a base");
+    for (revision, fault, message) in [
+        (2, Fault::Full, "QuotaExceeded"),
+        (3, Fault::Unreachable, "error sending request"),
+        (4, Fault::Slow, "no answer within 4s"),
+    ] {
+        s3.state().fault = fault;
+        setup.put("k", &revision.to_string());
+        follower.logs(message);
+        s3.state().fault = Fault::None;
+        setup.wait_stored(revision);
+    }
+    setup.record(5..=5);
+    setup.succeeds("verify");
+    assert_eq!(setup.succeeds("history --timeline 1").lines().count(), 4);
+    s3.state().fault = Fault::Unreachable;
+    setup.refuses("restore", "Check that the store is reachable");
+}
+
+#[test]
+fn a_prune_may_be_interrupted_and_works_on_a_full_store() {
+    let mut setup = Setup::new();
+    let s3 = MockS3::attach(&mut setup);
+    let _follower = setup.record_two_bases();
+    assert!(setup.succeeds("prune --keep 7d").starts_with("Removed 0 objects"));
+    assert!(setup.succeeds("prune --keep 0s --dry-run").starts_with("Would remove 4 objects"));
+    setup.has(2);
+    for _ in 0..3 {
+        s3.state().fault = Fault::DeletesLeft(1);
+        setup.refuses("prune --keep 0s", "AccessDenied");
+        setup.succeeds("verify");
+        setup.has(4);
+    }
+    s3.state().fault = Fault::Full;
+    setup.succeeds("prune --keep 0s");
+    setup.record(6..=6);
+    (3..=6).for_each(|revision| setup.has(revision));
+    setup.refuses("restore --at 2", "not in the backup");
+}
+
+#[test]
+fn bad_settings_are_refused_before_any_request() {
+    let mut setup = Setup::new();
+    setup.refuses("list", "No such file");
+    let s3 = MockS3::attach(&mut setup);
+    setup.refuses("list --s3-endpoint http://127.0.0.1:99999", "is not a URL");
+    setup.variables.push(("AWS_ACCESS_KEY_ID", "id\r".to_owned()));
+    setup.refuses("list", "AWS_ACCESS_KEY_ID has a space, a line break");
+    setup.variables.retain(|(name, _)| !name.contains("ACCESS_KEY"));
+    setup.refuses("list", "no credentials");
+    assert_eq!(s3.state().requests, 0);
+}
+
+#[test]
+fn a_snapshot_that_fails_verification_is_not_stored() {
+    let setup = Setup::new();
+    let value = "v".repeat(2000);
+    setup.put("k", &value);
+    let faulty = corrupting_proxy(setup.endpoint.clone());
+    setup.follow(&format!("--endpoints {faulty}"), "its SHA-256 does not match").stop();
+    setup.refuses("verify", "no base yet");
+    let follower =
+        setup.follow(&format!("--endpoints {faulty},{}", setup.endpoint), "stored a base");
+    follower.logs("the snapshot failed verification");
+    assert!(setup.succeeds("get k").contains(&value));
+}
+
+/// Starts a proxy that changes a byte in runs of `v` from the member. Returns its address.
+fn corrupting_proxy(endpoint: String) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let forward = |mut from: TcpStream, mut to: TcpStream| {
+        let mut buffer = [0; 4096];
+        while let Ok(length @ 1..) = from.read(&mut buffer) {
+            if let Some(at) = buffer[..length].windows(16).position(|run| run == [b'v'; 16]) {
+                buffer[at + 8] = b'w';
+            }
+            to.write_all(&buffer[..length])?;
+        }
+        to.shutdown(Shutdown::Both)
+    };
+    thread::spawn(move || -> io::Result<()> {
+        loop {
+            let (client, member) = (listener.accept()?.0, TcpStream::connect(&endpoint)?);
+            for (from, to) in [(client.try_clone()?, member.try_clone()?), (member, client)] {
+                thread::spawn(move || forward(from, to));
+            }
+        }
+    });
+    address
+}

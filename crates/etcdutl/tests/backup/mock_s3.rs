@@ -1,0 +1,130 @@
+//! An S3 server on the loopback address, with one bucket and with faults.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::thread;
+
+use crate::support::Setup;
+
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) enum Fault {
+    #[default]
+    None,
+    /// Refuses writes until an object is deleted.
+    Full,
+    /// Closes each connection without an answer.
+    Unreachable,
+    /// Stores segments, but never confirms them.
+    Slow,
+    /// Refuses deletions after this many more.
+    DeletesLeft(u32),
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    pub(crate) fault: Fault,
+    pub(crate) requests: usize,
+    objects: BTreeMap<String, Vec<u8>>,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct MockS3(Arc<Mutex<State>>);
+
+impl MockS3 {
+    /// Starts a server, and makes it the store of `setup`.
+    pub(crate) fn attach(setup: &mut Setup) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let url = format!("http://{}", listener.local_addr().expect("an address"));
+        setup.store = "s3://bucket/some/prefix";
+        setup.variables = vec![
+            ("AWS_ENDPOINT_URL", url.clone()),
+            // Even with a bug, no request leaves this machine.
+            ("AWS_METADATA_ENDPOINT", url),
+            ("AWS_ACCESS_KEY_ID", "id".to_owned()),
+            ("AWS_SECRET_ACCESS_KEY", "secret".to_owned()),
+        ];
+        let mock = Self::default();
+        let handles = std::iter::repeat(mock.clone());
+        thread::spawn(move || {
+            for (socket, mock) in listener.incoming().flatten().zip(handles) {
+                thread::spawn(move || mock.serve(&socket));
+            }
+        });
+        mock
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("no panic")
+    }
+
+    fn serve(&self, mut socket: &TcpStream) -> io::Result<()> {
+        let mut reader = BufReader::new(socket);
+        loop {
+            let lines = reader.by_ref().lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let length =
+                head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            let mut body = vec![0; length.unwrap_or(0)];
+            reader.read_exact(&mut body)?;
+            let fault = self.state().fault;
+            let Some(line) = head.first().filter(|_| fault != Fault::Unreachable) else {
+                return Ok(());
+            };
+            let (status, body) = self.state().answer(line, body);
+            if fault == Fault::Slow && line.starts_with("PUT") && line.contains("/segment-") {
+                continue;
+            }
+            let head = format!(
+                "HTTP/1.1 {status} \r\nETag: \"1\"\r\nContent-Length: {}\r\n\r\n",
+                body.len()
+            );
+            socket.write_all(&[head.into_bytes(), body].concat())?;
+        }
+    }
+}
+
+impl State {
+    fn answer(&mut self, line: &str, body: Vec<u8>) -> (u16, Vec<u8>) {
+        self.requests += 1;
+        let words: Vec<&str> = line.split(' ').collect();
+        if let Some((_, query)) = words[1].split_once('?') {
+            return (200, self.list(&query.replace("%2F", "/")).into());
+        }
+        let Some(key) = words[1].strip_prefix("/bucket/") else { return (404, Vec::new()) };
+        match (words[0], self.fault) {
+            ("GET", _) => {
+                return self.objects.get(key).map_or((404, Vec::new()), |it| (200, it.clone()));
+            }
+            ("PUT", Fault::Full) => return (403, b"QuotaExceeded".into()),
+            ("PUT", _) => drop(self.objects.insert(key.to_owned(), body)),
+            (_, Fault::DeletesLeft(0)) => return (403, b"AccessDenied".into()),
+            (_, fault) => {
+                self.objects.remove(key);
+                self.fault = match fault {
+                    Fault::DeletesLeft(left) => Fault::DeletesLeft(left - 1),
+                    _ => Fault::None,
+                };
+            }
+        }
+        (200, Vec::new())
+    }
+
+    fn list(&self, query: &str) -> String {
+        let prefix = query.split('&').find_map(|it| it.strip_prefix("prefix=")).unwrap_or_default();
+        let entries = self.objects.iter().filter_map(|(key, body)| {
+            Some(match key.strip_prefix(prefix)?.split_once('/') {
+                Some((folder, _)) => format!("<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>"),
+                None => format!(
+                    "<Contents><Key>{key}</Key><Size>{}</Size><LastModified>2000-01-01T00:00:00Z</LastModified></Contents>",
+                    body.len()
+                ),
+            })
+        });
+        format!(
+            "<ListBucketResult>{}</ListBucketResult>",
+            String::from_iter(BTreeSet::from_iter(entries))
+        )
+    }
+}

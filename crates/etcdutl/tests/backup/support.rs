@@ -1,0 +1,205 @@
+//! A member in this process, and `etcdutl backup` as a child process.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use client::{Client, Config};
+use rustix::process::{Pid, Signal, kill_process};
+use server::{Member, Url};
+use tokio::runtime::{Builder, Runtime};
+
+/// A wait that takes longer than this hangs.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Repeats a check until its output contains `expected`.
+#[track_caller]
+pub(crate) fn wait_for(expected: &str, mut output: impl FnMut() -> String) {
+    let begun = Instant::now();
+    loop {
+        let text = output();
+        if text.contains(expected) {
+            return;
+        }
+        assert!(begun.elapsed() < PATIENCE, "no {expected:?} in: {text}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn next_number() -> usize {
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    NEXT.fetch_add(1, Ordering::Relaxed)
+}
+
+pub(crate) struct Setup {
+    pub(crate) dir: PathBuf,
+    /// The address of the member. It stays the same over restarts.
+    pub(crate) endpoint: String,
+    /// The first argument of each command.
+    pub(crate) store: &'static str,
+    /// The whole environment of each command.
+    pub(crate) variables: Vec<(&'static str, String)>,
+    member: Option<Member>,
+}
+
+impl Setup {
+    pub(crate) fn new() -> Self {
+        let (process, number) = (std::process::id(), next_number());
+        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("backup-{process}-{number}"));
+        let _ = fs::remove_dir_all(&dir);
+        fs::create_dir_all(&dir).expect("a folder");
+        // Each test has a loopback address of its own.
+        let endpoint = format!("127.{}.{}.{}:12479", 1 + number, process >> 8 & 255, process & 255);
+        let mut setup = Self { dir, endpoint, store: "store", variables: Vec::new(), member: None };
+        setup.serve("data");
+        setup
+    }
+
+    /// Replaces the member by one on this data directory. All have the same cluster id.
+    pub(crate) fn serve(&mut self, data_dir: &str) {
+        self.member.take().into_iter().for_each(Member::stop);
+        let url = |address: &str| vec![Url::parse(&format!("http://{address}")).expect("a URL")];
+        let config = server::Config {
+            data_dir: self.dir.join(data_dir),
+            listen_peer_urls: url("127.0.0.1:0"),
+            listen_client_urls: url(&self.endpoint),
+            unsafe_no_fsync: true,
+            bcrypt_cost: 4,
+            front_door_threads: 1,
+            ..server::Config::default()
+        };
+        self.member = Some(Member::start(&config).expect("a member"));
+    }
+
+    pub(crate) fn call<T>(&self, calls: impl AsyncFnOnce(Client) -> client::Result<T>) -> T {
+        let runtime: Runtime =
+            Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let config = Config::new([&self.endpoint]).user("root", "secret").timeout(PATIENCE);
+        runtime.block_on(async { calls(Client::connect(config).await?).await }).expect("calls")
+    }
+
+    pub(crate) fn put(&self, key: &str, value: &str) {
+        self.call(async |client| client.put(key, value).await);
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_etcdutl"));
+        let mut words = line.split_whitespace();
+        command.arg("backup").args(words.next()).arg(self.store).args(words);
+        command.current_dir(&self.dir).env_clear().envs(self.variables.clone());
+        command
+    }
+
+    /// The exit code, standard output and standard error.
+    pub(crate) fn run(&self, line: &str) -> (Option<i32>, String, String) {
+        let output = self.command(line).output().expect("etcdutl");
+        let text = |bytes| String::from_utf8(bytes).expect("text");
+        (output.status.code(), text(output.stdout), text(output.stderr))
+    }
+
+    #[track_caller]
+    pub(crate) fn succeeds(&self, line: &str) -> String {
+        let (code, out, log) = self.run(line);
+        assert_eq!(code, Some(0), "{line}: {log}");
+        out
+    }
+
+    #[track_caller]
+    pub(crate) fn refuses(&self, line: &str, reason: &str) {
+        let (code, _, log) = self.run(line);
+        assert!(matches!(code, Some(1 | 128)) && log.contains(reason), "{line}: {code:?} {log}");
+        assert!(!self.dir.join("default.etcd/member").exists(), "{line} has left a member");
+    }
+
+    /// Starts a follower, and waits for a line in its log.
+    #[track_caller]
+    pub(crate) fn follow(&self, flags: &str, expected: &str) -> Follower {
+        let log = self.dir.join(format!("follower-{}.log", next_number()));
+        let mut command =
+            self.command(&format!("follow --flush-interval 30ms --probe-interval 20ms {flags}"));
+        command.env("ETCDCTL_ENDPOINTS", &self.endpoint).stderr(File::create(&log).expect("a log"));
+        let follower = Follower { child: command.spawn().expect("etcdutl"), log };
+        follower.logs(expected);
+        follower
+    }
+
+    /// Waits until the newest timeline can restore a revision.
+    #[track_caller]
+    pub(crate) fn wait_stored(&self, revision: i64) {
+        let newest = || self.run("list -w json").1.lines().last().unwrap_or_default().to_owned();
+        wait_for(&format!("\"last_revision\":{revision},"), newest);
+    }
+
+    /// Sets `k` to the number of each revision, in a segment of its own.
+    pub(crate) fn record(&self, revisions: std::ops::RangeInclusive<i64>) {
+        for revision in revisions {
+            self.put("k", &revision.to_string());
+            self.wait_stored(revision);
+        }
+    }
+
+    /// Checks a revision that [`Self::record`] has made.
+    #[track_caller]
+    pub(crate) fn has(&self, revision: i64) {
+        assert_eq!(
+            self.succeeds(&format!("get k --at {revision}")),
+            format!("\"k\" \"{revision}\"\n")
+        );
+    }
+
+    /// Makes bases at the revisions 1 and 3, and segments for 2 to 5.
+    pub(crate) fn record_two_bases(&self) -> Follower {
+        let follower = self.follow("", "stored a base");
+        self.record(2..=3);
+        self.call(async |client| client.role_add("new").await);
+        follower.logs("stored a base\t{\"revision\": 3");
+        self.record(4..=5);
+        follower
+    }
+
+    /// The file of the object of a kind that begins at a revision.
+    pub(crate) fn object(&self, kind: &str, revision: i64) -> PathBuf {
+        let list =
+            |dir: PathBuf| dir.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+        let mut files = list(self.dir.join("store")).flat_map(list);
+        files
+            .find(|file| file.to_string_lossy().contains(&format!("/{kind}-{revision:012}")))
+            .expect(kind)
+    }
+}
+
+impl Drop for Setup {
+    fn drop(&mut self) {
+        self.member.take().into_iter().for_each(Member::stop);
+        if !std::thread::panicking() {
+            fs::remove_dir_all(&self.dir).expect("remove");
+        }
+    }
+}
+
+/// A running follower. It is killed when it is dropped.
+pub(crate) struct Follower {
+    child: Child,
+    log: PathBuf,
+}
+
+impl Follower {
+    #[track_caller]
+    pub(crate) fn logs(&self, expected: &str) {
+        wait_for(expected, || fs::read_to_string(&self.log).unwrap_or_default());
+    }
+
+    pub(crate) fn stop(mut self) {
+        kill_process(Pid::from_child(&self.child), Signal::TERM).expect("a signal");
+        assert!(self.child.wait().expect("an end").success());
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
