@@ -7,10 +7,12 @@
 //! `etcd-client`, `zoo` others in Python, JavaScript and Java. `patroni` uses the server to choose the
 //! leader among PostgreSQL servers, `files` passes data directories between the servers, `mixed` makes
 //! them members of one cluster, `bad` sends bad input, and `http2` runs test suites for the protocol.
+//! `backup` restores points in time from the backups of both.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
 mod answers;
+mod backup;
 mod bad;
 mod cli;
 mod client;
@@ -60,10 +62,12 @@ type Part = (&'static str, fn(&Setup<'_>, &mut Outcome) -> Result<(), String>);
 
 /// This part runs only if it is named, because `patroni` covers almost all of it.
 const PLAIN_PATRONI: &str = "patroni-plain";
-const PARTS: [Part; 17] = [
+const PARTS: [Part; 19] = [
     ("cli", cli::run),
     ("ctl", ctl::run),
     ("utl", utl::run),
+    ("backup", backup::run),
+    (backup::LONG, backup::run),
     ("gateway", gateway::run),
     ("auth", answers::run),
     ("tls", answers::run),
@@ -82,7 +86,7 @@ const PARTS: [Part; 17] = [
 /// These parts take long. Without named parts, a run includes only one of the groups, which depends
 /// on the commit.
 const TURNS: [&[&str]; 2] = [&["zoo"], &["rust", "patroni"]];
-const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [tools|cli|ctl|utl|gateway|auth|tls|client|rust|zoo|patroni|patroni-plain|files|mixed|bad|http2|raftexample|metrics ...]";
+const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [tools|cli|ctl|utl|backup|backup-long|gateway|auth|tls|client|rust|zoo|patroni|patroni-plain|files|mixed|bad|http2|raftexample|metrics ...]";
 
 fn main() -> ExitCode {
     harness::main(USAGE, parse, run)
@@ -120,7 +124,8 @@ fn chosen(named: &[String], all: bool) -> Vec<Part> {
             later.join(" and ")
         );
     }
-    let is_due = |(part, _): &Part| *part != PLAIN_PATRONI && !later.contains(part);
+    let is_due =
+        |(part, _): &Part| ![PLAIN_PATRONI, backup::LONG].contains(part) && !later.contains(part);
     PARTS.into_iter().filter(is_due).collect()
 }
 

@@ -1,0 +1,199 @@
+//! Part `backup`: restores random points in time, and compares each with what a reader saw then.
+//!
+//! `etcdutl backup follow` follows three members of ours, and three of etcd. During the writes, the whole cluster and the
+//! follower are each killed three times. etcd's etcdutl must find the reader's revision and hash in each restored
+//! directory, and etcd must serve the reader's keys from the first few. `backup-long` writes for ten minutes, and starts
+//! etcd on every directory.
+
+mod workload;
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use harness::process::{self, KillOnDrop};
+use harness::server::{Member, Server};
+use harness::{Outcome, run_parallel, wait_for};
+use serde_json::Value;
+
+use super::Setup;
+use workload::{Reading, Workload};
+
+pub(super) const LONG: &str = "backup-long";
+const POINTS: usize = 50;
+const KILLS: u32 = 3;
+const LIMIT: Duration = Duration::from_secs(120);
+
+type Result<T = (), E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
+
+/// The size of a run.
+#[derive(Clone, Copy)]
+struct Plan {
+    writing: Duration,
+    /// The pause in the writes before and after each reading. A time is exact only if a probe falls into it.
+    pause: Duration,
+    follower_flags: &'static str,
+    /// On how many restored directories etcd is started.
+    served: usize,
+}
+
+const SHORT_PLAN: Plan = Plan {
+    writing: Duration::from_secs(4),
+    pause: Duration::from_millis(12),
+    follower_flags: "--base-interval 2s --flush-interval 100ms --probe-interval 4ms",
+    served: 2,
+};
+const LONG_PLAN: Plan = Plan {
+    writing: Duration::from_secs(600),
+    pause: Duration::from_millis(150),
+    follower_flags: "--base-interval 3m",
+    served: POINTS,
+};
+
+pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
+    let tool = &setup.our_tool("etcdutl")?;
+    let plan = if setup.part == LONG { LONG_PLAN } else { SHORT_PLAN };
+    let servers = vec![("ours", setup.ours.to_owned()), ("etcd", setup.tools.bin("etcd"))];
+    let results = run_parallel(servers, 2, |(name, server)| {
+        let dir = setup.work.join(name);
+        let members = ["n1", "n2", "n3"].map(|name| Member::named(name, dir.join(name)));
+        let trial = Trial { setup, plan, tool, server, dir, members };
+        (name, trial.run().map_err(|error| error.to_string()))
+    });
+    for (name, result) in results {
+        let result = result.map(|summary| println!("{}: {name}: {summary}", setup.part));
+        outcome.case(&format!("{POINTS} points in time of {name}"), result);
+    }
+    Ok(())
+}
+
+/// The run with one kind of server.
+struct Trial<'a> {
+    setup: &'a Setup<'a>,
+    plan: Plan,
+    tool: &'a Path,
+    server: PathBuf,
+    dir: PathBuf,
+    members: [Member; 3],
+}
+
+impl Trial<'_> {
+    fn run(&self) -> Result<String> {
+        let mut cluster = self.start_cluster()?;
+        let mut follower = self.start_follower()?;
+        let mut workload = Workload::new(&self.members, self.plan.pause)?;
+        self.wait_for_backup()?;
+        let phase = self.plan.writing / KILLS;
+        for _ in 0..KILLS {
+            workload.run(phase * 9 / 20)?;
+            drop(cluster);
+            cluster = self.start_cluster()?;
+            workload.run(phase * 9 / 20)?;
+            drop(follower);
+            workload.run(phase * 2 / 20)?;
+            follower = self.start_follower()?;
+        }
+        let (mut restored, mut refused, begun) = (0, 0, Instant::now());
+        self.wait_for_backup()?;
+        while restored < POINTS {
+            match workload.take_random_reading() {
+                Some(reading) if self.check(&reading, restored < self.plan.served)? => {
+                    restored += 1
+                }
+                Some(_) => refused += 1,
+                None if begun.elapsed() > 3 * LIMIT => return Err("too few times are exact".into()),
+                // On a loaded machine, the follower misses most of the pauses.
+                None => {
+                    workload.slow_down();
+                    workload.run(SHORT_PLAN.writing / 2)?;
+                    self.wait_for_backup()?;
+                }
+            }
+        }
+        drop((follower, cluster));
+        let verdict = process::succeed(&mut self.backup("verify"), LIMIT)?;
+        fs::remove_dir_all(&self.dir)?;
+        Ok(format!(
+            "{restored} times restored, {refused} refused with correct bounds. {}",
+            verdict.trim()
+        ))
+    }
+
+    fn start_cluster(&self) -> Result<Vec<Server>, String> {
+        let flags = ["--heartbeat-interval=40", "--election-timeout=400"].map(String::from);
+        Server::start_cluster(&self.server, &self.members, &flags)
+    }
+
+    fn backup(&self, command: &str) -> Command {
+        let mut tool = Command::new(self.tool);
+        tool.args(["backup", command]).arg(self.dir.join("store"));
+        tool
+    }
+
+    fn start_follower(&self) -> Result<KillOnDrop> {
+        let log = File::options().create(true).append(true).open(self.dir.join("follower.log"))?;
+        let endpoints = self.members.each_ref().map(Member::endpoint).join(",");
+        let mut command = self.backup("follow");
+        command.args(["--endpoints", &endpoints]).args(self.plan.follower_flags.split(' '));
+        Ok(KillOnDrop(command.stderr(log).spawn()?))
+    }
+
+    /// Waits until the first timeline includes the present, which no kill may have ended.
+    fn wait_for_backup(&self) -> Result {
+        let now = jiff::Timestamp::now();
+        let has_caught_up = || {
+            let timeline = json(self.backup("list").args(["--timeline", "1"])).ok()?;
+            let end =
+                timeline["bases"][0]["last_time"].as_str()?.parse::<jiff::Timestamp>().ok()?;
+            (end > now).then_some(())
+        };
+        Ok(wait_for(LIMIT, Duration::from_millis(50), has_caught_up)
+            .ok_or("the follower does not catch up")?)
+    }
+
+    /// Restores the time of a reading. Returns false if the tool rightly says that it cannot tell the revision.
+    fn check(&self, reading: &Reading, serve: bool) -> Result<bool> {
+        let dir = self.dir.join("restored");
+        let mut restore = self.backup("restore");
+        restore
+            .args(["--tolerance", "0", "--at", &reading.time.to_string(), "--data-dir"])
+            .arg(&dir);
+        let output = process::run(&mut restore, b"", LIMIT)?;
+        let bounds = refusal_bounds(&String::from_utf8_lossy(&output.stderr));
+        if bounds.is_some_and(|(low, high)| (low..=high).contains(&reading.revision)) {
+            return Ok(false);
+        }
+        output.success(&format!("the restore of revision {}", reading.revision))?;
+        let tools = self.setup.tools;
+        let found =
+            json(Command::new(tools.bin("etcdutl")).arg("hashkv").arg(dir.join("member/snap/db")))?;
+        if found["hash"] != reading.hash || found["hashRevision"] != reading.revision {
+            return Err(format!("restored {found}, but the reader saw {reading:?}").into());
+        }
+        if serve {
+            let flags = ["--heartbeat-interval=10", "--election-timeout=100"];
+            let server = Server::start(&tools.bin("etcd"), &Member::new(dir.clone()), &flags)?;
+            let served =
+                Workload::new(std::slice::from_ref(&server.member), Duration::ZERO)?.keys()?;
+            if served != reading.keys {
+                return Err(
+                    format!("etcd serves {served:?}, but the reader saw {reading:?}").into()
+                );
+            }
+        }
+        fs::remove_dir_all(dir)?;
+        Ok(true)
+    }
+}
+
+fn json(command: &mut Command) -> Result<Value> {
+    Ok(serde_json::from_str(&process::succeed(command.args(["-w", "json"]), LIMIT)?)?)
+}
+
+/// The revisions that the refusal of a time names.
+fn refusal_bounds(message: &str) -> Option<(i64, i64)> {
+    let range = message.split_once("a revision from ")?.1.split_once(':')?.0;
+    let (low, high) = range.split_once(" to ")?;
+    low.parse().ok().zip(high.parse().ok())
+}

@@ -1,0 +1,99 @@
+//! Writes to a cluster in bursts, and records what a reader sees between them.
+
+use std::time::{Duration, Instant};
+
+use client::{Client, Config, Delete, KeyValue, Put};
+use harness::server::Member;
+use jiff::Timestamp;
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::sleep;
+
+use super::{LIMIT, Result};
+
+/// The state of the cluster at a time.
+#[derive(Debug)]
+pub(super) struct Reading {
+    pub(super) time: Timestamp,
+    pub(super) revision: i64,
+    pub(super) hash: u32,
+    pub(super) keys: Vec<KeyValue>,
+}
+
+pub(super) struct Workload {
+    runtime: Runtime,
+    client: Client,
+    pause: Duration,
+    readings: Vec<Reading>,
+}
+
+impl Workload {
+    pub(super) fn new(members: &[Member], pause: Duration) -> Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let wait = Duration::from_millis(10);
+        let config = Config::new(members.iter().map(Member::endpoint))
+            .timeout(LIMIT)
+            .reconnect_wait(wait, wait);
+        let client = runtime.block_on(Client::connect(config))?;
+        Ok(Self { runtime, client, pause, readings: Vec::new() })
+    }
+
+    pub(super) fn run(&mut self, duration: Duration) -> Result {
+        // This waits for the cluster after a restart.
+        self.keys()?;
+        let begun = Instant::now();
+        while begun.elapsed() < duration {
+            // Calls may fail during an election. Readings don't depend on which writes took effect.
+            if let Ok(reading) = self.runtime.block_on(self.round()) {
+                self.readings.extend(reading);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn slow_down(&mut self) {
+        self.pause += Duration::from_millis(10);
+    }
+
+    pub(super) fn take_random_reading(&mut self) -> Option<Reading> {
+        Some(self.readings.swap_remove(fastrand::choice(0..self.readings.len())?))
+    }
+
+    pub(super) fn keys(&self) -> Result<Vec<KeyValue>> {
+        Ok(self.runtime.block_on(async { self.client.get("").prefix().await })?.kvs)
+    }
+
+    /// Returns a reading if the reads before and after its time agree.
+    async fn round(&self) -> client::Result<Option<Reading>> {
+        for _ in 0..fastrand::u8(1..=3) {
+            Box::pin(self.write()).await?;
+        }
+        let revision = self.client.get("any").await?.header.unwrap_or_default().revision;
+        sleep(self.pause).await;
+        let time = Timestamp::now();
+        let seen = self.client.get("").prefix().await?;
+        let hash = self.client.hash_kv(&self.client.endpoints()[0], revision).await?.hash;
+        sleep(self.pause).await;
+        let is_stable = seen.header.unwrap_or_default().revision == revision;
+        Ok(is_stable.then_some(Reading { time, revision, hash, keys: seen.kvs }))
+    }
+
+    async fn write(&self) -> client::Result<()> {
+        let client = &self.client;
+        let key = |folder: &str| format!("{folder}/{}", fastrand::u8(..20));
+        let value = || vec![fastrand::u8(..); fastrand::usize(..200)];
+        match fastrand::u8(..10) {
+            0 => client.delete("a/1").prefix().await.map(drop),
+            1 => {
+                let lease = client.lease_grant(3600).await?.id;
+                client.put(key("b"), value()).lease(lease).await?;
+                if fastrand::bool() { client.lease_revoke(lease).await.map(drop) } else { Ok(()) }
+            }
+            2..5 => {
+                let txn =
+                    client.txn().then(Put::new(key("c"), value())).then(Delete::new(key("a")));
+                txn.then(Put::new(key("b"), value())).await.map(drop)
+            }
+            _ => client.put(key("a"), value()).await.map(drop),
+        }
+    }
+}
