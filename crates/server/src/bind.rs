@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 
 use rustix::io::Errno;
@@ -31,8 +32,14 @@ pub fn tcp(url: &Url, reuse_port: bool) -> Result<TcpListener, StartError> {
 
 /// Binds the path of a Unix socket. A socket file that no process listens on is left over from a killed process, and is
 /// replaced.
-pub(crate) fn unix(path: &str) -> Result<UnixListener, StartError> {
-    if UnixStream::connect(path).is_err() {
+///
+/// DIFF(etcd): etcd removes any file at the path, even a socket that is in use.
+///
+/// # Errors
+/// With Go's text, if the socket is in use, or the path is another kind of file or can't be bound.
+pub fn unix(path: &str) -> Result<UnixListener, StartError> {
+    let is_socket = std::fs::metadata(path).is_ok_and(|file| file.file_type().is_socket());
+    if is_socket && UnixStream::connect(path).is_err() {
         let _ = std::fs::remove_file(path);
     }
     let bound = UnixListener::bind(path).and_then(|listener| {

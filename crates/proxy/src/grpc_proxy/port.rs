@@ -46,7 +46,7 @@ impl Port {
         };
         let port = Self { proxy, acceptor, serves_grpc: false };
         if scheme.starts_with("unix") {
-            port.serve_unix(address).map_err(|error| format!("listen unix {address}: {error}"))?;
+            port.serve_unix(address)?;
         } else {
             port.serve(Listener::bind(address.trim_end_matches('/'))?);
         }
@@ -63,13 +63,10 @@ impl Port {
         });
     }
 
-    fn serve_unix(self, path: &str) -> io::Result<()> {
-        use std::os::unix::fs::FileTypeExt as _;
-        // An earlier process leaves its socket behind.
-        if std::fs::metadata(path).is_ok_and(|file| file.file_type().is_socket()) {
-            std::fs::remove_file(path)?;
-        }
-        let listener = UnixListener::bind(path)?;
+    fn serve_unix(self, path: &str) -> Result<(), String> {
+        let listener = server::bind::unix(path).map_err(|error| error.to_string())?;
+        let listener = UnixListener::from_std(listener)
+            .map_err(|error| format!("listen unix {path}: {error}"))?;
         let unnamed = SocketAddr::from(([0; 4], 0));
         spawn_local(async move {
             loop {

@@ -196,3 +196,21 @@ fn invalid_flags_are_refused() {
         Ok(())
     });
 }
+
+#[test]
+fn the_metrics_port_replaces_only_a_socket_that_is_not_in_use() {
+    run(async |setup| {
+        let path = std::env::temp_dir().join(format!("proxy-metrics-{}", std::process::id()));
+        let flag = format!("--metrics-addr=unix://{}", path.display());
+        let expect_refusal = async || {
+            let error = proxy(&setup.member, &[&flag]).await.expect_err("in use").to_string();
+            assert!(error.contains("address already in use"), "{error}");
+            std::fs::remove_file(&path)
+        };
+        drop(std::os::unix::net::UnixListener::bind(&path)?);
+        proxy(&setup.member, &[&flag]).await?;
+        expect_refusal().await?;
+        std::fs::write(&path, "not a socket")?;
+        Ok(expect_refusal().await?)
+    });
+}
