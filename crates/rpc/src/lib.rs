@@ -78,6 +78,7 @@ pub use limits::Limits;
 pub use link::{AskLeader, LeaderAnswer, LeaderRequest, Link, WatchInput};
 pub use login::{Login, LoginError, LoginOptions};
 pub use metrics::Metrics;
+pub use metrics::process::Collector as ProcessCollector;
 pub use port::Port;
 pub use service::cluster::may_promote;
 pub use state::State;

@@ -3,7 +3,7 @@
 mod calls;
 mod family;
 mod go;
-mod process;
+pub(crate) mod process;
 mod text;
 
 pub(crate) use calls::CallCounters;

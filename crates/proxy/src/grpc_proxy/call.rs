@@ -44,7 +44,7 @@ impl Call {
         metrics: &Rc<Metrics>,
         logged_peer: Option<SocketAddr>,
     ) -> Self {
-        metrics.of(head.rpc).started.add(1);
+        metrics.of(head.rpc).started.inc();
         Self { head, exchange, metrics: Rc::clone(metrics), logged_peer, code: Code::Canceled }
     }
 
@@ -93,7 +93,7 @@ impl Call {
         };
         let request = ready!(self.exchange.poll_message(waker, unpack))?;
         if let Some(request) = &request {
-            self.counters().received.add(1);
+            self.counters().received.inc();
             if let Some(peer) = self.logged_peer {
                 payload_log::request(self.head.rpc, peer, request);
             }
@@ -144,7 +144,7 @@ impl Call {
     }
 
     fn on_response(&self, response: &[u8]) {
-        self.counters().sent.add(1);
+        self.counters().sent.inc();
         if let Some(peer) = self.logged_peer {
             payload_log::response(self.head.rpc, peer, response);
         }
@@ -157,7 +157,7 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        self.counters().handled[self.code as usize].add(1);
+        self.metrics.handled(self.head.rpc, self.code).inc();
     }
 }
 

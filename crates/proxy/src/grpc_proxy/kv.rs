@@ -74,10 +74,10 @@ impl Kv {
         let (query, now) = (Query::new(range, caller.token.clone()), Instant::now());
         if range.serializable {
             if let Some(response) = self.cache.borrow_mut().get(&query, now) {
-                self.metrics.cache_hits.add(1);
+                self.metrics.cache_hits.inc();
                 return Ok(response);
             }
-            self.metrics.cache_misses.add(1);
+            self.metrics.cache_misses.inc();
         }
         let ticket = self.cache.borrow_mut().reserve(&query, now);
         let result = self.forward(Rpc::KvRange, Retry::IfUnavailable, caller, request).await;

@@ -1,138 +1,130 @@
-//! The proxy's own metrics, for `/proxy/metrics`. One thread counts and reads them, so they are plain cells.
+//! The proxy's own metrics, for `/proxy/metrics`, with etcd's names and types.
 
-use std::cell::Cell;
-use std::fmt::{Display, Write as _};
+use std::cell::OnceCell;
 
 use api::Code;
-use api::service::{Kind, METHODS, Method, Rpc};
-use rustix::process::{Resource, getrlimit};
-use rustix::time::{ClockId, clock_gettime};
+use api::service::{Kind, METHODS, Rpc};
+use prometheus::core::Collector;
+use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
 
-#[derive(Default)]
-pub(super) struct Counter(Cell<u64>);
+/// The labels of `grpc_server_*`. Only finished calls have the last.
+const LABELS: [&str; 4] = ["grpc_method", "grpc_service", "grpc_type", "grpc_code"];
 
-impl Counter {
-    pub(super) fn add(&self, count: usize) {
-        self.0.set(self.0.get().wrapping_add(count as u64));
-    }
-}
-
-/// The counters of one method.
-#[derive(Default)]
+/// The counters of one method. They are kept so that a call looks up no labels.
 pub(super) struct CallCounters {
-    pub(super) started: Counter,
-    pub(super) received: Counter,
-    pub(super) sent: Counter,
-    pub(super) handled: [Counter; Code::ALL.len()],
+    pub(super) started: IntCounter,
+    pub(super) received: IntCounter,
+    pub(super) sent: IntCounter,
+    handled: [OnceCell<IntCounter>; Code::ALL.len()],
 }
 
 pub(super) struct Metrics {
-    pub(super) cache_hits: Counter,
-    pub(super) cache_misses: Counter,
-    pub(super) events_coalescing: Counter,
-    calls: Vec<CallCounters>,
+    pub(super) cache_hits: IntGauge,
+    pub(super) cache_misses: IntGauge,
+    pub(super) events_coalescing: IntCounter,
+    cache_keys: IntGauge,
+    watchers_coalescing: IntGauge,
+    started: IntCounterVec,
+    received: IntCounterVec,
+    sent: IntCounterVec,
+    handled: IntCounterVec,
+    /// The series of a method appear with its first call.
+    calls: Vec<OnceCell<CallCounters>>,
+    registry: Registry,
 }
 
 impl Metrics {
     pub(super) fn new() -> Self {
-        let (cache_hits, cache_misses, events_coalescing) = Default::default();
-        let calls = METHODS.iter().map(|_| CallCounters::default()).collect();
-        Self { cache_hits, cache_misses, events_coalescing, calls }
+        let registry = Registry::new();
+        let process = rpc::ProcessCollector::new();
+        process.and_then(|process| registry.register(Box::new(process))).expect("valid names");
+        let total = |prefix: &str, name: &str, what: &str| {
+            Opts::new(format!("{prefix}_{name}_total"), format!("Total number of {what}"))
+        };
+        let own = |name, what| total("etcd_grpc_proxy", name, what);
+        let gauge = |name, what| register(&registry, IntGauge::with_opts(own(name, what)));
+        let counter = |name, what| register(&registry, IntCounter::with_opts(own(name, what)));
+        let calls = |name, what, labels| {
+            register(&registry, IntCounterVec::new(total("grpc_server", name, what), labels))
+        };
+        let method = &LABELS[..3];
+        Self {
+            cache_hits: gauge("cache_hits", "cache hits"),
+            cache_misses: gauge("cache_misses", "cache misses"),
+            events_coalescing: counter("events_coalescing", "events coalescing"),
+            cache_keys: gauge("cache_keys", "keys/ranges cached"),
+            watchers_coalescing: gauge("watchers_coalescing", "current watchers coalescing"),
+            started: calls("started", "RPCs started on the server.", method),
+            received: calls("msg_received", "RPC stream messages received on the server.", method),
+            sent: calls("msg_sent", "gRPC stream messages sent by the server.", method),
+            handled: calls(
+                "handled",
+                "RPCs completed on the server, regardless of success or failure.",
+                &LABELS,
+            ),
+            calls: METHODS.iter().map(|_| OnceCell::new()).collect(),
+            registry,
+        }
     }
 
     pub(super) fn of(&self, rpc: Rpc) -> &CallCounters {
-        &self.calls[rpc as usize]
+        self.calls[rpc as usize].get_or_init(|| CallCounters {
+            started: self.started.with_label_values(&labels(rpc)),
+            received: self.received.with_label_values(&labels(rpc)),
+            sent: self.sent.with_label_values(&labels(rpc)),
+            handled: Default::default(),
+        })
     }
 
-    /// Writes all metrics in Prometheus's text format, with etcd's names and types.
+    /// The counter of a method's calls that have ended with a code.
+    pub(super) fn handled(&self, rpc: Rpc, code: Code) -> &IntCounter {
+        self.of(rpc).handled[code as usize].get_or_init(|| {
+            let [method, service, kind] = labels(rpc);
+            self.handled.with_label_values(&[method, service, kind, code.name()])
+        })
+    }
+
+    /// Writes all metrics in Prometheus's text format.
     pub(super) fn render(&self, cache_keys: usize, watchers_coalescing: usize) -> String {
-        let mut page = Page::default();
-        #[rustfmt::skip]
-        let own = [
-            ("cache_hits", "gauge", "Total number of cache hits", self.cache_hits.0.get()),
-            ("cache_keys", "gauge", "Total number of keys/ranges cached", cache_keys as u64),
-            ("cache_misses", "gauge", "Total number of cache misses", self.cache_misses.0.get()),
-            ("events_coalescing", "counter", "Total number of events coalescing", self.events_coalescing.0.get()),
-            ("watchers_coalescing", "gauge", "Total number of current watchers coalescing", watchers_coalescing as u64),
-        ];
-        for (name, kind, help, value) in own {
-            page.single(&format!("etcd_grpc_proxy_{name}_total"), kind, help, Some(value));
-        }
-        self.render_calls(&mut page);
-        render_process(&mut page);
-        page.0
-    }
-
-    fn render_calls(&self, page: &mut Page) {
-        let methods = || METHODS.iter().zip(&self.calls);
-        let handled = methods().flat_map(|(method, counters)| {
-            Code::ALL.map(|code| (method, Some(code), &counters.handled[code as usize]))
-        });
-        page.calls(
-            "handled",
-            "RPCs completed on the server, regardless of success or failure",
-            handled,
-        );
-        let received = methods().map(|(method, counters)| (method, None, &counters.received));
-        page.calls("msg_received", "RPC stream messages received on the server", received);
-        let sent = methods().map(|(method, counters)| (method, None, &counters.sent));
-        page.calls("msg_sent", "gRPC stream messages sent by the server", sent);
-        let started = methods().map(|(method, counters)| (method, None, &counters.started));
-        page.calls("started", "RPCs started on the server", started);
+        self.cache_keys.set(cache_keys as i64);
+        self.watchers_coalescing.set(watchers_coalescing as i64);
+        TextEncoder::new().encode_to_string(&self.registry.gather()).expect("no family is empty")
     }
 }
 
-fn render_process(page: &mut Page) {
-    let cpu = clock_gettime(ClockId::ProcessCPUTime);
-    let cpu = Some(format!("{}.{:09}", cpu.tv_sec, cpu.tv_nsec));
-    page.single("process_cpu_seconds_total", "counter", "CPU time in seconds.", cpu);
-    let limit = getrlimit(Resource::Nofile).current;
-    page.single("process_max_fds", "gauge", "Limit on open file descriptors.", limit);
-    let open = std::fs::read_dir("/proc/self/fd").ok().map(Iterator::count);
-    page.single("process_open_fds", "gauge", "Number of open file descriptors.", open);
-    let memory = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages = memory.split(' ').nth(1).and_then(|pages| pages.parse::<usize>().ok());
-    let bytes = pages.map(|pages| pages * rustix::param::page_size());
-    page.single("process_resident_memory_bytes", "gauge", "Resident memory in bytes.", bytes);
+fn register<C: Collector + Clone + 'static>(
+    registry: &Registry,
+    metric: prometheus::Result<C>,
+) -> C {
+    let metric = metric.expect("a valid name");
+    registry.register(Box::new(metric.clone())).expect("a unique name");
+    metric
 }
 
-#[derive(Default)]
-struct Page(String);
+fn labels(rpc: Rpc) -> [&'static str; 3] {
+    let method = rpc.method();
+    let kind = match method.kind {
+        Kind::Unary => "unary",
+        Kind::Bidi => "bidi_stream",
+        Kind::ClientStream => "client_stream",
+        Kind::ServerStream => "server_stream",
+    };
+    [method.name, method.service, kind]
+}
 
-impl Page {
-    fn describe(&mut self, name: &str, kind: &str, help: &str) {
-        let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    fn single(&mut self, name: &str, kind: &str, help: &str, value: Option<impl Display>) {
-        if let Some(value) = value {
-            self.describe(name, kind, help);
-            let _ = writeln!(self.0, "{name} {value}");
-        }
-    }
-
-    /// Writes a family of `grpc_server_*`. As in etcd's proxy, a series appears with its first count.
-    fn calls<'a>(
-        &mut self,
-        name: &str,
-        what: &str,
-        series: impl Iterator<Item = (&'a Method, Option<Code>, &'a Counter)>,
-    ) {
-        let family = format!("grpc_server_{name}_total");
-        self.describe(&family, "counter", &format!("Total number of {what}."));
-        for (Method { name, service, kind, .. }, code, count) in series {
-            let count @ 1.. = count.0.get() else { continue };
-            let code =
-                code.map(|code| format!("grpc_code=\"{}\",", code.name())).unwrap_or_default();
-            let kind = match kind {
-                Kind::Unary => "unary",
-                Kind::Bidi => "bidi_stream",
-                Kind::ClientStream => "client_stream",
-                Kind::ServerStream => "server_stream",
-            };
-            let labels =
-                format!(r#"grpc_method="{name}",grpc_service="{service}",grpc_type="{kind}""#);
-            let _ = writeln!(self.0, "{family}{{{code}{labels}}} {count}");
-        }
+    #[test]
+    fn the_page_has_the_process_and_the_methods_that_were_called() {
+        let metrics = Metrics::new();
+        metrics.handled(Rpc::KvPut, Code::Ok).inc();
+        let page = metrics.render(3, 0);
+        let labels =
+            r#"grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary""#;
+        assert!(page.contains(&format!("grpc_server_handled_total{{{labels}}} 1\n")), "{page}");
+        assert!(page.contains("etcd_grpc_proxy_cache_keys_total 3\n"), "{page}");
+        assert!(page.contains("\nprocess_open_fds ") && !page.contains("Range"), "{page}");
     }
 }

@@ -7,8 +7,9 @@ use rustix::process::{Resource, getrlimit};
 use super::family::About;
 use super::go;
 
-/// Reads `/proc/self` at every scrape.
-pub(super) struct Collector {
+/// Collects the metrics of this process. It reads `/proc/self` at every scrape.
+#[derive(Debug)]
+pub struct Collector {
     descs: Vec<Desc>,
 }
 
@@ -46,7 +47,8 @@ const VALUES: [(Fact, About); 11] = [
 ];
 
 impl Collector {
-    pub(super) fn new() -> Result<Self, prometheus::Error> {
+    /// Describes the metrics, for a registry.
+    pub fn new() -> Result<Self, prometheus::Error> {
         let values = VALUES.iter().chain(&go::VALUES).map(|(_, about)| about);
         let descs = values.chain([&go::PAUSES]).map(|about| about.desc(&[]));
         Ok(Self { descs: descs.collect::<Result<_, _>>()? })

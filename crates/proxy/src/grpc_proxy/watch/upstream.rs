@@ -129,7 +129,8 @@ impl Upstream {
                 response.events.into_iter().map(|event| Event::new(event, &encoded, namespace));
             feed.log.borrow_mut().append(events);
             if self.next() > before {
-                self.metrics.events_coalescing.add(feed.cursors.borrow().len().saturating_sub(1));
+                let coalesced = feed.cursors.borrow().len().saturating_sub(1);
+                self.metrics.events_coalescing.inc_by(coalesced as u64);
             }
         }
         self.announce(if self.next() > header.revision {
