@@ -62,16 +62,11 @@ type failure struct{ text string }
 
 type skip struct{ text string }
 
-type lack struct{ text string }
-
 // Fatalf ends the case as failed. It must be called on the goroutine of the case.
 func (t *T) Fatalf(format string, args ...any) { panic(failure{fmt.Sprintf(format, args...)}) }
 
 // Skipf ends the case as not possible here.
 func (t *T) Skipf(format string, args ...any) { panic(skip{fmt.Sprintf(format, args...)}) }
-
-// Lackf ends the case as one for a feature that the server says it does not have.
-func (t *T) Lackf(format string, args ...any) { panic(lack{fmt.Sprintf(format, args...)}) }
 
 // OK fails unless err is nil.
 func (t *T) OK(err error) {
@@ -124,7 +119,7 @@ func (s *Suite) Case(name string, f func(t *T)) {
 		defer func() {
 			value := recover()
 			switch value.(type) {
-			case nil, failure, skip, lack:
+			case nil, failure, skip:
 			default:
 				value = failure{fmt.Sprintf("%v\n%s", value, debug.Stack())}
 			}
@@ -148,8 +143,6 @@ func (s *Suite) Case(name string, f func(t *T)) {
 		fmt.Printf("FAIL %s: %s\n", name, value.text)
 	case skip:
 		fmt.Printf("skipped %s: %s\n", name, value.text)
-	case lack:
-		fmt.Printf("not yet %s: %s\n", name, value.text)
 	default:
 		s.passed++
 		fmt.Printf("ok %s\n", name)

@@ -63,14 +63,6 @@ public final class Check {
         T run() throws Exception;
     }
 
-    private static final class NotYet extends RuntimeException {
-        private static final long serialVersionUID = 1;
-
-        NotYet(String why) {
-            super(why);
-        }
-    }
-
     public static void main(String[] args) throws Exception {
         Server server = new Server(args[0], Path.of(args[1]), Integer.parseInt(args[2]));
         int code = 2;
@@ -154,8 +146,6 @@ public final class Check {
             body.run();
             passed.incrementAndGet();
             System.out.println("ok " + name);
-        } catch (NotYet lack) {
-            System.out.println("not yet " + name + ": " + lack.getMessage());
         } catch (Throwable error) {
             failed.incrementAndGet();
             System.out.println("FAIL " + name + ": " + error.toString().replace('\n', ' '));
@@ -561,15 +551,7 @@ public final class Check {
     private void deadlineOfALock() throws Exception {
         LockGrpc.LockBlockingStub locks = LockGrpc.newBlockingStub(channel);
         Work<LockRequest> request = () -> LockRequest.newBuilder().setName(bytes("lock")).setLease(grant(60)).build();
-        ByteString held;
-        try {
-            held = locks.withDeadlineAfter(LIMIT, TimeUnit.SECONDS).lock(request.run()).getKey();
-        } catch (StatusRuntimeException error) {
-            if (error.getStatus().getCode() == Status.Code.UNIMPLEMENTED) {
-                throw new NotYet(error.getStatus().getDescription());
-            }
-            throw error;
-        }
+        ByteString held = locks.withDeadlineAfter(LIMIT, TimeUnit.SECONDS).lock(request.run()).getKey();
         late(() -> locks.withDeadlineAfter(400, TimeUnit.MILLISECONDS).lock(request.run()));
         locks.withDeadlineAfter(LIMIT, TimeUnit.SECONDS).unlock(UnlockRequest.newBuilder().setKey(held).build());
         // The waiter that gave up must not block the lock.

@@ -19,8 +19,6 @@ const { etcdserverpb, v3lockpb, grpc: { health: { v1: health } } } = grpc.loadPa
 const { status } = grpc;
 const server = new Server(BINARY, FOLDER, Number(PORT));
 
-class NotYet extends Error {}
-
 // A connection of its own, with a stub for every service.
 function connect(address, options = {}) {
   const channel = new grpc.Channel(address, grpc.credentials.createInsecure(), {
@@ -317,9 +315,7 @@ const cases = {
   async 'deadline of a lock'(on) {
     const lease = async () => (await unary(on.lease, 'LeaseGrant', { TTL: 60 })).ID;
     const take = async (limit) => unary(on.lock, 'Lock', { name: bytes('lock'), lease: await lease() }, { limit });
-    const held = await take(LIMIT).catch((error) => {
-      throw error.code === status.UNIMPLEMENTED ? new NotYet(error.details) : error;
-    });
+    const held = await take(LIMIT);
     await late(take(400));
     await unary(on.lock, 'Unlock', { key: held.key });
     // The waiter that gave up must not block the lock.
@@ -470,10 +466,6 @@ async function run(name, on) {
     counts.passed += 1;
     console.log(`ok ${name}`);
   } catch (error) {
-    if (error instanceof NotYet) {
-      console.log(`not yet ${name}: ${error.message}`);
-      return;
-    }
     counts.failed += 1;
     console.log(`FAIL ${name}: ${error.message.replaceAll('\n', ' ')}`);
     console.error(error.stack);

@@ -302,12 +302,7 @@ def case_deadline_of_a_lock(stubs):
     def lease():
         return stubs.lease.LeaseGrant(rpc.LeaseGrantRequest(TTL=60), timeout=LIMIT).ID
 
-    try:
-        held = stubs.lock.Lock(lock.LockRequest(name=b"lock", lease=lease()), timeout=LIMIT).key
-    except grpc.RpcError as error:
-        if error.code() == grpc.StatusCode.UNIMPLEMENTED:
-            raise runner.NotYet(error.details()) from None
-        raise
+    held = stubs.lock.Lock(lock.LockRequest(name=b"lock", lease=lease()), timeout=LIMIT).key
     begun = time.monotonic()
     code_of(lambda: stubs.lock.Lock(lock.LockRequest(name=b"lock", lease=lease()), timeout=0.4), *LATE)
     if not 0.35 < time.monotonic() - begun < 10:

@@ -8,10 +8,6 @@ import traceback
 import grpc
 
 
-class NotYet(Exception):
-    """The case is for a service that the server says it does not have."""
-
-
 def main(names, waiting, stopping, only, server, connect):
     """Starts the server, calls each `case_...` function in `names` with the result of `connect`, and exits. Cases run in
     file order, except those in `waiting` and `stopping` (see `run`)."""
@@ -38,9 +34,6 @@ def run(cases, waiting, stopping, only, argument):
         name, begun = name_of(case), time.monotonic()
         try:
             case(argument)
-        except NotYet as lack:
-            print(f"not yet {name}: {lack}", flush=True)
-            return
         except grpc.RpcError as error:
             why = f"unexpected {error.code()}: {error.details()}"
         except Exception as error:  # noqa: BLE001 - any error fails the case, and the next one runs

@@ -78,8 +78,6 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
             let name = format!("gateway.txt:{}: {}", case.line, case.name);
             if want == got {
                 outcome.case(&name, Ok(()));
-            } else if got.contains("is not supported yet by this server") {
-                println!("gateway: not yet {name}");
             } else {
                 let (want, got) = (cut(want), cut(got));
                 let result = Err(format!("differs\n    etcd: {want}\n    ours: {got}"));

@@ -247,9 +247,6 @@ fn judge_both(
 
 fn same_cases(theirs: &Output, mine: &Output) -> Result<(), String> {
     let (theirs, mine) = (theirs.text(), mine.text());
-    if let Some(line) = theirs.lines().find(|line| line.starts_with("not yet ")) {
-        return Err(format!("the real server must have everything: {line}"));
-    }
     let (theirs, mine) = (cases(&theirs), cases(&mine));
     let difference: Vec<_> = theirs.symmetric_difference(&mine).copied().collect();
     if !difference.is_empty() {
@@ -261,8 +258,7 @@ fn same_cases(theirs: &Output, mine: &Output) -> Result<(), String> {
 /// The names of the cases in the report of a check.
 fn cases(report: &str) -> BTreeSet<&str> {
     let name = |line| {
-        let rest =
-            ["ok ", "FAIL ", "not yet "].iter().find_map(|word| str::strip_prefix(line, word));
+        let rest = ["ok ", "FAIL "].iter().find_map(|word| str::strip_prefix(line, word));
         rest.map(|rest| rest.split(": ").next().unwrap_or(rest))
     };
     report.lines().filter_map(name).collect()
@@ -361,12 +357,9 @@ mod tests {
     fn both_servers_must_have_seen_the_same_cases() {
         let output = |text: &str| Output { stdout: text.as_bytes().to_vec(), ..Output::default() };
         let real = output("ok put get\nok lock\n2 passed, 0 failed\n");
-        let lacking = output("ok put get\nnot yet lock: unknown: method\n1 passed, 0 failed\n");
-        assert_eq!(same_cases(&real, &lacking), Ok(()));
         assert_eq!(same_cases(&real, &output("FAIL put get: no\nok lock\n")), Ok(()));
         let short = output("ok put get\n1 passed, 0 failed\n");
         let why = "ran against one server alone: lock";
         assert_eq!(same_cases(&real, &short), Err(why.to_owned()));
-        assert!(same_cases(&lacking, &real).is_err(), "etcd itself must have it all");
     }
 }

@@ -124,7 +124,7 @@ func idle(t *harness.T, e *env) {
 	e.bounded(t, before, 1<<30)
 }
 
-// tlsCases needs a server with certificates; one that does not have TLS yet says so at start and is skipped.
+// tlsCases needs a server with certificates.
 func tlsCases(e *env) {
 	cert, key, err := selfSigned(e.Work)
 	if err != nil {
@@ -133,9 +133,6 @@ func tlsCases(e *env) {
 	}
 	server, err := e.StartScheme("https", "tls", "--cert-file", cert, "--key-file", key)
 	e.Case("TLS: silent and half hellos, plain text; a proper handshake is still served", func(t *harness.T) {
-		if err != nil && strings.Contains(err.Error(), "server ended") {
-			t.Lackf("no TLS server: %.300s", err)
-		}
 		t.OK(err)
 		first := hello(t)
 		for i := range 300 {
