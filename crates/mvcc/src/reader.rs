@@ -126,7 +126,30 @@ impl Reader {
     fn read<T>(&self, read: impl FnOnce(View<'_>) -> Result<T, Error>) -> Result<T, Error> {
         let _guard = self.shared.enter();
         let result = read(self.view());
-        if self.is_retired() { Err(Error::Retired) } else { result }
+        if self.is_retired() {
+            Err(Error::Retired)
+        } else {
+            result.inspect_err(|err| self.note(err))
+        }
+    }
+
+    /// Whether a read through any handle of this store has failed at a damaged page or row.
+    #[must_use]
+    pub fn has_met_damage(&self) -> bool {
+        self.shared.has_met_damage.load(Ordering::Relaxed)
+    }
+
+    /// The reader of the backend below the store.
+    #[must_use]
+    pub fn backend(&self) -> &backend::Reader {
+        &self.backend
+    }
+
+    #[cold]
+    fn note(&self, error: &Error) {
+        if matches!(error, Error::Backend(_) | Error::Damaged { .. }) {
+            self.shared.has_met_damage.store(true, Ordering::Relaxed);
+        }
     }
 
     /// The view of a read that holds a `ReadGuard`.

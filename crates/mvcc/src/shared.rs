@@ -1,6 +1,6 @@
 //! State shared by the writer and the readers.
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
@@ -21,6 +21,8 @@ pub(crate) struct Shared {
     pub(crate) index: RwLock<Index>,
     /// The hashes of the last compactions, oldest first.
     pub(crate) hashes: RwLock<Vec<KvHash>>,
+    /// Whether a read has failed at a damaged page or row.
+    pub(crate) has_met_damage: AtomicBool,
     /// The revision of the last finished transaction. It is set after all rows of the transaction
     /// are visible.
     current: AtomicI64,
@@ -56,6 +58,7 @@ impl Shared {
         Self {
             index: RwLock::new(index),
             hashes: RwLock::default(),
+            has_met_damage: AtomicBool::new(false),
             current: AtomicI64::new(current),
             compact: AtomicI64::new(compact),
             epoch: AtomicU64::new(0),
