@@ -46,6 +46,12 @@ impl Member {
         !self.name.is_empty()
     }
 
+    /// Whether the member has published its client URLs. Unlike [`Member::is_started`], this is false for a founder that has
+    /// never run, whose name comes from the flags of the others.
+    pub fn is_published(&self) -> bool {
+        !self.client_urls.is_empty()
+    }
+
     /// Its id in hexadecimal, as in keys and logs.
     pub fn id_text(&self) -> String {
         hex(self.id)

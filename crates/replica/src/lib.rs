@@ -11,6 +11,7 @@
 //! Messages that must wait for a write are among the `responses` of its [`Persist`].
 
 pub mod boot;
+pub mod heal;
 mod log_writer;
 mod message;
 mod reads;
@@ -19,4 +20,6 @@ mod writes;
 
 pub use log_writer::LogWriter;
 pub use message::{ConfProposal, Effect, Event, LogStep, Persist, Proposal, ReadDelay};
-pub use replica::{Boot, BootError, HELD_PROPOSALS_MAX, INFLIGHT_MESSAGES_MAX, Options, Replica};
+pub use replica::{
+    Boot, BootError, HELD_PROPOSALS_MAX, INFLIGHT_MESSAGES_MAX, Options, Promoter, Replica,
+};

@@ -22,6 +22,20 @@ pub struct ConfProposal {
     pub needs_ready_learner: bool,
 }
 
+impl ConfProposal {
+    /// The promotion of a learner, which the leader refuses unless the learner is ready.
+    #[must_use]
+    pub fn promotion(learner: u64, request_id: u64) -> Self {
+        let change = raft::ConfChange {
+            change_type: raft::ConfChangeType::AddNode,
+            node_id: learner,
+            context: cluster::promote_context(learner),
+            id: request_id,
+        };
+        Self { change, needs_ready_learner: true }
+    }
+}
+
 /// An input for a [`crate::Replica`]. All inputs arrive in one queue.
 #[derive(Debug)]
 pub enum Event {

@@ -2,6 +2,7 @@
 
 mod leadership;
 mod log;
+mod promoter;
 mod proposals;
 mod start;
 
@@ -23,6 +24,7 @@ use leadership::Leadership;
 use log::AppendAck;
 use proposals::refuse;
 
+pub use promoter::Promoter;
 pub use proposals::HELD_PROPOSALS_MAX;
 pub use start::{Boot, BootError, INFLIGHT_MESSAGES_MAX, Options};
 

@@ -1,0 +1,118 @@
+//! The files that healing touches: the journal, and damaged files that are kept aside.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use platform::{Disk, File, Open};
+
+use super::journal::{Journal, Stage};
+
+/// The name of a folder with damaged files.
+const ASIDE: &str = "damaged";
+/// How much of a journal is read. A longer one is damaged.
+const JOURNAL_BYTES_MAX: u64 = 1 << 20;
+const DIR_MODE: u32 = 0o700;
+const FILE_MODE: u32 = 0o600;
+
+/// The files of a member.
+#[derive(Clone, Debug)]
+pub struct Files<D> {
+    /// The disk.
+    pub disk: D,
+    /// The folder `member` in the data directory.
+    pub member_dir: PathBuf,
+    /// The directory of the log.
+    pub wal_dir: PathBuf,
+}
+
+impl<D: Disk> Files<D> {
+    /// The path of the journal.
+    pub fn journal_path(&self) -> PathBuf {
+        self.member_dir.join("self-heal")
+    }
+
+    /// Records that the data is damaged, so that the next start replaces the member.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn mark_lost(&self) -> io::Result<()> {
+        self.save(&Journal { stage: Stage::Lost, ..self.load()? })
+    }
+
+    /// Reads the journal. One that cannot be decoded counts as damage, because it may have recorded some.
+    pub(super) fn load(&self) -> io::Result<Journal> {
+        let path = self.journal_path();
+        if !self.disk.exists(&path)? {
+            return Ok(Journal::default());
+        }
+        // The process that wrote it may have ended before it synced the name.
+        self.disk.sync_dir(&self.member_dir)?;
+        let file = self.disk.open(&path, Open::Read)?;
+        let mut bytes = vec![0; file.len()?.min(JOURNAL_BYTES_MAX) as usize];
+        file.read_exact_at(&mut bytes, 0)?;
+        Ok(Journal::decode(&bytes).unwrap_or(Journal { stage: Stage::Lost, ..Journal::default() }))
+    }
+
+    /// Replaces the journal atomically and durably.
+    pub(super) fn save(&self, journal: &Journal) -> io::Result<()> {
+        self.make_dir(&self.member_dir)?;
+        let path = self.journal_path();
+        let temporary = path.with_extension("tmp");
+        let file = self.disk.open(&temporary, Open::Truncate(FILE_MODE))?;
+        file.write_all_at(journal.encode().as_bytes(), 0)?;
+        file.sync_all()?;
+        self.disk.rename(&temporary, &path)?;
+        self.disk.sync_dir(&self.member_dir)
+    }
+
+    pub(super) fn has_log(&self) -> io::Result<bool> {
+        wal::exists(&self.disk, &self.wal_dir).map_err(io::Error::other)
+    }
+
+    /// Whether the database was deleted. A running member would go on writing to a file without a name.
+    pub(super) fn is_database_gone(&self) -> bool {
+        self.disk.exists(&self.member_dir.join("snap/db")).is_ok_and(|exists| !exists)
+    }
+
+    /// Deletes what an earlier replacement has kept aside, so that there is never more than one copy.
+    pub(super) fn discard_aside(&self) -> io::Result<()> {
+        self.folders().iter().try_for_each(|(_, aside)| self.disk.remove_dir_all(aside))
+    }
+
+    /// Moves the log, the database and the snapshots aside. The folders stay, because they may be mount points.
+    pub(super) fn set_aside(&self) -> io::Result<()> {
+        for (folder, aside) in self.folders() {
+            if !self.disk.exists(&folder)? {
+                continue;
+            }
+            self.make_dir(&aside)?;
+            for name in self.disk.list(&folder)? {
+                if matches!(name.rsplit('.').next(), Some("wal" | "snap" | "db" | "broken")) {
+                    self.disk.rename(&folder.join(&name), &aside.join(&name))?;
+                }
+            }
+            self.disk.sync_dir(&aside)?;
+            self.disk.sync_dir(&folder)?;
+        }
+        Ok(())
+    }
+
+    /// Each folder with data, and where its files are kept aside on the same file system.
+    fn folders(&self) -> [(PathBuf, PathBuf); 2] {
+        let aside = self.member_dir.join(ASIDE);
+        let is_inside = self.wal_dir.starts_with(&self.member_dir);
+        let log_aside = if is_inside { aside.join("wal") } else { self.wal_dir.join(ASIDE) };
+        [(self.wal_dir.clone(), log_aside), (self.member_dir.join("snap"), aside.join("snap"))]
+    }
+
+    /// Creates a folder and its missing parents, durably.
+    fn make_dir(&self, dir: &Path) -> io::Result<()> {
+        let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let parent = parent.unwrap_or(Path::new("."));
+        if parent.file_name().is_some() && !self.disk.exists(parent)? {
+            self.make_dir(parent)?;
+        }
+        self.disk.create_dir_all(dir, DIR_MODE)?;
+        self.disk.sync_dir(parent)
+    }
+}

@@ -1,0 +1,52 @@
+//! The ids of successors. Such an id shows that its member is a successor, and whether it replaces a voter. This survives
+//! another loss of the disk, and needs no field that etcd's members would drop.
+
+use cluster::{Member, member_id};
+
+/// The half of an id that follows from the predecessor. The other half is a checksum of this half and the role.
+const SERIAL: u64 = 0xffff_ffff;
+
+/// What a successor is meant to be in the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Voter,
+    Learner,
+}
+
+impl Role {
+    /// The role that an id shows; `None` if it is not that of a successor.
+    pub(crate) fn of(id: u64) -> Option<Self> {
+        [Self::Voter, Self::Learner].into_iter().find(|role| role.id(id & SERIAL) == id)
+    }
+
+    fn id(self, serial: u64) -> u64 {
+        let role = match self {
+            Self::Voter => "voter",
+            Self::Learner => "learner",
+        };
+        member_id(&[], &format!("{role} {serial}")) & !SERIAL | serial
+    }
+}
+
+/// The id of the member that replaces `old`.
+pub(super) fn id_after(old: &Member) -> u64 {
+    let role = if old.is_learner { Role::of(old.id).unwrap_or(Role::Learner) } else { Role::Voter };
+    role.id(member_id(&old.peer_urls, &old.id_text()) & SERIAL)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_role_survives_the_replacement_of_a_successor() {
+        let after = |id, is_learner| id_after(&Member { id, is_learner, ..Member::default() });
+        assert_eq!(Role::of(7), None);
+        for (is_learner, role) in [(false, Role::Voter), (true, Role::Learner)] {
+            let first = after(7, is_learner);
+            let second = after(first, true);
+            assert_ne!(first, second);
+            assert_eq!([first, second].map(Role::of), [Some(role); 2]);
+        }
+    }
+}

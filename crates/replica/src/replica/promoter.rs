@@ -1,0 +1,45 @@
+//! Chooses the learners that the leader promotes under the feature gate `AutoPromoteLearners`.
+
+use cluster::{Cluster, Member};
+
+use super::Replica;
+use crate::heal::successor::Role;
+
+/// Finds learners that have caught up. It works in rounds of one election timeout: a learner has caught up if it stores,
+/// within a round, all entries that were committed when the round began. As a voter it then delays no commit for longer
+/// than that. etcd's rule of nine tenths of the log would accept a learner that is millions of entries behind.
+#[derive(Debug, Default)]
+pub struct Promoter {
+    ticks_left: u32,
+    /// The commit index when the round began; `None` after this round's promotion.
+    target: Option<u64>,
+}
+
+impl Promoter {
+    /// Called at each tick. Returns a learner to promote, at most once in a round and only on the leader.
+    pub fn tick(&mut self, replica: &Replica, cluster: &Cluster) -> Option<u64> {
+        if replica.leadership.leader != Some(replica.options.id) {
+            *self = Self::default();
+            return None;
+        }
+        if self.ticks_left == 0 {
+            self.ticks_left = replica.options.election_ticks;
+            self.target = Some(replica.committed);
+        }
+        self.ticks_left -= 1;
+        let target = self.target?;
+        let mut chosen = None;
+        replica.node.with_progress(|id, progress| {
+            let has_caught_up = progress.recent_active && progress.match_index >= target;
+            if has_caught_up && cluster.member(id).is_some_and(is_candidate) {
+                chosen = chosen.or(Some(id));
+            }
+        });
+        chosen.inspect(|_| self.target = None)
+    }
+}
+
+/// The successor of a voter is no candidate: it promotes itself when it has verified its data.
+fn is_candidate(member: &Member) -> bool {
+    member.is_learner && member.is_published() && Role::of(member.id) != Some(Role::Voter)
+}
