@@ -8,7 +8,7 @@ use tracing::info;
 
 use crate::connect::prepare;
 use crate::io::Connection;
-use crate::shared::Shared;
+use crate::secure::Tls;
 
 /// A connection that was accepted on the peer port.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub enum Socket {
 /// Prepares a socket that was accepted on the peer port, with a TLS handshake if `is_secure` is set or the socket needs
 /// it. If that fails, it is logged and `None` is returned.
 pub(crate) async fn open_socket(
-    shared: &Shared,
+    tls: Option<&Tls>,
     socket: Socket,
     is_secure: bool,
 ) -> Option<Box<dyn Connection>> {
@@ -39,7 +39,6 @@ pub(crate) async fn open_socket(
         stream.set_nonblocking(true)?;
         tokio::net::UnixStream::from_std(stream)
     };
-    let tls = shared.config.tls.as_ref();
     let failed = |error: io::Error| info!(%error, "{REJECTED}");
     let is_secure = is_secure || matches!(socket, Socket::Tls(_));
     if is_secure && tls.is_none() {

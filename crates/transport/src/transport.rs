@@ -151,7 +151,9 @@ impl Transport {
         let served = self.served.clone();
         let shared = Arc::clone(&self.shared);
         self.shared.handle.spawn(async move {
-            if let Some(connection) = open_socket(&shared, socket, is_secure).await {
+            if let Some(connection) =
+                open_socket(shared.config.tls.as_ref(), socket, is_secure).await
+            {
                 handler::serve(shared, connection).await;
             }
             drop((served, guard));

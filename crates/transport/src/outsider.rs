@@ -1,0 +1,52 @@
+//! The peer protocol for a process that has no member id yet, and therefore no [`Transport`](crate::Transport).
+
+use std::convert::Infallible;
+use std::future::ready;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use http::{HeaderValue, Method, StatusCode};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+
+use crate::accept::open_socket;
+use crate::headers::{self, CLUSTER_ID, MIN_CLUSTER_VERSION, SERVER_FROM, SERVER_VERSION};
+use crate::io::Timed;
+use crate::{Call, DEFAULT_IO_TIMEOUT, PeerUrl, Socket, Tls, hex, response};
+
+impl Call {
+    /// A request that delivers one message of raft. The receiver answers with the status 204 if it takes the message.
+    #[must_use]
+    pub fn raft(url: PeerUrl, cluster_id: u64, message: &raft::Message, timeout: Duration) -> Self {
+        let headers = [
+            (SERVER_FROM, hex(message.from)),
+            (SERVER_VERSION, api::ETCD_VERSION.to_owned()),
+            (MIN_CLUSTER_VERSION, cluster::Version::CLUSTER_MIN.to_string()),
+            (CLUSTER_ID, hex(cluster_id)),
+        ];
+        let value = |text| HeaderValue::try_from(text).expect("ids and versions are ASCII");
+        Self {
+            method: Method::POST,
+            headers: headers.map(|(name, text)| (name, value(text))).into(),
+            content: Some(("application/protobuf", message.encode_to_vec().into())),
+            ..Self::get(url, "/raft", timeout)
+        }
+    }
+}
+
+/// Answers one request on the peer port with the status 503 and `text`. Members treat this like a peer that is down. `tls` is
+/// set if the other side speaks TLS. Returns the peer URLs of the sender, if it names any.
+pub async fn decline(socket: Socket, tls: Option<&Tls>, text: &'static str) -> Option<Vec<String>> {
+    let caller = OnceLock::new();
+    let page = |request: http::Request<_>| {
+        caller.get_or_init(|| headers::peer_urls(request.headers()));
+        ready(Ok::<_, Infallible>(response::error(StatusCode::SERVICE_UNAVAILABLE, text)))
+    };
+    let answer = async {
+        let io = Timed::new(open_socket(tls, socket, tls.is_some()).await?, DEFAULT_IO_TIMEOUT);
+        http1::Builder::new().keep_alive(false).serve_connection(io, service_fn(page)).await.ok()
+    };
+    // If this fails, the other side asks again.
+    let _ = tokio::time::timeout(DEFAULT_IO_TIMEOUT, answer).await;
+    caller.into_inner().flatten()
+}
