@@ -9,6 +9,7 @@ mod commandline;
 mod file;
 mod help;
 mod options;
+mod restart;
 mod secrets;
 mod signals;
 mod table;
@@ -26,6 +27,7 @@ use server::{Member, MemberNotice, systemd};
 use tracing::{error, info, warn};
 
 use crate::options::{Note, Options, Refusal, Request};
+use crate::restart::Restarter;
 use cobra::goflag::UsageError;
 
 /// musl's allocator has one lock for all threads, and most buffers here are freed by another thread.
@@ -57,7 +59,7 @@ fn main() -> ExitCode {
     let program = arguments.next().unwrap_or_else(|| "etcd".to_owned());
     let arguments: Vec<String> = arguments.collect();
     if let Some("gateway" | "grpc-proxy") = arguments.first().map(String::as_str) {
-        end_on_panic();
+        end_on_panic(None);
         return proxy::main(&arguments);
     }
     match options::read(&arguments, &environment) {
@@ -124,7 +126,13 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
         eprintln!("cannot open the log: {err}");
         return ExitCode::FAILURE;
     }
-    end_on_panic();
+    match options.config.self_heal.then(Restarter::start).transpose() {
+        Ok(restarter) => end_on_panic(restarter),
+        Err(err) => {
+            error!(level = "fatal", error = %err, "self-heal: cannot prepare for restarts");
+            return ExitCode::FAILURE;
+        }
+    }
     let (mut signals, immediate_exit) = match signals::catch() {
         Ok(caught) => caught,
         Err(err) => {
@@ -216,16 +224,22 @@ enum Event {
 }
 
 /// Makes a panic in any thread write its message and stack trace to the log, and end the process with Go's exit code.
-fn end_on_panic() {
-    std::panic::set_hook(Box::new(|panic| {
-        let backtrace = std::backtrace::Backtrace::force_capture();
-        let thread = thread::current();
-        error!(
-            level = "panic",
-            thread = thread.name().unwrap_or("unnamed"),
-            stacktrace = %backtrace,
-            "{panic}"
-        );
-        std::process::exit(EXIT_PANIC);
+/// With a `restarter`, the program starts again instead.
+fn end_on_panic(restarter: Option<Restarter>) {
+    std::panic::set_hook(Box::new(move |panic| {
+        if !panic.payload().is::<server::RestartToHeal>() {
+            let backtrace = std::backtrace::Backtrace::force_capture();
+            let thread = thread::current();
+            error!(
+                level = "panic",
+                thread = thread.name().unwrap_or("unnamed"),
+                stacktrace = %backtrace,
+                "{panic}"
+            );
+        }
+        match &restarter {
+            Some(restarter) => restarter.restart(),
+            None => std::process::exit(EXIT_PANIC),
+        }
     }));
 }

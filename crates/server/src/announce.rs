@@ -155,9 +155,9 @@ pub(crate) fn configuration(config: &Config, is_initialized: bool) {
 
 /// The feature gates that differ from their defaults, in the form of `--feature-gates`.
 fn feature_gates(config: &Config) -> String {
-    let changed = config.feature_gates.list().into_iter().zip(FeatureGates::default().list());
-    let changed = changed.filter(|(gate, default)| gate != default);
-    changed.map(|((name, _, is_on), _)| format!("{name}={is_on}")).collect::<Vec<_>>().join(",")
+    let defaults = FeatureGates::default().list();
+    let changed = config.feature_gates.reported().filter(|gate| !defaults.contains(gate));
+    changed.map(|(name, _, is_on)| format!("{name}={is_on}")).collect::<Vec<_>>().join(",")
 }
 
 /// Logs the quota of the backend.

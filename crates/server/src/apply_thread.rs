@@ -20,6 +20,7 @@ use crate::commit_thread::CommitInput;
 use crate::error::StartError;
 use crate::failpoint::reach;
 use crate::front_door::{deliver, deliver_all};
+use crate::heal::monitor::MonitorInput;
 use crate::notices::Notices;
 use crate::own_requests::OwnRequests;
 use crate::peers::{Peers, members, snapshot};
@@ -41,6 +42,8 @@ pub(crate) struct Outputs {
     /// The queue of the watch thread.
     pub(crate) watch: SyncSender<WatchInput>,
     pub(crate) peers: Peers,
+    /// The queue of the thread `self-heal`, if it runs.
+    pub(crate) monitor: Option<Sender<MonitorInput>>,
 }
 
 /// Starts the thread. `inputs` is its queue. The thread ends at [`Input::Stop`], after it has written what is still in
@@ -212,6 +215,9 @@ impl<C: Clock> ApplyThread<C> {
         self.publisher.publish_all(&self.applier);
         self.publisher.report_ready(&self.applier);
         members::replace(&self.outputs.peers.transport, self.applier.cluster());
+        if let Some(monitor) = &self.outputs.monitor {
+            let _ = monitor.send(MonitorInput::Installed);
+        }
     }
 
     fn send_events(&mut self) {

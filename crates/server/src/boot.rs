@@ -14,6 +14,7 @@ use gotext::std_duration;
 use platform::{Disk, Open};
 use raft::ConfState;
 use replica::Boot;
+use replica::heal::Start;
 use tracing::info;
 use transport::Tls;
 use wal::Wal;
@@ -63,6 +64,7 @@ pub(crate) fn load<D: Disk>(
     backend_disk: &D,
     config: &Config,
     tls: &Tls,
+    start: &Start,
 ) -> Result<Loaded<D>, StartError> {
     let snap_dir = config.data_dir().join("member/snap");
     let wal_dir = config.wal_dir();
@@ -99,9 +101,17 @@ pub(crate) fn load<D: Disk>(
     }
     if has_log {
         let paths = replica::boot::Paths { db, wal_dir };
-        return restart::restart(disk, config, snapshotter, paths, (backend, committer), tls);
+        return restart::restart(
+            disk,
+            config,
+            snapshotter,
+            paths,
+            (backend, committer),
+            tls,
+            start,
+        );
     }
-    let beginning = first_start::begin(config, tls)?;
+    let beginning = first_start::begin(config, tls, start)?;
     let log = Wal::create(disk.clone(), &wal_dir, &beginning.metadata, wal_options(config))?;
     let storage = Storage { backend, committer, log, snapshotter, wal_dir, db };
     Ok(first_start::start(config, storage, beginning))

@@ -63,6 +63,9 @@ pub struct Config {
     pub force_new_cluster: bool,
     /// Whether changes of members that would cost the quorum are refused.
     pub strict_reconfig_check: bool,
+    /// Whether this member has itself replaced when its data is damaged or gone. A start without data then blocks until the
+    /// other members answer. Damage that is found later ends the process: see [`crate::RestartToHeal`].
+    pub self_heal: bool,
     /// How many learners the cluster may have.
     pub max_learners: usize,
     /// How long a peer's connection may bring no data before it is given up.
@@ -181,6 +184,7 @@ impl Default for Config {
             initial_cluster_existing: false,
             force_new_cluster: false,
             strict_reconfig_check: true,
+            self_heal: false,
             max_learners: 1,
             raft_read_timeout: Duration::from_secs(5),
             raft_write_timeout: Duration::from_secs(5),

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use gotext::std_duration;
 use platform::Clock;
-use replica::{Effect, Event, Replica};
+use replica::{Effect, Event, Promoter, Replica};
 use rpc::{CoreMessage, Inbox, Metrics, PEER_CORE, State, Token};
 use tracing::{debug, error, info, warn};
 
@@ -20,8 +20,9 @@ use self::observer::Observer;
 use crate::disk_thread::DiskInput;
 use crate::error::StartError;
 use crate::failpoint::reach;
-use crate::fatal::fatal;
 use crate::front_door::deliver;
+use crate::heal::DamageExit;
+use crate::heal::monitor::MonitorInput;
 use crate::peers::Peers;
 use crate::queues::CONSENSUS_BATCH_MAX;
 use crate::threads::{Shared, start_thread};
@@ -38,6 +39,7 @@ pub(crate) fn start(
     replica: Replica,
     disk: Sender<DiskInput>,
     peers: &Peers,
+    monitor: Option<Sender<MonitorInput>>,
 ) -> Result<JoinHandle<()>, StartError> {
     let thread = ConsensusThread {
         replica,
@@ -48,6 +50,9 @@ pub(crate) fn start(
         apply: shared.apply.clone(),
         inboxes: Arc::clone(&shared.inboxes),
         peers: peers.clone(),
+        monitor,
+        on_damage: DamageExit::new(shared.config),
+        promoter: shared.config.feature_gates.auto_promote_learners.then(Promoter::default),
         election_ticks: shared.config.election_ticks() as u32,
         advances: shared.config.initial_election_tick_advance,
         state: Arc::clone(&shared.state),
@@ -65,6 +70,11 @@ struct ConsensusThread<C> {
     apply: SyncSender<apply::Input>,
     inboxes: Arc<[Arc<Inbox>]>,
     peers: Peers,
+    /// The queue of the thread `self-heal`, if it runs.
+    monitor: Option<Sender<MonitorInput>>,
+    on_damage: DamageExit,
+    /// Set if learners are promoted automatically.
+    promoter: Option<Promoter>,
     /// The number of ticks in an election timeout.
     election_ticks: u32,
     /// Whether the first election comes earlier once peers are connected.
@@ -114,6 +124,7 @@ impl<C: Clock> ConsensusThread<C> {
                 next_tick = (next_tick + self.tick).max(now);
                 self.replica.handle(Event::Tick, &mut effects);
                 self.note_connections();
+                self.promote_learner();
                 if self.advances && now < advance_until {
                     self.advance(&mut effects);
                 }
@@ -146,6 +157,20 @@ impl<C: Clock> ConsensusThread<C> {
         for _ in 0..ticks {
             self.replica.handle(Event::Tick, effects);
         }
+    }
+
+    /// Promotes a learner that has caught up, in the same way as on a client's request.
+    fn promote_learner(&mut self) {
+        let Some(promoter) = &mut self.promoter else { return };
+        let Some(id) = promoter.tick(&self.replica, &self.state.cluster()) else { return };
+        let requests = Arc::clone(&self.peers.requests);
+        self.peers.transport.handle().spawn(async move {
+            let learner = cluster::hex(id);
+            match requests.promote(id).await {
+                Ok(_) => info!(learner, "promoted a learner that has caught up"),
+                Err(error) => info!(learner, %error, "could not promote a learner yet"),
+            }
+        });
     }
 
     /// Publishes since when each of the other members has been connected.
@@ -202,15 +227,16 @@ impl<C: Clock> ConsensusThread<C> {
             }
             Effect::Apply(entries) => drop(self.apply.send(apply::Input::Entries(entries))),
             Effect::Send(message) => self.peers.transport.send([message]),
-            Effect::SendSnapshot(message) => {
-                drop(self.apply.send(apply::Input::SendSnapshot(message)));
-            }
+            Effect::SendSnapshot(message) => match &self.monitor {
+                Some(monitor) => drop(monitor.send(MonitorInput::SendSnapshot(message))),
+                None => drop(self.apply.send(apply::Input::SendSnapshot(message))),
+            },
             Effect::Install(snapshot) => {
                 // `Publisher::publish_all` sets this to 0 again when it publishes the state of the snapshot.
                 self.metrics.server_snapshot_apply_in_progress_total.set(1);
                 drop(self.apply.send(apply::Input::Install(snapshot)));
             }
-            Effect::Fatal(err) => fatal("this member cannot continue safely", &err),
+            Effect::Fatal(err) => self.on_damage.exit("this member cannot continue safely", &err),
             Effect::ReadReady(ids) => {
                 for id in ids {
                     match Token(id).core() {

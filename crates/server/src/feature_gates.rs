@@ -1,8 +1,14 @@
 //! etcd's feature gates, which `--feature-gates` sets.
 
+const AUTO_PROMOTE_LEARNERS: &str = "AutoPromoteLearners";
+
 /// The feature gates of etcd that this server accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeatureGates {
+    /// As the leader, promote learners that have caught up.
+    ///
+    /// DIFF(etcd): etcd does not have this gate, so `AllAlpha` does not set it and [`FeatureGates::list`] leaves it out.
+    pub auto_promote_learners: bool,
     /// Compare compaction hashes with the other members.
     pub compact_hash_check: bool,
     /// Compare hashes with the other members before serving.
@@ -28,6 +34,7 @@ pub struct FeatureGates {
 impl Default for FeatureGates {
     fn default() -> Self {
         Self {
+            auto_promote_learners: false,
             compact_hash_check: false,
             initial_corrupt_check: false,
             lease_checkpoint: false,
@@ -58,6 +65,12 @@ impl FeatureGates {
             ("StopGRPCServiceOnDefrag", "ALPHA", self.stop_grpc_service_on_defrag),
             ("TxnModeWriteWithSharedBuffer", "BETA", self.txn_mode_write_with_shared_buffer),
         ]
+    }
+
+    /// Like [`FeatureGates::list`], followed by the gates that etcd does not have, as far as they are on.
+    pub(crate) fn reported(&self) -> impl Iterator<Item = (&'static str, &'static str, bool)> {
+        let own = self.auto_promote_learners.then_some((AUTO_PROMOTE_LEARNERS, "ALPHA", true));
+        self.list().into_iter().chain(own)
     }
 
     /// Sets gates from `A=true,B=false`.
@@ -97,6 +110,7 @@ impl FeatureGates {
             "AllBeta" => {
                 &mut [&mut self.fast_lease_keep_alive, &mut self.txn_mode_write_with_shared_buffer]
             }
+            AUTO_PROMOTE_LEARNERS => &mut [&mut self.auto_promote_learners],
             "CompactHashCheck" => &mut [&mut self.compact_hash_check],
             "InitialCorruptCheck" => &mut [&mut self.initial_corrupt_check],
             "LeaseCheckpoint" => &mut [&mut self.lease_checkpoint],
@@ -136,6 +150,7 @@ mod tests {
         let gates = set("PriorityRequest=false, AllAlpha = true,AllBeta=false").expect("gates");
         assert!(gates.initial_corrupt_check && gates.lease_checkpoint_persist);
         assert!(!gates.priority_request && !gates.fast_lease_keep_alive);
+        assert!(!gates.auto_promote_learners);
         assert_eq!(set("AllAlpha=false,AllBeta=true"), Ok(FeatureGates::default()));
         assert_eq!(set("Nope=true"), Err("unrecognized feature gate: Nope".to_owned()));
         assert_eq!(set("AllAlpha"), Err("missing bool value for AllAlpha".to_owned()));

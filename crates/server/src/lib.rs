@@ -45,6 +45,7 @@ mod feature_gates;
 mod force;
 mod front_door;
 mod guard;
+mod heal;
 mod join;
 mod listen;
 mod local_address;
@@ -76,6 +77,7 @@ pub use config::{Config, DEFAULT_QUOTA_BYTES};
 pub use discovery::{Discovery, DiscoveryLogin, DiscoveryService};
 pub use error::StartError;
 pub use feature_gates::{FeatureGates, parse_bool};
+pub use heal::RestartToHeal;
 pub use member::Member;
 pub use notices::MemberNotice;
 #[deprecated(note = "renamed to `MemberNotice`")]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc;
 
 use platform::OsClock;
+use replica::heal::Start;
 use rpc::State;
 use tracing::info;
 
@@ -20,7 +21,7 @@ use crate::security::Security;
 use crate::threads::{Shared, Threads};
 use crate::{
     Config, ETCD_VERSION, MemberNotice, announce, apply_thread, boot, commit_thread,
-    consensus_thread, disk_thread, front_door, options, peers, trace_export, watch_thread,
+    consensus_thread, disk_thread, front_door, heal, options, peers, trace_export, watch_thread,
 };
 
 /// A running member of a cluster.
@@ -56,7 +57,7 @@ impl Member {
 
     /// Like [`Member::start`], but returns as soon as all threads run, whether or not there is a leader yet. `notify`
     /// is called by threads of the member, and must not wait for the member. A first start with a discovery service
-    /// blocks until all founders have registered.
+    /// blocks until all founders have registered, and one with [`Config::self_heal`] until the other members answer.
     ///
     /// # Errors
     /// As [`Member::start`].
@@ -65,10 +66,28 @@ impl Member {
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
     ) -> Result<Self, StartError> {
         let config = config.clone().with_defaults();
-        let clock = OsClock::new();
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);
         let security = Security::load(&config)?;
+        let notices = Notices::new(notify);
+        let assemble = |start: &Start| {
+            Self::assemble(config.clone(), &security, &notices, is_initialized, start)
+        };
+        match config.self_heal {
+            true => heal::launch(&config, &security.peers, assemble),
+            false => assemble(&Start::Ordinary),
+        }
+    }
+
+    /// Binds the ports, opens the data directory, and starts the threads.
+    fn assemble(
+        config: Config,
+        security: &Security,
+        notices: &Notices,
+        is_initialized: bool,
+        start: &Start,
+    ) -> Result<Self, StartError> {
+        let clock = OsClock::new();
         let login = options::login(&config)?;
         let ports = Ports::bind(&config)?;
         announce::configuration(&config, is_initialized);
@@ -76,24 +95,30 @@ impl Member {
         // Two threads measure their writes, so the log and the database each have a disk of their own.
         let [log_disk, backend_disk] =
             [(); 2].map(|()| MeteredDisk::new(SystemDisk::default(), Metered::new(clock)));
-        let loaded = boot::load(&log_disk, &backend_disk, &config, &security.peers)?;
+        let loaded = boot::load(&log_disk, &backend_disk, &config, &security.peers, start)?;
         let memory_lock = config.memory_mlock.then(|| MemoryLock::new(&loaded.storage));
         let (tracer, exporter) =
             config.tracing.as_ref().map(trace_export::start).transpose()?.unzip();
         let mut state = State::new(loaded.cluster.id(), loaded.member_id, ETCD_VERSION);
         state.login = login;
-        let (shared, events, inputs) = Shared::new(&config, clock, state, Notices::new(notify));
+        let (shared, events, inputs) = Shared::new(&config, clock, state, notices.clone());
         announce::starting(&config, &loaded.cluster, loaded.member_id);
         let Restored { applier, hub, replica, committer, mut writer, wal_dir, forced, peers } =
             restore(&shared, &security.peers, loaded)?;
         let (reader, options) = (applier.reader(), applier.backend().options().clone());
         let (ready, became_ready) = mpsc::channel();
-        let publisher = Publisher::new(&shared, ready.clone());
+        let (to_monitor, published) = mpsc::channel();
+        let publisher =
+            Publisher::new(&shared, if config.self_heal { to_monitor } else { ready.clone() });
         publisher.publish_all(&applier);
 
         let snapshotter = writer.snapshotter.clone();
         let (peers, leader) =
             peers::start(&shared, &security.peers, &applier, snapshotter.clone(), &peers)?;
+        let start_monitor =
+            || heal::monitor::start(&shared, &peers.requests, published, ready.clone());
+        let monitor = config.self_heal.then(start_monitor).transpose()?;
+        let monitor_queue = || monitor.as_ref().map(|monitor| monitor.queue.clone());
         if let Some(forced) = forced {
             // From here on, nothing can refuse the start.
             forced.write(&mut writer.log)?;
@@ -108,12 +133,18 @@ impl Member {
             memory_lock,
         )?;
         let (to_disk, disk) = disk_thread::start(&shared, log_disk, writer, wal_dir)?;
-        let outputs = Outputs { commit: to_commit, watch: to_watch.clone(), peers: peers.clone() };
+        let outputs = Outputs {
+            commit: to_commit,
+            watch: to_watch.clone(),
+            peers: peers.clone(),
+            monitor: monitor_queue(),
+        };
         let apply = apply_thread::start(&shared, inputs, applier, publisher, outputs)?;
-        let consensus = consensus_thread::start(&shared, events, replica, to_disk, &peers)?;
+        let consensus =
+            consensus_thread::start(&shared, events, replica, to_disk, &peers, monitor_queue())?;
         let front_door = front_door::start(&shared, to_watch, leader, reader, tracer)?;
         let client_addresses = ports.client_addresses();
-        let acceptors = ports.start(&shared, &security, &peers.transport, ready, became_ready)?;
+        let acceptors = ports.start(&shared, security, &peers.transport, ready, became_ready)?;
 
         let Shared { state, consensus: to_consensus, apply: to_apply, inboxes, .. } = shared;
         let transport = peers.transport;
@@ -128,6 +159,7 @@ impl Member {
             commit,
             watch,
             transport,
+            monitor,
             exporter,
         };
         Ok(Self { config, client_addresses, state, acceptors, threads })

@@ -45,21 +45,34 @@ impl PeerPort {
         limit: ConnectionLimit,
         stopper: &Stopper,
     ) -> Result<JoinHandle<()>, StartError> {
-        let (transport, stopper) = (Arc::clone(transport), stopper.share());
-        start_thread("peer-acceptor", move || {
-            for (listener, _) in &self.listeners {
-                info!(address = listener.address(), "serving peer traffic");
+        for (listener, _) in &self.listeners {
+            info!(address = listener.address(), "serving peer traffic");
+        }
+        let transport = Arc::clone(transport);
+        self.accept(limit, stopper, move |socket, permit, is_secure| {
+            if is_secure {
+                transport.serve_secure(socket, permit);
+            } else {
+                transport.serve(socket, permit);
             }
+        })
+    }
+
+    /// Starts the thread that accepts connections. `serve` gets each, with its permit and whether it speaks TLS.
+    pub(crate) fn accept(
+        self,
+        limit: ConnectionLimit,
+        stopper: &Stopper,
+        serve: impl Fn(transport::Socket, rpc::ConnectionPermit, bool) + Send + 'static,
+    ) -> Result<JoinHandle<()>, StartError> {
+        let stopper = stopper.share();
+        start_thread("peer-acceptor", move || {
             let take = |socket, permit, is_secure| {
                 let socket = match socket {
                     rpc::Socket::Tcp(stream) => transport::Socket::Tcp(stream),
                     rpc::Socket::Unix(stream) => transport::Socket::Unix(stream),
                 };
-                if is_secure {
-                    transport.serve_secure(socket, permit);
-                } else {
-                    transport.serve(socket, permit);
-                }
+                serve(socket, permit, is_secure);
             };
             listen::accept_loop(&self.listeners, &limit, &stopper, take);
         })

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use api::Error;
 use api::etcdserverpb as pb;
+use api::etcdserverpb::alarm_request::AlarmAction;
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode as _;
 use bytes::Bytes;
@@ -101,8 +102,13 @@ impl PeerRequests {
     /// Proposes the CORRUPT alarm for a member whose data differs from that of the others; 0 means that it is not known
     /// which one.
     pub(crate) fn raise_corrupt_alarm(&self, member_id: u64) {
+        self.propose_corrupt_alarm(AlarmAction::Activate, member_id);
+    }
+
+    /// Proposes to raise or to clear the CORRUPT alarm of a member.
+    pub(crate) fn propose_corrupt_alarm(&self, action: AlarmAction, member_id: u64) {
         let request = pb::AlarmRequest {
-            action: pb::alarm_request::AlarmAction::Activate.into(),
+            action: action.into(),
             member_id,
             alarm: pb::AlarmType::Corrupt.into(),
         };
@@ -204,13 +210,7 @@ impl PeerRequests {
         }
         rpc::may_promote(&self.state, self.is_strict, id)?;
         let (request_id, receiver) = self.waiting.lock().add_proposal();
-        let change = raft::ConfChange {
-            change_type: raft::ConfChangeType::AddNode,
-            node_id: id,
-            context: cluster::promote_context(id),
-            id: request_id,
-        };
-        let proposal = ConfProposal { change, needs_ready_learner: true };
+        let proposal = ConfProposal::promotion(id, request_id);
         self.consensus
             .try_send(Event::ProposeConfChange(proposal))
             .map_err(|_| Error::TooManyRequests)?;

@@ -26,7 +26,7 @@ pub(crate) fn new_metrics(config: &Config, member_id: u64) -> Metrics {
     if config.extensive_metrics {
         metrics.measure_calls();
     }
-    for (name, stage, is_on) in config.feature_gates.list() {
+    for (name, stage, is_on) in config.feature_gates.reported() {
         let gauge = metrics.server_feature_enabled.with_label_values(&[name, stage]);
         gauge.set(i64::from(is_on));
     }

@@ -41,6 +41,9 @@ pub(crate) fn restore<D: Disk>(
     let Shared { config, clock, .. } = *shared;
     let Loaded { member_id, cluster, storage, boot, peers, forced, .. } = loaded;
     let Storage { backend, committer, log, snapshotter, wal_dir, db } = storage;
+    if config.self_heal {
+        replica::heal::check_pages(&backend.reader()).map_err(StartError::Database)?;
+    }
     let first_request_id = RequestIds::new(member_id, SERVER_CORE, clock.unix_time()).next_id();
     // With several members, the version is raised once the versions of all of them are known.
     let is_alone = peers.is_empty() && cluster.members().len() < 2;
@@ -55,7 +58,9 @@ pub(crate) fn restore<D: Disk>(
     )
     .map_err(|err| StartError::database(&db, &err))?;
     let reader = applier.reader();
-    if matches!(boot, Boot::Restart { .. }) && config.feature_gates.initial_corrupt_check {
+    // With self-healing the first audit takes the place of this check, which cannot tell which member is wrong.
+    let compares = config.feature_gates.initial_corrupt_check && !config.self_heal;
+    if compares && matches!(boot, Boot::Restart { .. }) {
         corruption::check_at_start(&reader, applier.cluster(), config.request_timeout(), tls)?;
     }
     info!("current-rev" = reader.current_revision(), "kvstore restored");

@@ -11,6 +11,7 @@ use tokio::runtime::{self, Runtime};
 use transport::Transport;
 
 use crate::error::StartError;
+use crate::heal::monitor::MonitorHandle;
 use crate::notices::Notices;
 use crate::queues::{APPLY_INPUTS_MAX, CONSENSUS_EVENTS_MAX};
 use crate::trace_export::Exporter;
@@ -70,12 +71,16 @@ pub(crate) struct Threads {
     pub(crate) commit: JoinHandle<()>,
     pub(crate) watch: JoinHandle<()>,
     pub(crate) transport: Arc<Transport>,
+    pub(crate) monitor: Option<MonitorHandle>,
     pub(crate) exporter: Option<Exporter>,
 }
 
 impl Threads {
     /// Answers open calls, hands leadership over, and writes everything that is in memory to disk.
     pub(crate) fn stop(self) {
+        if let Some(monitor) = self.monitor {
+            monitor.stop();
+        }
         for inbox in self.inboxes.iter() {
             inbox.push(CoreMessage::Shutdown);
         }

@@ -12,8 +12,8 @@ use rpc::{CoreMessage, Inbox, Metrics, Token, WatchInput};
 use crate::error::StartError;
 #[cfg(feature = "failpoints")]
 use crate::failpoint::reach;
-use crate::fatal::fatal;
 use crate::front_door::deliver_all;
+use crate::heal::DamageExit;
 use crate::queues::WATCH_INPUTS_MAX;
 use crate::threads::{Shared, start_thread};
 
@@ -31,6 +31,7 @@ pub(crate) fn start(
     let (queue, inputs) = mpsc::sync_channel(WATCH_INPUTS_MAX);
     let thread = WatchThread {
         hub,
+        on_damage: DamageExit::new(shared.config),
         clock: shared.clock,
         inputs,
         inboxes: Arc::clone(&shared.inboxes),
@@ -41,6 +42,7 @@ pub(crate) fn start(
 
 struct WatchThread<C> {
     hub: Hub,
+    on_damage: DamageExit,
     clock: C,
     inputs: Receiver<WatchInput>,
     inboxes: Arc<[Arc<Inbox>]>,
@@ -67,7 +69,7 @@ impl<C: Clock> WatchThread<C> {
                 reach!(beforeSyncWatchers);
             }
             if let Err(err) = self.hub.sync(now, &mut responses) {
-                fatal("failed to read the store for watchers", &err);
+                self.on_damage.exit("failed to read the store for watchers", &err);
             }
             self.hub.tick(now, &mut responses);
             if !responses.is_empty() {

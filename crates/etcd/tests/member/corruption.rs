@@ -11,12 +11,12 @@ use prost::Message as _;
 use crate::client::Failure;
 use crate::cluster::{Cluster, eventually};
 
-const CORRUPT: i32 = pb::AlarmType::Corrupt as i32;
+pub(crate) const CORRUPT: i32 = pb::AlarmType::Corrupt as i32;
 const COMPACTIONS: [&str; 2] =
     ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=200ms"];
 
 /// Changes the value of each key in a database that is not in use.
-fn alter(data: &Path) {
+pub(crate) fn alter(data: &Path) {
     let path = data.join("member/snap/db");
     let mut db = bolt::Db::open(OsDisk, &path, bolt::Options::default()).expect("a database");
     let mut rows = Vec::new();

@@ -11,6 +11,7 @@ mod discovery;
 mod disk;
 mod downgrade;
 mod embedded;
+mod healing;
 mod memory_lock;
 mod metrics;
 mod migration;

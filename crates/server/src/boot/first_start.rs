@@ -5,6 +5,7 @@ use cluster::Cluster;
 use platform::Disk;
 use raft::{ConfState, Peer};
 use replica::Boot;
+use replica::heal::Start;
 use tracing::{info, warn};
 use transport::Tls;
 
@@ -20,8 +21,33 @@ pub(super) struct Beginning {
     peers: Vec<(u64, Vec<String>)>,
 }
 
-/// Finds out how a member without a log begins, from the flags and from the other members.
-pub(super) fn begin(config: &Config, tls: &Tls) -> Result<Beginning, StartError> {
+/// Finds out how a member without a log begins. `admitted` is what self-healing has decided.
+pub(super) fn begin(config: &Config, tls: &Tls, admitted: &Start) -> Result<Beginning, StartError> {
+    if let Start::Successor(cluster) = admitted {
+        let metadata = wal::Metadata { node_id: cluster.local_id(), cluster_id: cluster.id() };
+        return Ok(Beginning {
+            boot: Boot::Join,
+            peers: others(cluster, metadata.node_id),
+            metadata,
+        });
+    }
+    let beginning = begin_by_flags(config, tls)?;
+    match (admitted, beginning.metadata.node_id) {
+        (Start::First(listed), found) if *listed != found => Err(StartError::Join(format!(
+            "self-heal: the cluster knows this member as {listed:x}, not as {found:x}. Check --initial-cluster-token, and use --initial-cluster-state=existing for a member that was added"
+        ))),
+        _ => Ok(beginning),
+    }
+}
+
+/// The members except `local`, with their peer URLs.
+pub(super) fn others(cluster: &Cluster, local: u64) -> Vec<(u64, Vec<String>)> {
+    let others = cluster.members().filter(|member| member.id != local);
+    others.map(|member| (member.id, member.peer_urls.clone())).collect()
+}
+
+/// Finds the beginning from the flags and from the other members.
+fn begin_by_flags(config: &Config, tls: &Tls) -> Result<Beginning, StartError> {
     let (initial, token) = discovery::initial_cluster(config)?;
     if config.initial_cluster_existing {
         let place = join::join(config, &initial, tls)?;
@@ -43,8 +69,7 @@ pub(super) fn begin(config: &Config, tls: &Tls) -> Result<Beginning, StartError>
         .members()
         .map(|member| Peer { id: member.id, context: Bytes::from(member.to_json()) })
         .collect();
-    let others = cluster.members().filter(|member| member.id != local.id);
-    let peers = others.map(|member| (member.id, member.peer_urls.clone())).collect();
+    let peers = others(&cluster, local.id);
     Ok(Beginning { boot: Boot::New(founders), metadata, peers })
 }
 
@@ -83,8 +108,9 @@ pub(super) fn repeat<D: Disk>(
     storage: Storage<D>,
     metadata: &wal::Metadata,
     tls: &Tls,
+    admitted: &Start,
 ) -> Result<Loaded<D>, StartError> {
-    let beginning = begin(config, tls)?;
+    let beginning = begin(config, tls, admitted)?;
     let wal_dir = storage.wal_dir.display();
     if beginning.metadata != *metadata {
         return Err(StartError::Log(format!(

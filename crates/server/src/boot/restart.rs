@@ -4,6 +4,7 @@ use backend::{Backend, Committer};
 use cluster::{Cluster, Correction, Version};
 use platform::Disk;
 use replica::boot;
+use replica::heal::Start;
 use tracing::{info, warn};
 use transport::Tls;
 use wal::snap::Snapshotter;
@@ -20,6 +21,7 @@ pub(super) fn restart<D: Disk>(
     paths: boot::Paths,
     opened: (Backend, Committer<D>),
     tls: &Tls,
+    start: &Start,
 ) -> Result<Loaded<D>, StartError> {
     let opened = match boot::restart(disk, &snapshotter, &paths, opened, wal_options(config)) {
         Ok(opened) => opened,
@@ -37,7 +39,7 @@ pub(super) fn restart<D: Disk>(
     }
     let mut storage = Storage { backend, committer, log, snapshotter, wal_dir, db };
     let Some(boot::State { mut cluster, corrections, conf_state, mut boot }) = opened.state else {
-        return first_start::repeat(config, storage, &metadata, tls);
+        return first_start::repeat(config, storage, &metadata, tls, start);
     };
     // Checked again, because the database may just have been replaced by that of a snapshot.
     guard::check_database(&storage.backend.reader(), &storage.db)?;
@@ -55,6 +57,13 @@ pub(super) fn restart<D: Disk>(
         "commit-index" = opened.hard_state.commit,
         "restarting local member"
     );
+    let peers = match start {
+        // A successor may not have applied the entries that add the present members.
+        Start::Successor(known) if cluster.member(metadata.node_id).is_none() => {
+            first_start::others(known, metadata.node_id)
+        }
+        _ => Vec::new(),
+    };
     Ok(Loaded {
         member_id: metadata.node_id,
         cluster,
@@ -63,7 +72,7 @@ pub(super) fn restart<D: Disk>(
         conf_state,
         snapshot_index: snapshot.index,
         forced,
-        peers: Vec::new(),
+        peers,
     })
 }
 

@@ -14,7 +14,7 @@ const PAGE: &str = "/members/hashkv";
 
 /// Why a member does not return its hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(crate) enum Refusal {
     Compacted,
     Future,
     OtherCluster,
@@ -77,7 +77,8 @@ pub(super) async fn fetch_all(
     peers
 }
 
-async fn fetch(
+/// Asks the member at `url` for its hash at a revision.
+pub(crate) async fn fetch(
     url: &str,
     cluster_id: &str,
     revision: i64,

@@ -1,0 +1,62 @@
+//! Restarts the program in its own process after a panic, so that `--self-heal` needs no supervisor.
+//!
+//! Storage code panics at a damaged page. The start checks all data, and so finds out whether damage was the cause.
+
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::sync::mpsc::{self, Sender};
+use std::time::{Duration, Instant};
+use std::{env, io, thread};
+
+use tracing::{error, warn};
+
+use crate::EXIT_PANIC;
+
+/// The environment variable that counts the restarts after short runs.
+const COUNT_VARIABLE: &str = "QUORATE_RESTARTS";
+/// A run that is longer than this sets the count back.
+const SHORT_RUN: Duration = Duration::from_secs(60);
+/// The most restarts in a row after short runs. Repeated replacements stay below this, because their pauses grow.
+const COUNT_MAX: u32 = 8;
+
+/// The handle of the thread that restarts the program. The thread that panics cannot do so, because the new program would
+/// inherit its priority.
+#[derive(Debug)]
+pub(crate) struct Restarter(Sender<()>);
+
+impl Restarter {
+    pub(crate) fn start() -> io::Result<Self> {
+        let mut command = Command::new(env::current_exe()?);
+        let mut arguments = env::args_os();
+        command.arg0(arguments.next().unwrap_or_default()).args(arguments);
+        let started = Instant::now();
+        let (sender, requests) = mpsc::channel();
+        thread::Builder::new().name("restart".to_owned()).spawn(move || {
+            if requests.recv().is_ok() {
+                let error = exec(command, started.elapsed());
+                error!(level = "fatal", error, "self-heal: failed to restart");
+                std::process::exit(EXIT_PANIC);
+            }
+        })?;
+        Ok(Self(sender))
+    }
+
+    /// Restarts the program, or ends it.
+    pub(crate) fn restart(&self) -> ! {
+        let _ = self.0.send(());
+        loop {
+            thread::park();
+        }
+    }
+}
+
+/// Replaces the program. Returns only if it does not, with the reason.
+fn exec(mut command: Command, uptime: Duration) -> String {
+    let count = env::var(COUNT_VARIABLE).ok().and_then(|count| count.parse::<u32>().ok());
+    let count = count.filter(|_| uptime < SHORT_RUN).unwrap_or(0);
+    if count >= COUNT_MAX {
+        return format!("{count} restarts in a row have not helped; see the errors above");
+    }
+    warn!("self-heal: restarting");
+    command.env(COUNT_VARIABLE, (count + 1).to_string()).exec().to_string()
+}

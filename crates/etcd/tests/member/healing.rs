@@ -1,0 +1,130 @@
+//! Tests of `--self-heal` and `AutoPromoteLearners`. `tests/faults` has those under load.
+
+use std::fs;
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::alarm_request::AlarmAction;
+
+use crate::cluster::{Cluster, eventually, refused};
+use crate::corruption::{CORRUPT, alarms, alter};
+use crate::support::Server;
+
+const FLAGS: [&str; 4] = [
+    "--self-heal",
+    "--feature-gates=AutoPromoteLearners=true,InitialCorruptCheck=true",
+    "--snapshot-count=5",
+    "--snapshot-catchup-entries=1",
+];
+const KEYS: usize = 10;
+const WAITING: &str = "self-heal: waiting";
+
+fn filled(name: &str, members: usize) -> Cluster {
+    let cluster = Cluster::start(name, members, &FLAGS);
+    (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));
+    assert_eq!(cluster.agree(), KEYS);
+    cluster
+}
+
+fn empty(cluster: &mut Cluster, number: usize) {
+    cluster.take(number).kill();
+    fs::remove_dir_all(cluster.data(number)).expect("emptied");
+}
+
+/// Checks that there are three voters with the same keys, none of which has the id `old`.
+fn assert_replaced(cluster: &Cluster, old: u64) {
+    let members = cluster.list(0);
+    assert_eq!(members.len(), 3);
+    assert!(members.iter().all(|member| !member.is_learner && member.id != old), "{members:?}");
+    assert_eq!(cluster.agree(), KEYS);
+}
+
+fn assert_logged(server: Server, text: &str) {
+    let log = server.kill().log();
+    assert!(log.contains(text), "no {text:?} in {log}");
+}
+
+#[test]
+fn a_member_with_other_data_is_replaced_and_its_alarm_ends() {
+    let mut cluster = filled("heal-altered", 3);
+    let old = cluster.id(2);
+    cluster.take(2).terminate();
+    alter(&cluster.data(2));
+    let action = AlarmAction::Activate.into();
+    let request = pb::AlarmRequest { action, member_id: old, alarm: CORRUPT };
+    let _: pb::AlarmResponse =
+        eventually("alarm", || cluster.server(0).client().call("Maintenance/Alarm", &request).ok());
+    cluster.run(2, 3);
+    eventually("end of the alarm", || alarms(&cluster, 2).is_empty().then_some(()));
+    assert_replaced(&cluster, old);
+    assert!(cluster.data(2).join("member/damaged/snap/db").exists());
+    assert_logged(cluster.take(2), "its hash differs from that of a majority");
+}
+
+#[test]
+fn a_damaged_log_is_replaced_and_so_is_a_copy_that_fails_verification() {
+    let mut cluster = filled("heal-log", 3);
+    let (old, member) = (cluster.id(2), cluster.data(2).join("member"));
+    cluster.take(2).kill();
+    let segment = member.join("wal/0000000000000000-0000000000000000.wal");
+    fs::write(segment, [0xa5; 4096]).expect("overwritten");
+    cluster.run(2, 3);
+    assert_replaced(&cluster, old);
+
+    // The successor is put back to before its verification, with wrong data.
+    let successor = cluster.id(2);
+    cluster.take(2).terminate();
+    alter(&cluster.data(2));
+    let journal = fs::read_to_string(member.join("self-heal")).expect("a journal");
+    let journal = journal.replacen("sound", &format!("verifying {successor:x}"), 1);
+    fs::write(member.join("self-heal"), journal).expect("written");
+    let ungated = ["--feature-gates=InitialCorruptCheck=false"];
+    cluster.servers[2] = Some(cluster.launch(2, 3, "new").flags(&ungated).start());
+    assert_replaced(&cluster, successor);
+    assert_logged(cluster.take(2), "the data from the leader failed verification");
+}
+
+#[test]
+fn two_emptied_members_wait_and_say_what_to_do() {
+    let mut cluster = filled("heal-two", 3);
+    (1..3).for_each(|number| empty(&mut cluster, number));
+    let expect_waiting = |cluster: &Cluster, advice| {
+        let mut both = [1, 2].map(|number| cluster.launch(number, 3, "new").start_waiting());
+        both.iter_mut().for_each(|server| server.wait_for(WAITING));
+        both.into_iter().for_each(|server| assert_logged(server, advice));
+        assert!(!cluster.data(1).exists() && !cluster.data(2).exists());
+    };
+    expect_waiting(&cluster, "--force-new-cluster");
+    cluster.take(0).terminate();
+    expect_waiting(&cluster, "Start the other members");
+
+    cluster.servers[0] = Some(cluster.launch(0, 3, "new").flags(&["--force-new-cluster"]).start());
+    assert_eq!(cluster.agree(), KEYS);
+    // That has removed the other members, and they stay removed.
+    assert!(refused(&cluster.launch(1, 3, "new").end()).contains("etcdctl member add"));
+}
+
+#[test]
+fn learners_are_promoted_and_an_emptied_lone_founder_finds_them() {
+    let mut cluster =
+        Cluster::start("heal-grown", 1, &[FLAGS[0], FLAGS[1], "--strict-reconfig-check=false"]);
+    (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));
+    for number in 1..3 {
+        let request =
+            pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner: true };
+        let added: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
+        // A new member may ask any other, so all must know of it.
+        (0..number).for_each(|other| drop(cluster.list(other)));
+        cluster.run(number, number + 1);
+        assert_eq!(cluster.id(number), added.member.expect("a member").id);
+        eventually("promotion", || {
+            (!cluster.server(number).client().status().is_learner).then_some(())
+        });
+    }
+    assert_eq!(cluster.agree(), KEYS);
+    let old = cluster.id(0);
+    empty(&mut cluster, 0);
+    // A long election timeout makes it listen for as long as a loaded machine may need.
+    cluster.servers[0] =
+        Some(cluster.launch(0, 1, "new").flags(&["--election-timeout=30000"]).start());
+    assert_replaced(&cluster, old);
+}

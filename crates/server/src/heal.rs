@@ -1,0 +1,119 @@
+//! `--self-heal`: carries out the decisions of [`replica::heal`] with sockets, threads and the system's disk.
+//!
+//! [`admission`] runs before the member starts, and [`monitor`] while it runs. A member that finds damage cannot stop in an
+//! orderly way, because that would write to the damaged database. It records the damage and ends ([`DamageExit`]), and the next
+//! start replaces it.
+
+mod admission;
+mod audit;
+pub(crate) mod monitor;
+mod survey;
+
+use std::fmt::Display;
+use std::io;
+
+use platform::{Disk, OsDisk};
+use replica::BootError;
+use replica::heal::{Files, Start};
+use tracing::error;
+use transport::Tls;
+
+use crate::fatal::fatal;
+use crate::{Config, StartError};
+
+/// The payload of the panic with which a member ends its process when it has found damage under [`Config::self_heal`]. The
+/// member heals at its next start, so a panic hook may restart the program, as that of the `etcd` binary does.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct RestartToHeal;
+
+/// Calls `start` once the member is admitted. If that finds the data damaged, replaces the member and calls it again.
+pub(crate) fn launch<T>(
+    config: &Config,
+    tls: &Tls,
+    start: impl Fn(&Start) -> Result<T, StartError>,
+) -> Result<T, StartError> {
+    let files = files(config);
+    let failed = |err| disk_error(&files, &err);
+    if config.force_new_cluster {
+        // The operator has declared this data to be the right one.
+        if OsDisk.exists(&files.journal_path()).map_err(failed)? {
+            OsDisk.remove(&files.journal_path()).map_err(failed)?;
+        }
+        return start(&Start::Ordinary);
+    }
+    loop {
+        match start(&admission::admit(config, tls, &files)?) {
+            Err(error) if is_damage(&error) => {
+                error!(%error, "self-heal: found damaged data at the start");
+                files.mark_lost().map_err(failed)?;
+            }
+            other => return other,
+        }
+    }
+}
+
+fn files(config: &Config) -> Files<OsDisk> {
+    Files { disk: OsDisk, member_dir: config.data_dir().join("member"), wal_dir: config.wal_dir() }
+}
+
+fn disk_error(files: &Files<OsDisk>, err: &io::Error) -> StartError {
+    StartError::data_dir("self-heal in", &files.member_dir, err)
+}
+
+/// Whether the contents of the files are wrong. New data would not help against a failing disk or a wrong flag.
+fn is_damage(error: &StartError) -> bool {
+    use wal::Error::{Corrupt, NoSegment, SequenceGap, SnapshotNotFound};
+    match error {
+        StartError::Wal(
+            Corrupt { .. } | NoSegment { .. } | SequenceGap { .. } | SnapshotNotFound,
+        )
+        | StartError::Backend(backend::Error::Bolt(bolt::Error::Damaged(_)))
+        | StartError::Database(_) => true,
+        StartError::Boot { source, .. } => {
+            !matches!(source, BootError::Config(_) | BootError::Bootstrap(_))
+        }
+        _ => false,
+    }
+}
+
+/// Ends the process for a thread that has found damage. Without `--self-heal` this is [`fatal`].
+pub(crate) struct DamageExit(Option<Files<OsDisk>>);
+
+impl DamageExit {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self(config.self_heal.then(|| files(config)))
+    }
+
+    pub(crate) fn exit(&self, what: &str, err: &dyn Display) -> ! {
+        match &self.0 {
+            Some(files) => restart(&format!("{what}: {err}"), files.mark_lost()),
+            None => fatal(what, err),
+        }
+    }
+
+    /// Like [`DamageExit::exit`], for an error that may also be a failure of the disk.
+    pub(crate) fn backend_failed(&self, what: &str, err: &backend::Error) -> ! {
+        match err {
+            backend::Error::Bolt(bolt::Error::Damaged(_)) => self.exit(what, err),
+            _ => fatal(what, err),
+        }
+    }
+}
+
+/// Ends the process with [`RestartToHeal`]. `recorded` is the result of writing the journal.
+fn restart(reason: &str, recorded: io::Result<()>) -> ! {
+    /// Ends the process if the panic unwinds, since the other threads must not go on serving.
+    struct ExitOnDrop;
+    impl Drop for ExitOnDrop {
+        fn drop(&mut self) {
+            std::process::exit(1);
+        }
+    }
+    error!(reason, "self-heal: this member stops serving to be replaced");
+    if let Err(err) = recorded {
+        fatal("self-heal: failed to record the damage; repair or replace the disk", &err);
+    }
+    let _exit = ExitOnDrop;
+    std::panic::panic_any(RestartToHeal)
+}
