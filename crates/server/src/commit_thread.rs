@@ -15,6 +15,7 @@ use crate::defrag;
 use crate::error::StartError;
 use crate::failpoint::reach;
 use crate::fatal::fatal;
+use crate::heal::DamageExit;
 use crate::memory_lock::MemoryLock;
 use crate::metered_disk::{Meter, MeteredDisk};
 use crate::threads::{Shared, start_thread};
@@ -46,6 +47,7 @@ pub(crate) fn start<D: Disk>(
         options,
         snapshotter,
         memory_lock,
+        on_damage: DamageExit::new(shared.config),
         meter: disk.layer().meter(),
         clock: shared.clock,
         inputs,
@@ -61,6 +63,7 @@ struct CommitThread<D: Disk, C> {
     options: backend::Options,
     snapshotter: Snapshotter<D>,
     memory_lock: Option<MemoryLock>,
+    on_damage: DamageExit,
     meter: Meter,
     clock: C,
     inputs: Receiver<CommitInput>,
@@ -102,7 +105,7 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         });
         let done = match committed {
             Ok(done) => done,
-            Err(err) => fatal("failed to commit the backend", &err),
+            Err(err) => self.on_damage.backend_failed("failed to commit the backend", &err),
         };
         reach!(afterCommit);
         #[cfg(feature = "failpoints")]
@@ -148,7 +151,7 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
                 );
                 backend
             }
-            Err(err) => fatal("failed to open snapshot backend", &err),
+            Err(err) => self.on_damage.backend_failed("failed to open snapshot backend", &err),
         }
     }
 
