@@ -198,7 +198,7 @@ impl World {
                 caller = if self.clients.rng.chance(100_000) { caller } else { "root" };
             }
         }
-        let mut running = self.running();
+        let mut running = self.serving();
         if let Some(healed) = self.clients.healed
             && self.clients.rng.chance(500_000)
         {
@@ -266,7 +266,10 @@ impl World {
                     self.next_turn(&pending);
                 }
             }
-            Output::ReadReady(id) => self.read(site, id),
+            Output::ReadReady(id) => {
+                self.note_round_read(site, id);
+                self.read(site, id);
+            }
             Output::Answer(id, answer) => self.handle_answer(site, id, &answer),
             Output::WatchResponse(response) => self.handle_watch_response(site, response),
             Output::Send(_) | Output::SendSnapshot(..) | Output::Removed => {}

@@ -37,9 +37,11 @@ impl World {
     /// Flips a bit on the disk of a member, which is killed before. Does so only if a majority of
     /// the voters keeps what it has synced, and returns whether it did.
     pub fn corrupt_disk(&mut self, site: usize) -> bool {
-        if !self.can_bear_loss(site) {
-            return false;
-        }
+        self.can_bear_loss(site) && self.flip_bit(site)
+    }
+
+    /// Like [`World::corrupt_disk`], whatever the other members have.
+    pub(crate) fn flip_bit(&mut self, site: usize) -> bool {
         let disk = &self.sites[site].disk;
         let mut places: Vec<_> = disk.files(Path::new("/data/member")).into_iter().collect();
         places.retain_mut(|(path, len)| {

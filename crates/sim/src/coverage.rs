@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::corruption::{LOSSES, REPLACED};
+use crate::healing;
 use crate::nemesis::KINDS;
 
 /// The number of seeds from which on everything must have happened.
@@ -28,12 +29,15 @@ const OTHERS: [&str; 15] = [
     "refused for a permission",
 ];
 
-/// The names of all events that have never happened.
+/// The names of all events that have never happened. Runs with self-healing have a list of their own.
 #[must_use]
-pub fn missing(counts: &BTreeMap<&'static str, u64>) -> Vec<&'static str> {
+pub fn missing(counts: &BTreeMap<&'static str, u64>, heals: bool) -> Vec<&'static str> {
     let kinds = KINDS.iter().map(|(_, name)| *name);
-    let all = kinds.chain(LOSSES).chain([REPLACED]).chain(OTHERS);
-    all.filter(|name| counts.get(name).is_none_or(|count| *count == 0)).collect()
+    let all: Vec<_> = match heals {
+        true => healing::EVENTS.into(),
+        false => kinds.chain(LOSSES).chain([REPLACED]).chain(OTHERS).collect(),
+    };
+    all.into_iter().filter(|name| counts.get(name).is_none_or(|count| *count == 0)).collect()
 }
 
 #[cfg(test)]
@@ -43,11 +47,11 @@ mod tests {
     #[test]
     fn coverage_reports_events_that_never_happened() {
         let mut counts: BTreeMap<&'static str, u64> = BTreeMap::new();
-        let all = missing(&counts);
+        let all = missing(&counts, false);
         assert!(all.len() > KINDS.len());
         counts.extend(all.iter().map(|name| (*name, 1)));
-        assert!(missing(&counts).is_empty());
+        assert!(missing(&counts, false).is_empty());
         counts.insert("torn write", 0);
-        assert_eq!(missing(&counts), ["torn write"]);
+        assert_eq!(missing(&counts, false), ["torn write"]);
     }
 }

@@ -83,6 +83,9 @@ fn repeat(options: &Options, seed: u64, run: &run::Options) -> String {
     if let Some(calls) = &run.mask.calls {
         line.push_str(&format!(" --calls {calls}"));
     }
+    if run.heals {
+        line.push_str(" --heal");
+    }
     if !run.has_rest {
         line.push_str(" --no-rest");
     }
@@ -130,7 +133,7 @@ fn run_all(options: &Options) -> bool {
             }
         }
     });
-    summary.expect_all_kinds();
+    summary.expect_all_kinds(options.run.heals);
     summary.print(begin.elapsed());
     summary.failed == 0
 }

@@ -38,6 +38,14 @@ pub enum Change {
     Update,
 }
 
+/// The proposal to raise or to clear an alarm, which is given as member and type.
+pub(crate) fn alarm_event(id: u64, action: AlarmAction, (member_id, alarm): (u64, i32)) -> Event {
+    let request = AlarmRequest { action: action.into(), member_id, alarm }.encode_to_vec();
+    let op = Some(OpRef::Alarm(&request));
+    let data = InternalRequestRef { id, op, ..Default::default() }.encode_to_vec().into();
+    Event::Propose(vec![Proposal { id, data }])
+}
+
 impl World {
     /// Asks the member at a site for a change, if it makes sense at the moment. Returns whether it
     /// was proposed.
@@ -117,7 +125,7 @@ impl World {
         // An operator starts the new member without knowing whether it was added.
         let delay = self.rng.between(50 * MS, 3 * SECOND);
         self.after(delay, Action::Boot(number));
-        if is_learner && self.rng.chance(600_000) {
+        if is_learner && !self.plan.heals && self.rng.chance(600_000) {
             self.after(delay, Action::PromoteLearner(id, PROMOTION_TRIES));
         }
         true
@@ -185,12 +193,8 @@ impl World {
         let id = self.change_id(leader);
         let Some(process) = &mut self.sites[leader].process else { return false };
         let alarms = process.applier.alarms().get(0);
-        for &(member_id, alarm) in &alarms {
-            let action = AlarmAction::Deactivate as i32;
-            let request = AlarmRequest { action, member_id, alarm }.encode_to_vec();
-            let op = Some(OpRef::Alarm(&request));
-            let data = InternalRequestRef { id, op, ..Default::default() }.encode_to_vec().into();
-            process.send(Event::Propose(vec![Proposal { id, data }]));
+        for alarm in &alarms {
+            process.send(alarm_event(id, AlarmAction::Deactivate, *alarm));
         }
         self.schedule(leader);
         !alarms.is_empty()
@@ -204,7 +208,7 @@ impl World {
         }
     }
 
-    fn change_id(&mut self, site: usize) -> u64 {
+    pub(crate) fn change_id(&mut self, site: usize) -> u64 {
         let member = self.sites[site].identity.metadata.node_id & 0xffff;
         // The core number differs from those in the ids of clients' calls.
         (member << 48) | (1 << 44) | self.rng.below(1 << 40)

@@ -317,6 +317,7 @@ impl World {
                 self.schedule(site);
             }
             Fault::CorruptDisk => return self.corrupt_disk(site),
+            Fault::Wipe if self.plan.heals => return self.lose_data(site),
             Fault::Wipe => return self.wipe(site),
             Fault::Drift => {
                 let drift = *self.rng.pick(&[self.plan.drift, CLOCK_DRIFT]);
@@ -340,7 +341,7 @@ impl World {
     }
 
     /// Ends a process at one of its next disk operations, with or without a power failure.
-    fn end_within(&mut self, site: usize, operations: u64, with_power: bool) {
+    pub(crate) fn end_within(&mut self, site: usize, operations: u64, with_power: bool) {
         let fault = platform::Fault { after: self.rng.below(operations), error: ErrorKind::Other };
         let place = &mut self.sites[site];
         place.disk.set_fault(Some(fault));

@@ -1,6 +1,6 @@
 //! Observes what all members do, and reports a violation when two of them disagree.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -13,10 +13,11 @@ use backend::Bucket;
 use bytes::Bytes;
 use mvcc::{EventBatch, EventKind, RangeArgs};
 use prost::Message;
-use raft::Entry;
+use raft::{Entry, MessageType};
 use replica::Persist;
 
 use crate::check::users::Users;
+use crate::healing::has_stray_row;
 
 /// The initial interval, in entries, at which the states of members are compared. It grows with the
 /// log, because a comparison takes longer the more has happened.
@@ -57,6 +58,10 @@ pub struct Observer {
     noted: u64,
     /// Members that were removed, and the first index at which that was seen.
     removed: BTreeMap<u64, u64>,
+    /// The ids in the CORRUPT alarms after the last noted entry. During such an alarm, no lease is revoked.
+    corrupt: BTreeSet<u64>,
+    /// The ids of members that have lost their log.
+    pub forgetful: BTreeSet<u64>,
     /// Leases that were revoked, by id.
     pub revoked: BTreeMap<i64, Revoked>,
     /// Users and roles after each entry that has changed them; empty in a run without users.
@@ -112,6 +117,18 @@ impl Observer {
                     entry.index, found.0, known.0
                 ));
             }
+        }
+    }
+
+    /// Checks that a member without its log gives no vote and no acknowledgement, and does not count itself as a candidate.
+    pub fn on_send(&mut self, id: u64, message: &raft::Message) {
+        use MessageType::{AppResp, HeartbeatResp, Vote, VoteResp};
+        let kind = message.msg_type;
+        if self.forgetful.contains(&id) && matches!(kind, Vote | VoteResp | AppResp | HeartbeatResp)
+        {
+            self.violation(format!(
+                "{id:x} has lost its log, but takes part in a quorum: {kind:?}"
+            ));
         }
     }
 
@@ -294,6 +311,10 @@ impl Observer {
 
     /// Compares a member's state with that of the others at the same index.
     pub fn compare(&mut self, applier: &Applier) {
+        if has_stray_row(&applier.reader()) {
+            // The world has damaged this state on purpose, and checks that it is replaced.
+            return;
+        }
         let index = applier.applied_index();
         let sum = state_checksums(applier);
         let known = self.states.entry(index).or_insert_with(|| sum.clone());
@@ -337,8 +358,16 @@ impl Observer {
             && let Ok(alarm) = api::etcdserverpb::AlarmRequest::decode(message)
         {
             self.alarms += u64::from(alarm.action == AlarmAction::Activate as i32);
+            if alarm.alarm() == api::etcdserverpb::AlarmType::Corrupt {
+                match alarm.action() {
+                    AlarmAction::Activate => self.corrupt.insert(alarm.member_id),
+                    AlarmAction::Deactivate => self.corrupt.remove(&alarm.member_id),
+                    AlarmAction::Get => false,
+                };
+            }
         }
         if let Some(OpRef::LeaseRevoke(message)) = request.op
+            && self.corrupt.is_empty()
             && let Ok(revoke) = api::etcdserverpb::LeaseRevokeRequest::decode(message)
         {
             let revoked = Revoked { at: self.now, request: request.id };

@@ -8,7 +8,7 @@ use sim::run;
 pub(crate) const USAGE: &str =
     "usage: sim [--seed S] [--seeds N] [--first-seed F] [--minutes M] [--threads T]
            [--traces] [--first-failure] [--story] [--shrink] [--faults LIST] [--calls LIST] [--no-rest]
-           [--known-bug NAME] [--quiet-hour]
+           [--known-bug NAME] [--quiet-hour] [--heal]
   --seed S         run one seed, and print its checksum
   --seeds N        run N seeds (100), from the first on
   --first-seed F   start at seed F (1)
@@ -22,6 +22,7 @@ pub(crate) const USAGE: &str =
   --faults LIST    with --seed: only these faults take place, such as 3,7-12 or none
   --calls LIST     with --seed: only these calls
   --no-rest        end when the members agree, without the long rest
+  --heal           short runs in which members lose data, and heal themselves
   --quiet-hour     measure the CPU cost of simulating three idle members for an hour
   --known-bug NAME reintroduce a bug; only in a build with `--cfg known_bug`";
 
@@ -74,6 +75,7 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
             "--first-failure" => options.stops = true,
             "--story" => options.run.tell = true,
             "--quiet-hour" => options.is_quiet = true,
+            "--heal" => options.run.heals = true,
             "--shrink" => options.shrinks = true,
             "--faults" => options.run.mask.faults = Some(list(value()?)?),
             "--calls" => options.run.mask.calls = Some(list(value()?)?),

@@ -101,6 +101,8 @@ pub struct Plan {
     pub calls: Vec<u64>,
     /// Whether there are users, roles and permissions, which change all the time.
     pub has_users: bool,
+    /// Whether the members heal themselves and promote learners.
+    pub heals: bool,
     /// The members' options.
     pub settings: Settings,
 }
@@ -183,6 +185,7 @@ impl Plan {
             large_values: *rng.pick(&[0, 0, 0, 2_000]),
             calls,
             has_users,
+            heals: false,
             settings: Settings {
                 election_ticks: *rng.pick(&[10, 10, 5]),
                 tick: Duration::from_millis(*rng.pick(&[100, 100, 50])),

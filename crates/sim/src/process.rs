@@ -120,6 +120,8 @@ pub struct Process {
     pub replica: Replica,
     /// The apply stage, which has the member's state.
     pub applier: Applier,
+    /// With self-healing: snapshots for other members, which the monitor has not taken yet.
+    pub held_snapshots: Option<Vec<Message>>,
     log: LogWriter<MemDisk>,
     wal_dir: PathBuf,
     disk: MemDisk,
@@ -160,6 +162,11 @@ impl Process {
     /// Queues a command for the apply stage.
     pub fn command(&mut self, token: u64, command: apply::Command) {
         self.inputs.push_back(Input::Command { token, command });
+    }
+
+    /// Has the apply stage send a snapshot.
+    pub fn send_snapshot(&mut self, message: Message) {
+        self.inputs.push_back(Input::SendSnapshot(message));
     }
 
     /// Queues a command for the hub of watchers.

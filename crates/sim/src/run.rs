@@ -65,11 +65,13 @@ pub struct Options {
     pub mask: Mask,
     /// Whether the members rest for a long while in the end.
     pub has_rest: bool,
+    /// Whether the plans are those of [`Plan::healing`].
+    pub heals: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { tell: false, mask: Mask::default(), has_rest: true }
+        Self { tell: false, mask: Mask::default(), has_rest: true, heals: false }
     }
 }
 
@@ -77,7 +79,7 @@ impl Default for Options {
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Report {
     let mut rng = Rng::new(seed);
-    let plan = Plan::draw(&mut rng);
+    let plan = if options.heals { Plan::healing(&mut rng) } else { Plan::draw(&mut rng) };
     run_plan(seed, plan, rng, options)
 }
 
@@ -152,7 +154,10 @@ impl World {
         self.run_until(faults_for);
         self.heal();
         let healed = self.now;
-        self.step_until(healed + PROGRESS_WITHIN, "serve all clients", |world| {
+        if self.plan.heals {
+            self.await_healing();
+        }
+        self.step_until(self.now + PROGRESS_WITHIN, "serve all clients", |world| {
             let members = world.members();
             !members.is_empty()
                 && members.iter().all(|site| {
@@ -175,6 +180,9 @@ impl World {
         self.check_leases();
         if self.observer.violations.is_empty() {
             self.check_members();
+            if self.plan.heals {
+                self.try_the_incurable();
+            }
         }
     }
 
@@ -228,7 +236,7 @@ impl World {
     }
 
     /// Goes on until a condition holds, which must happen before `end`.
-    fn step_until(&mut self, end: u64, what: &str, is_so: impl Fn(&Self) -> bool) {
+    pub(crate) fn step_until(&mut self, end: u64, what: &str, is_so: impl Fn(&Self) -> bool) {
         while self.observer.violations.is_empty() && !is_so(self) {
             if self.now >= end {
                 let state = self.describe();

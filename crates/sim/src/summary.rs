@@ -41,11 +41,11 @@ impl Summary {
     }
 
     /// Counts each expected event that has never happened as a failure, if the run had enough seeds.
-    pub(crate) fn expect_all_kinds(&mut self) {
+    pub(crate) fn expect_all_kinds(&mut self, heals: bool) {
         if self.passed + self.failed < coverage::SEEDS_MANY {
             return;
         }
-        for name in coverage::missing(&self.counts) {
+        for name in coverage::missing(&self.counts, heals) {
             println!("never happened: {name}");
             self.failed += 1;
         }

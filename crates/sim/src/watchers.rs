@@ -144,7 +144,7 @@ impl World {
     }
 
     fn open_stream(&mut self, number: usize) {
-        let running = self.running();
+        let running = self.serving();
         if running.is_empty() {
             return;
         }

@@ -61,6 +61,8 @@ pub enum Action {
     PromoteLearner(u64, u64),
     /// A member is cut off.
     Cut(usize),
+    /// The self-healing of a member takes its turn: site, life.
+    Heal(usize, u64),
 }
 
 /// A periodic task of a member.
@@ -222,6 +224,7 @@ impl World {
             Action::Streamed(number) => self.finish_snapshot(number),
             Action::Disarm => self.disarm_until_quiet(),
             Action::PromoteLearner(learner, tries) => self.promote_learner(learner, tries),
+            Action::Heal(site, life) => self.heal_turn(site, life),
             Action::Cut(site) => self.isolate(site),
             Action::Front(site, life, output) => {
                 if let Some(wait) = self.wait_of(site, life) {
@@ -252,6 +255,12 @@ impl World {
     pub fn running(&self) -> Vec<usize> {
         let runs = |site: &usize| self.sites[*site].process.is_some();
         (0..self.sites.len()).filter(runs).collect()
+    }
+
+    /// The sites that serve clients.
+    #[must_use]
+    pub fn serving(&self) -> Vec<usize> {
+        (0..self.sites.len()).filter(|site| self.sites[*site].serves()).collect()
     }
 
     /// The site of the member that leads, as far as it knows, in the highest term.

@@ -149,6 +149,7 @@ impl Process {
             replica,
             told: applier.applied_index(),
             applier,
+            held_snapshots: None,
             log: LogWriter { log, snapshotter },
             wal_dir,
             disk: disk.clone(),

@@ -49,8 +49,14 @@ impl Process {
                 observer.on_commit(self.id, &entries);
                 self.inputs.push_back(Input::Entries(entries));
             }
-            Effect::Send(message) => out.push(Output::Send(message)),
-            Effect::SendSnapshot(message) => self.inputs.push_back(Input::SendSnapshot(message)),
+            Effect::Send(message) => {
+                observer.on_send(self.id, &message);
+                out.push(Output::Send(message));
+            }
+            Effect::SendSnapshot(message) => match &mut self.held_snapshots {
+                Some(held) => held.push(message),
+                None => self.send_snapshot(message),
+            },
             Effect::Install(snapshot) => {
                 observer.on_install();
                 self.inputs.push_back(Input::Install(snapshot));

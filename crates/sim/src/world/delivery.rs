@@ -22,7 +22,7 @@ impl World {
         self.sites.iter().position(|site| site.identity.metadata.node_id == id)
     }
 
-    pub(super) fn send(&mut self, from: usize, message: Message) {
+    pub(crate) fn send(&mut self, from: usize, message: Message) {
         let kind = message.msg_type as u64;
         self.trace.add(self.now, &[2, from as u64, message.to, kind, message.index, message.term]);
         let Some(to) = self.site_of(message.to) else {
@@ -123,6 +123,9 @@ impl World {
         if self.tells_of_removal(from, to) {
             return;
         }
+        if self.is_refused(to, &message) {
+            return;
+        }
         if self.is_resting {
             return self.deliver_at_rest(to, *message);
         }
@@ -132,6 +135,13 @@ impl World {
             process.send(Event::Peer(decoded.expect("what was encoded can be decoded")));
         }
         self.schedule(to);
+    }
+
+    /// Whether the transport refuses a message, because a successor has taken the place of its sender or its receiver.
+    fn is_refused(&self, to: usize, message: &Message) -> bool {
+        let receiver = self.sites[to].process.as_ref().filter(|_| self.plan.heals);
+        receiver
+            .is_some_and(|it| it.id != message.to || it.applier.cluster().is_removed(message.from))
     }
 
     /// Ends the sender if the receiver knows that it was removed. Returns whether it did.
@@ -155,7 +165,10 @@ impl World {
             return;
         };
         let receiver = message.to;
-        if self.net.is_blocked(from, to) || self.sites[to].process.is_none() {
+        if self.net.is_blocked(from, to)
+            || self.sites[to].process.is_none()
+            || self.is_refused(to, &message)
+        {
             return self.report_snapshot(from, receiver, SnapshotStatus::Failure);
         }
         self.trace.add(self.now, &[3, from as u64, to as u64, message.msg_type as u64]);
@@ -167,6 +180,7 @@ impl World {
             let metadata = message.snapshot.as_ref().map(|snapshot| &snapshot.metadata);
             format!("m{to} is sent a snapshot by m{from}: {metadata:?}, cut {cut}")
         });
+        let database = self.trouble_snapshot(to, database);
         let unique = self.rng.draw();
         if cut {
             self.count_fault("snapshot cut off");

@@ -8,7 +8,7 @@ use crate::plan::{MS, SECOND};
 use crate::process::{Death, Process};
 
 impl World {
-    pub(super) fn handle_death(&mut self, site: usize, death: &Death) {
+    pub(crate) fn handle_death(&mut self, site: usize, death: &Death) {
         self.trace.say(self.now, || format!("m{site} ends: {death:?}"));
         // A process may end by itself only after an error of its disk.
         if let Death::Disk(why) = death
@@ -59,6 +59,7 @@ impl World {
     pub fn kill(&mut self, site: usize) {
         let place = &mut self.sites[site];
         place.process = None;
+        place.healer.task = None;
         place.scheduled = Default::default();
         place.life += 1;
         place.paused_until = 0;
@@ -85,20 +86,36 @@ impl World {
 
     pub(super) fn boot(&mut self, site: usize) {
         let place = &mut self.sites[site];
-        if place.process.is_some() || place.is_gone {
+        if place.process.is_some() || place.healer.task.is_some() || place.is_gone {
             return;
         }
         if !self.is_hostile || place.failed_boots > 3 {
             self.mend_disk(site);
         }
+        self.sites[site].failures_before = self.sites[site].disk.failures();
+        if self.plan.heals {
+            self.boot_healing(site);
+        } else {
+            self.start_process(site);
+        }
+    }
+
+    /// Starts a process, or schedules another attempt. Returns whether the start failed although the disk worked.
+    pub(crate) fn start_process(&mut self, site: usize) -> bool {
         let place = &mut self.sites[site];
         place.life += 1;
-        place.failures_before = place.disk.failures();
         let life = place.life;
         let seed = self.rng.draw();
         let now = self.clock(site);
         let place = &mut self.sites[site];
         let booted = Process::boot(&place.disk, &place.identity, &self.plan.settings, seed, now);
+        let booted = booted.and_then(|process| {
+            if self.plan.heals {
+                replica::heal::check_pages(process.reader.backend()).map_err(Death::Disk)?;
+            }
+            Ok(process)
+        });
+        let is_damaged = booted.is_err() && place.disk.failures() == place.failures_before;
         self.trace.add(self.now, &[4, site as u64, life, u64::from(booted.is_ok())]);
         match booted {
             Ok(mut process) => {
@@ -122,8 +139,9 @@ impl World {
                     let disk = place.disk.describe();
                     format!("m{site} can't start: {death:?}, with\n{disk}")
                 });
-                if place.is_corrupted && place.failed_boots > 1 {
-                    return self.give_up(site);
+                if place.is_corrupted && place.failed_boots > 1 && !self.plan.heals {
+                    self.give_up(site);
+                    return is_damaged;
                 }
                 if place.failed_boots > 10 {
                     self.observer.violation(format!("m{site} can't start: {death:?}"));
@@ -135,5 +153,6 @@ impl World {
                 self.after(delay, Action::Boot(site));
             }
         }
+        is_damaged
     }
 }

@@ -2,6 +2,7 @@
 
 use platform::MemDisk;
 
+use crate::healing::Healer;
 use crate::process::{Identity, Process, STAGES, Stage};
 
 /// A simulated machine, on which one member runs.
@@ -34,6 +35,8 @@ pub struct Site {
     pub is_gone: bool,
     /// Whether its disk was damaged and the member has not started since.
     pub is_corrupted: bool,
+    /// Its self-healing, in runs that have it.
+    pub healer: Healer,
     /// Whether each stage is scheduled for its next turn.
     pub(super) scheduled: [bool; STAGES.len()],
     /// When the last output on its way arrives from the front door.
@@ -64,6 +67,7 @@ impl Site {
             slow: 1,
             is_gone: false,
             is_corrupted: false,
+            healer: Healer::default(),
             scheduled: [false; STAGES.len()],
             front_until: 0,
             failed_boots: 0,

@@ -1,0 +1,178 @@
+//! What must hold in a run with self-healing, besides the checks of every run.
+
+use backend::Bucket;
+use bytes::Bytes;
+use cluster::{Member, hex};
+use raft::{ConfChangeType, Message, SnapshotStatus};
+use replica::Event;
+use replica::heal::{Refusal, Verdict};
+
+use super::{corrupt_alarms, has_stray_row};
+use crate::plan::SECOND;
+use crate::world::{Action, Site, World};
+
+/// How long the members may take to heal after the faults have ended. The pauses between replacements count.
+const HEAL_WITHIN: u64 = 120 * SECOND;
+/// How long a tie of hashes lasts before an operator acts.
+const TIE_MAX: u64 = 20 * SECOND;
+
+impl World {
+    /// Notes that the member of a site has lost its log, so that it must never be heard of again.
+    pub(super) fn forget(&mut self, site: usize) {
+        self.observer.forgetful.insert(self.sites[site].identity.metadata.node_id);
+    }
+
+    /// Checks that a member that gives its data up has a reason.
+    pub(super) fn expect_damage(&mut self, site: usize, name: &'static str) {
+        self.count_fault(name);
+        if !self.sites[site].healer.is_hit {
+            self.observer.violation(format!("m{site} gives up sound data: {name}"));
+        }
+    }
+
+    pub(super) fn handle_refusal(&mut self, site: usize, refusal: &Refusal) {
+        let healer = &mut self.sites[site].healer;
+        healer.is_refused = true;
+        // An operator starts a new member without knowing whether it was added.
+        if site < self.plan.members && !healer.is_removed {
+            self.observer.violation(format!("m{site} is refused: {refusal}"));
+        }
+        self.kill(site);
+        self.after(2 * SECOND, Action::Boot(site));
+    }
+
+    /// Sends a snapshot that the monitor has released. Damage that no voter could contradict is a known limit, so the network
+    /// loses such a snapshot. Any other damage spreads, and [`World::check_healer`] finds it.
+    pub(super) fn release_snapshot(&mut self, site: usize, message: Message) {
+        let Some((monitor, process)) = self.sites[site].monitor() else { return };
+        if has_stray_row(&process.reader) && monitor.verdict() == Some(Verdict::Unknown) {
+            let status = SnapshotStatus::Failure;
+            return self.send_event(site, Event::SnapshotSent { to: message.to, status });
+        }
+        if let Some(process) = &mut self.sites[site].process {
+            process.send_snapshot(message);
+        }
+        self.schedule(site);
+    }
+
+    /// Checks that damage neither spreads nor passes an audit, and notes when a member is healed.
+    pub(super) fn check_healer(&mut self, site: usize) {
+        let place = &self.sites[site];
+        let Some((monitor, process)) = place.monitor() else { return };
+        let is_confirmed = monitor.verdict() == Some(Verdict::Confirmed);
+        if has_stray_row(&process.reader) {
+            if is_confirmed || !place.healer.is_hit {
+                self.observer.violation(format!("m{site} has accepted damaged data"));
+            }
+        } else if (place.healer.is_hit || !place.healer.is_established)
+            && is_confirmed
+            && place.serves()
+            && self.is_stored_as_voter(process.id)
+        {
+            let healer = &mut self.sites[site].healer;
+            healer.is_established = true;
+            if std::mem::take(&mut healer.is_hit) {
+                self.count_fault("member healed");
+            }
+        }
+    }
+
+    /// Whether the databases of all sound founders show `id` as a voter that has run. Until then a power failure can make them
+    /// forget the promotion, so the cluster cannot bear the next loss yet.
+    fn is_stored_as_voter(&self, id: u64) -> bool {
+        let stored = |place: &Site| {
+            let file = place.process.as_ref()?.reader.backend().snapshot();
+            Member::from_json(file.get(Bucket::Members.name(), hex(id).as_bytes()).ok()??).ok()
+        };
+        let mut sound = self.sites[..self.plan.members].iter().filter(|place| !place.healer.is_hit);
+        sound.all(|place| stored(place).is_some_and(|it| it.is_published() && !it.is_learner))
+    }
+
+    /// Goes on until all founders are sound, every member votes, and no alarm is left.
+    pub(crate) fn await_healing(&mut self) {
+        let begin = self.now;
+        self.step_until(begin + HEAL_WITHIN, "heal", |world| {
+            world.is_healed() || (world.now > begin + TIE_MAX && world.is_tied())
+        });
+        if self.is_tied() && !self.is_healed() {
+            self.settle_tie();
+        }
+        self.step_until(self.now + HEAL_WITHIN, "heal", Self::is_healed);
+    }
+
+    fn is_healed(&self) -> bool {
+        let members = self.members();
+        let is_sound = |site: &usize| {
+            let place = &self.sites[*site];
+            let is_calm = place.process.as_ref().is_some_and(|it| corrupt_alarms(it).is_empty());
+            is_calm && place.healer.is_established && !place.healer.is_hit && self.is_voter(*site)
+        };
+        (0..self.plan.members).all(|site| members.contains(&site)) && members.iter().all(is_sound)
+    }
+
+    /// Whether the leader finds no majority for a hash, which happens if a deciding voter needs a snapshot.
+    fn is_tied(&self) -> bool {
+        let leader = self.leader().and_then(|leader| self.sites[leader].monitor());
+        leader.is_some_and(|(monitor, _)| monitor.verdict() == Some(Verdict::Disputed))
+    }
+
+    /// Does what the log advises at a tie: empties the damaged members.
+    fn settle_tie(&mut self) {
+        self.count_fault("tie settled by an operator");
+        for site in self.running() {
+            if self.sites[site].process.as_ref().is_some_and(|it| has_stray_row(&it.reader)) {
+                self.empty_disk(site);
+                self.after(0, Action::Boot(site));
+            }
+        }
+    }
+
+    /// Ends some runs with a loss that must not be healed.
+    pub(crate) fn try_the_incurable(&mut self) {
+        match self.rng.below(4) {
+            0 => self.empty_majority(),
+            1 => self.remove_and_empty(),
+            _ => {}
+        }
+    }
+
+    /// The emptied members must not start, whether or not they reach the survivor.
+    fn empty_majority(&mut self) {
+        self.count_fault("majority emptied");
+        let emptied = 0..self.members().len().div_ceil(2).min(self.plan.members - 1);
+        let is_majority = 2 * emptied.len() >= self.members().len();
+        for site in self.running() {
+            self.kill(site);
+            let is_emptied = emptied.contains(&site);
+            if is_emptied {
+                self.empty_disk(site);
+            }
+            self.after(if is_emptied { 0 } else { 2 * SECOND }, Action::Boot(site));
+        }
+        self.run_until(self.now + 4 * SECOND);
+        if is_majority && self.sites[emptied].iter().any(|place| place.process.is_some()) {
+            self.observer.violation("an emptied member has started without a quorum".to_owned());
+        }
+    }
+
+    /// A member that an operator has removed must stay out, whether its data is gone or damaged.
+    fn remove_and_empty(&mut self) {
+        let Some(leader) = self.leader() else { return };
+        let site = (leader + 1) % self.plan.members;
+        let id = self.sites[site].identity.metadata.node_id;
+        self.kill(site);
+        match self.rng.chance(500_000) {
+            true => self.empty_disk(site),
+            false => self.sites[site].files().mark_lost().expect("the disk works"),
+        }
+        // No start that is still scheduled may come before the removal.
+        (self.sites[site].healer.is_removed, self.sites[site].is_gone) = (true, true);
+        self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new());
+        self.step_until(self.now + HEAL_WITHIN, "remove", |it| it.knows_as_removed(leader, site));
+        self.sites[site].is_gone = false;
+        self.after(0, Action::Boot(site));
+        let is_refused = |place: &Site| place.healer.is_refused;
+        self.step_until(self.now + HEAL_WITHIN, "refuse", |it| is_refused(&it.sites[site]));
+        self.count_fault("removed member refused");
+    }
+}

@@ -1,0 +1,168 @@
+//! The faults that self-healing has to repair.
+
+use std::error::Error;
+use std::path::Path;
+
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::mvccpb::KeyValue;
+use backend::Bucket;
+use bytes::Bytes;
+use platform::{Disk, File, MemDisk, Open};
+use prost::Message as _;
+
+use crate::plan::MS;
+use crate::world::{Action, World};
+
+const DATABASE: &str = "/data/member/snap/db";
+/// The key of a row that stands for silent damage. It changes the hash, no compaction removes it, and no client reads it, so
+/// all checks of the clients stay in force.
+const STRAY_KEY: &[u8] = b"!";
+/// The place of that row: revision 1, which never has a change.
+const STRAY_REVISION: &[u8] = b"\0\0\0\0\0\0\0\x01_\0\0\0\0\0\0\0\0";
+
+/// Whether a store has silent damage.
+pub(crate) fn has_stray_row(reader: &mvcc::Reader) -> bool {
+    reader.backend().get(Bucket::Key, STRAY_REVISION).is_ok_and(|row| row.is_some())
+}
+
+fn add_stray_row(disk: &MemDisk, path: &Path) -> Result<(), Box<dyn Error>> {
+    let options =
+        bolt::Options { map_bytes: 64 << 20, alloc_bytes: 64 << 10, ..Default::default() };
+    let mut db = bolt::Db::open(disk.clone(), path, options)?;
+    let key = Bytes::from_static(STRAY_KEY);
+    let row =
+        KeyValue { key, create_revision: 1, mod_revision: 1, version: 1, ..Default::default() };
+    let mut tx = db.begin_write()?;
+    tx.bucket(Bucket::Key.name())?.ok_or("no keys")?.put(STRAY_REVISION, &row.encode_to_vec())?;
+    tx.commit()?;
+    Ok(())
+}
+
+fn with_stray_row(database: &[u8]) -> Result<Bytes, Box<dyn Error>> {
+    let (disk, path) = (MemDisk::new(), Path::new("/copy/db"));
+    disk.create_dir_all(Path::new("/copy"), 0o700)?;
+    let file = disk.open(path, Open::Create(0o600))?;
+    file.write_all_at(database, 0)?;
+    add_stray_row(&disk, path)?;
+    let mut bytes = vec![0; file.len()? as usize];
+    file.read_exact_at(&mut bytes, 0)?;
+    Ok(bytes.into())
+}
+
+/// Overwrites the header of a page that is in use. `choice` is a random number.
+fn overwrite_page(disk: &MemDisk, choice: u64) -> Result<(), Box<dyn Error>> {
+    let path = Path::new(DATABASE);
+    let tx = bolt::open_read_only(disk, path)?;
+    let (free, size) = (bolt::free_pages(&tx)?, u64::from(tx.page_size()));
+    let file = disk.open(path, Open::ReadWrite)?;
+    // The continuation of a long page has no header, which would begin with the page's id.
+    let has_header = |page: &u64| {
+        let mut id = [0; 8];
+        file.read_exact_at(&mut id, page * size).is_ok() && id == page.to_le_bytes()
+    };
+    let used = (2..tx.size() / size).filter(|page| !free.contains(page));
+    let used: Vec<u64> = used.filter(has_header).collect();
+    drop(tx);
+    let page = used.get(choice as usize % used.len().max(1)).ok_or("no pages")?;
+    file.write_all_at(&[0xa5; 64], page * size)?;
+    Ok(file.sync_all()?)
+}
+
+fn remove_log(disk: &MemDisk) -> std::io::Result<()> {
+    let dir = Path::new("/data/member/wal");
+    disk.list(dir)?.iter().try_for_each(|name| disk.remove(&dir.join(name)))?;
+    disk.sync_dir(dir)
+}
+
+impl World {
+    /// Makes a founder lose data in one of several ways, if a majority keeps its own. Returns whether it did.
+    pub(crate) fn lose_data(&mut self, site: usize) -> bool {
+        if !self.may_lose_data(site) {
+            return false;
+        }
+        let is_again = std::mem::replace(&mut self.sites[site].healer.is_hit, true);
+        self.kill(site);
+        self.mend_disk(site);
+        let disk = self.sites[site].disk.clone();
+        let (name, is_done) = match self.rng.below(if is_again { 3 } else { 8 }) {
+            0 | 1 => {
+                self.empty_disk(site);
+                ("emptied disk", true)
+            }
+            2 => {
+                self.forget(site);
+                ("emptied log", remove_log(&disk).is_ok())
+            }
+            3 => ("flipped bit", self.flip_bit(site)),
+            4 => ("damaged page", overwrite_page(&disk, self.rng.draw()).is_ok()),
+            _ => {
+                self.raise_alarm(site);
+                ("silent damage", add_stray_row(&disk, Path::new(DATABASE)).is_ok())
+            }
+        };
+        if is_done {
+            self.count_fault(name);
+            self.trace.say(self.now, || format!("m{site} suffers: {name}"));
+        }
+        let longest = *self.rng.pick(&[10 * MS, 100 * MS, 2000 * MS]);
+        let delay = self.rng.below(longest);
+        self.after(delay, Action::Boot(site));
+        true
+    }
+
+    /// Leaves out the two moments at which an emptied member cannot be recognized: before the others have stored the founding,
+    /// and between its removal and its return.
+    fn may_lose_data(&self, site: usize) -> bool {
+        let is_weak = |other: &usize| {
+            let healer = &self.sites[*other].healer;
+            *other != site && (healer.is_hit || !healer.is_established)
+        };
+        let (place, founders) = (&self.sites[site], self.plan.members);
+        site < founders
+            && place.process.is_some()
+            && place.healer.is_established
+            && (0..founders).filter(is_weak).count() < (founders - 1) / 2
+    }
+
+    /// Ends the process of a site, and gives it a new disk.
+    pub fn empty_disk(&mut self, site: usize) {
+        self.kill(site);
+        self.forget(site);
+        self.sites[site].disk = MemDisk::new();
+    }
+
+    /// Sometimes raises the alarm as etcd's checks do: for the damaged member, for a wrong one, or for all.
+    fn raise_alarm(&mut self, damaged: usize) {
+        let Some(&other) = self.running().first() else { return };
+        if self.rng.chance(500_000) {
+            let [right, wrong] =
+                [damaged, other].map(|it| self.sites[it].identity.metadata.node_id);
+            let id = *self.rng.pick(&[right, right, wrong, 0]);
+            self.propose_corrupt_alarm(other, AlarmAction::Activate, id);
+        }
+    }
+
+    /// Sometimes damages the first snapshot of a successor on its way.
+    pub(crate) fn trouble_snapshot(&mut self, to: usize, database: Bytes) -> Bytes {
+        let place = &self.sites[to];
+        let is_first = place.process.as_ref().is_some_and(|it| it.applier.applied_index() == 0);
+        let is_due = self.is_hostile && place.healer.is_hit && is_first && !place.serves();
+        if !is_due || !self.rng.chance(200_000) {
+            return database;
+        }
+        self.count_fault("damaged snapshot");
+        with_stray_row(&database).expect("a snapshot is a database")
+    }
+
+    /// Sometimes ends a replacement between two steps, or within the next one.
+    pub(super) fn trouble_admission(&mut self, site: usize) {
+        if self.is_hostile && self.rng.chance(100_000) {
+            self.count_fault("admission interrupted");
+            let with_power = self.rng.chance(500_000);
+            match self.rng.chance(300_000) {
+                true => self.end_and_restart(site, with_power),
+                false => self.end_within(site, 40, with_power),
+            }
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Runs some seeds with self-healing, and shows that the checks catch members that return without it.
+
+use sim::plan::{Plan, SECOND};
+use sim::rng::Rng;
+use sim::run;
+use sim::trace::Trace;
+use sim::world::{Action, World};
+
+#[test]
+fn members_heal_in_the_same_way_each_time() {
+    let options = run::Options { heals: true, ..run::Options::default() };
+    let reports = [1, 2, 3, 4, 1].map(|seed| run::run(seed, &options));
+    for report in &reports {
+        assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);
+    }
+    assert!(reports.iter().any(|report| report.counts.contains_key("successor started")));
+    assert_eq!(reports[0].trace, reports[4].trace);
+}
+
+/// Three members acknowledge writes. Then one is down, and two start under their old ids with empty disks.
+fn naive_return() -> World {
+    let mut rng = Rng::new(1);
+    let mut world = World::new(Plan::quiet(&mut rng), rng, Trace::default());
+    world.run_until(4 * SECOND);
+    assert!(world.observer.revision() > 1 && world.observer.violations.is_empty());
+    world.kill(2);
+    for site in 0..2 {
+        world.empty_disk(site);
+        world.after(SECOND, Action::Boot(site));
+    }
+    world
+}
+
+#[test]
+fn a_quorum_with_a_forgetful_member_is_rejected() {
+    let mut world = naive_return();
+    world.run_until(20 * SECOND);
+    let found = world.observer.violations.join("\n");
+    assert!(found.contains("has lost its log, but takes part in a quorum"), "{found}");
+}
+
+#[test]
+fn lost_acknowledged_writes_are_rejected() {
+    let mut world = naive_return();
+    // The checks of raft would end the run before a client could notice.
+    for step in 4_000..12_000 {
+        world.observer.forgetful.clear();
+        world.observer.violations.retain(|found| found.contains("was known before it began"));
+        world.run_until(step * SECOND / 1_000);
+    }
+    assert!(
+        world.observer.violations.iter().any(|found| found.contains("was known before it began"))
+    );
+}
