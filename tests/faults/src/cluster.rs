@@ -36,6 +36,8 @@ struct Node {
     own_peer_port: u16,
     /// A program to run instead of the server itself.
     wrapper: Option<PathBuf>,
+    /// Flags that only this member has.
+    flags: Vec<&'static str>,
     server: Option<Server>,
 }
 
@@ -64,7 +66,7 @@ impl Cluster {
             let name = format!("m{number}");
             let member = access.of(Member::named(&name, folder.join(&name)));
             let own_peer_port = if seed.is_some() { free_port() } else { member.peer_port };
-            Node { member, own_peer_port, wrapper: None, server: None }
+            Node { member, own_peer_port, wrapper: None, flags: Vec::new(), server: None }
         };
         let nodes: Vec<Node> = (0..size).map(node).collect();
         let ports = nodes.iter().map(|node| (node.member.peer_port, node.own_peer_port)).collect();
@@ -113,6 +115,11 @@ impl Cluster {
         self.nodes[member].wrapper = Some(wrapper);
     }
 
+    /// Gives a member another flag from its next start on.
+    pub(super) fn add_flag(&mut self, member: usize, flag: &'static str) {
+        self.nodes[member].flags.push(flag);
+    }
+
     /// Starts all members, and waits until they serve.
     pub(super) async fn start_all(&mut self) -> Result<(), String> {
         for member in self.members() {
@@ -141,6 +148,7 @@ impl Cluster {
         let mut flags = vec!["--initial-cluster", &list];
         flags.extend(["--listen-peer-urls", &listen]);
         flags.extend(self.flags.iter().map(String::as_str));
+        flags.extend(&node.flags);
         let binary = node.wrapper.as_deref().unwrap_or(&self.binary);
         let server = Server::launch(binary, &node.member, &flags)?;
         if let Some(network) = &self.network {

@@ -12,6 +12,7 @@ mod calls;
 mod cluster;
 mod disk;
 mod gap;
+mod healing;
 mod history;
 mod judge;
 mod load;
@@ -209,8 +210,12 @@ fn find(name: &str) -> Result<Kind, String> {
 fn possible(kinds: &[Kind]) -> (Vec<Kind>, Vec<String>) {
     let missing = if kinds.iter().any(|kind| kind.needs_disk) { disk::missing() } else { None };
     let (mut possible, mut skipped) = (Vec::new(), Vec::new());
+    let needs_etcd = kinds.iter().any(Kind::needs_etcd);
+    let is_built = || tools::folders().is_ok_and(|tools| tools.bin("etcd").exists());
+    let has_etcd = needs_etcd && (is_built() || tools::prepare(&mut skipped).is_ok());
     for kind in kinds {
         match &missing {
+            _ if kind.needs_etcd() && !has_etcd => skipped.push(format!("{}: no etcd", kind.name)),
             Some(why) if kind.needs_disk => skipped.push(format!("{}: {why}", kind.name)),
             _ => possible.push(*kind),
         }
@@ -222,7 +227,8 @@ fn tell(kind: Kind, ours: &Path, folder: &Path, options: &Options) -> Result<Rep
     let seed = options.seed;
     let telling = async {
         let access = Access::new(options.manner.unwrap_or(kind.manner), folder)?;
-        let cluster = Cluster::new(ours, folder, kind.members, &FLAGS, access, Some(seed));
+        let mut cluster = Cluster::new(ours, folder, kind.members, &FLAGS, access, Some(seed));
+        kind.prepare(&mut cluster)?;
         let mut story = Story::begin(cluster, folder, &kind, seed).await?;
         kind.tell(&mut story).await?;
         story.end(options.keep).await

@@ -5,7 +5,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::access::Manner;
+use super::cluster::Cluster;
 use super::disk::{Injection, SmallDisk};
+use super::healing::Loss;
 use super::network::Link;
 use super::story::{FAR, Story};
 
@@ -56,6 +58,10 @@ enum Plot {
     Behind(usize),
     /// Random faults follow each other and overlap.
     Storm,
+    /// The leader loses data and heals, and then a follower.
+    Heal(Loss, Loss),
+    /// The first member loses data and heals, twice. The others are etcd's.
+    HealAmongEtcd,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +123,9 @@ pub(super) const KINDS: &[Kind] = &[
     disk("sync-stalls-leader", Plot::StalledSync),
     disk("sync-fails-leader", Plot::FailedSync(Role::Leader)),
     disk("sync-fails-follower", Plot::FailedSync(Role::Follower)),
+    users(kind("heal-among-etcd", Plot::HealAmongEtcd)),
+    kind("heal-page", Plot::Heal(Loss::PageOfRead, Loss::PageOfWatch)),
+    users(kind("heal-disk", Plot::Heal(Loss::Disk, Loss::Disk))),
     users(kind("snapshot", Plot::Behind(1))),
     users(kind("kill-leader", Plot::Kill(Role::Leader))),
     tls(kind("kill-follower", Plot::Kill(Role::Follower))),
@@ -135,6 +144,25 @@ pub(super) const KINDS: &[Kind] = &[
 ];
 
 impl Kind {
+    /// Whether some members run etcd's own binary.
+    pub(super) fn needs_etcd(&self) -> bool {
+        self.plot == Plot::HealAmongEtcd
+    }
+
+    /// Chooses the programs and the flags of the members before they start.
+    pub(super) fn prepare(&self, cluster: &mut Cluster) -> Result<(), String> {
+        for member in cluster.members() {
+            match self.plot {
+                Plot::HealAmongEtcd if member > 0 => {
+                    cluster.wrap(member, harness::tools::folders()?.bin("etcd"));
+                }
+                Plot::HealAmongEtcd | Plot::Heal(..) => cluster.add_flag(member, "--self-heal"),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
     /// Injects the faults of this kind, and ends them.
     pub(super) async fn tell(&self, story: &mut Story) -> Result<(), String> {
         match self.plot {
@@ -153,6 +181,14 @@ impl Kind {
             Plot::StalledSync => story.stalled_sync().await,
             Plot::Behind(count) => story.behind(count).await,
             Plot::Storm => story.storm().await,
+            Plot::Heal(of_leader, of_follower) => {
+                story.lose(story.find(Role::Leader).await?, of_leader).await?;
+                story.lose(story.find(Role::Follower).await?, of_follower).await
+            }
+            Plot::HealAmongEtcd => {
+                story.lose(0, Loss::PageOfRead).await?;
+                story.lose(0, Loss::Disk).await
+            }
         }
     }
 }

@@ -1,0 +1,129 @@
+//! The stories of `--self-heal`: a member loses data under load, and returns without a manual step.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use api::etcdserverpb as pb;
+use tokio::time::{Instant, sleep};
+
+use super::cluster::{PATIENCE, PAUSE};
+use super::story::Story;
+use super::watchers::{Habit, Watcher};
+
+/// The revision of the first write, and the key of its row in the database.
+const FIRST_REVISION: i64 = 2;
+const FIRST_ROW: &[u8] = b"\0\0\0\0\0\0\0\x02_\0\0\0\0\0\0\0\0";
+/// The number of revisions after which the first page is full, and no commit copies it any more.
+const PAGE_FILLED: i64 = 200;
+/// The flags in the header of a leaf page.
+const LEAF_FLAGS: [u8; 2] = [2, 0];
+
+/// What happens to a member's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Loss {
+    /// A page of the running member is overwritten, and a client reads it.
+    PageOfRead,
+    /// A page of the running member is overwritten, and a watcher needs it.
+    PageOfWatch,
+    /// The member is killed, and starts with the same flags and an empty disk.
+    Disk,
+}
+
+impl Story {
+    /// Makes a member lose data, and waits until it has its vote back under a new id.
+    pub(super) async fn lose(&mut self, member: usize, loss: Loss) -> Result<(), String> {
+        self.write_on(PAGE_FILLED - self.load.record.revision()).await?;
+        let old = self.wait_for_voter(member, 0).await?;
+        self.say(&format!("m{member} suffers {loss:?}"));
+        match loss {
+            Loss::Disk => {
+                self.cluster.kill(member);
+                fs::remove_dir_all(self.cluster.folder(member)).map_err(|e| e.to_string())?;
+                self.cluster.spawn(member).await?;
+            }
+            Loss::PageOfRead => self.overwrite_page(member).await?,
+            Loss::PageOfWatch => {
+                self.overwrite_page(member).await?;
+                let (addresses, habit) = (self.cluster.addresses(), Habit::Stays(member));
+                let name = format!("from-the-start-m{member}");
+                self.watchers.push(Watcher::start(name, &addresses, habit, false));
+            }
+        }
+        tokio::select! {
+            healed = self.wait_for_voter(member, old) => healed.map(drop)?,
+            () = self.keep_reading_first_row(member), if loss == Loss::PageOfRead => {}
+        }
+        if loss != Loss::Disk
+            && !self.cluster.folder(member).join("member/damaged/snap/db").exists()
+        {
+            return Err(format!("m{member} has not kept its damaged database"));
+        }
+        self.serve(&self.cluster.members()).await
+    }
+
+    async fn overwrite_page(&mut self, member: usize) -> Result<(), String> {
+        // This call returns when the file has all rows up to the revision in its answer.
+        until("a file with a full page", async || {
+            let (path, request) = ("/etcdserverpb.Maintenance/Hash", pb::HashRequest {});
+            let answer: pb::HashResponse = self.cluster.ask(member, path, &request).await.ok()?;
+            (answer.header?.revision >= PAGE_FILLED).then_some(())
+        })
+        .await?;
+        let path = self.cluster.folder(member).join("member/snap/db");
+        // Otherwise the member could reuse a free page between the search and the write.
+        self.cluster.pause(member);
+        let result = overwrite_first_leaf(&path);
+        self.cluster.resume(member);
+        result.map_err(|e| format!("{}: {e}", path.display()))
+    }
+
+    async fn keep_reading_first_row(&self, member: usize) {
+        let (key, range_end) = (vec![0].into(), vec![0].into());
+        let request =
+            pb::RangeRequest { key, range_end, revision: FIRST_REVISION, ..Default::default() };
+        loop {
+            let _: Result<pb::RangeResponse, _> =
+                self.cluster.ask(member, "/etcdserverpb.KV/Range", &request).await;
+            sleep(5 * PAUSE).await;
+        }
+    }
+
+    /// Waits until a member votes under another id than `not`, in a cluster of the original size. Returns its id.
+    async fn wait_for_voter(&self, member: usize, not: u64) -> Result<u64, String> {
+        until(&format!("m{member} as a voter"), async || {
+            let path = "/etcdserverpb.Cluster/MemberList";
+            let request = pb::MemberListRequest { linearizable: true };
+            let list: pb::MemberListResponse =
+                self.cluster.ask(member, path, &request).await.ok()?;
+            let is_whole = list.members.len() == self.cluster.members().len()
+                && list.members.iter().all(|it| !it.is_learner && it.id != not);
+            is_whole.then_some(list.header?.member_id)
+        })
+        .await
+    }
+}
+
+async fn until<T>(what: &str, look: impl AsyncFn() -> Option<T>) -> Result<T, String> {
+    let deadline = Instant::now() + PATIENCE;
+    while Instant::now() < deadline {
+        match look().await {
+            Some(found) => return Ok(found),
+            None => sleep(PAUSE).await,
+        }
+    }
+    Err(format!("waited in vain for {what}"))
+}
+
+/// Overwrites the leaf with the first revision, and its outdated copies in free pages.
+fn overwrite_first_leaf(path: &Path) -> io::Result<()> {
+    let size = rustix::param::page_size();
+    let file = fs::OpenOptions::new().write(true).open(path)?;
+    for (page, offset) in fs::read(path)?.chunks_exact(size).zip((0..).step_by(size)) {
+        if page[8..10] == LEAF_FLAGS && page.windows(FIRST_ROW.len()).any(|it| it == FIRST_ROW) {
+            file.write_all_at(&vec![0xa5; size], offset)?;
+        }
+    }
+    Ok(())
+}
