@@ -166,7 +166,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     flag(CLUSTERING, "discovery-srv",                        Text,                   "",                              Full,             "DNS srv domain used to bootstrap the cluster."),
     flag(CLUSTERING, "discovery-srv-name",                   Text,                   "",                              Full,             "Suffix to the dns srv name queried when bootstrapping."),
     flag(CLUSTERING, "strict-reconfig-check",                Bool,                   "true",                          Full,             "Reject reconfiguration requests that would cause quorum loss."),
-    // DIFF(etcd): etcd does not have this flag.
+    // etcd does not have this flag.
     flag(CLUSTERING, "self-heal",                            Bool,                   "false",                         Full,             "Replace this member with data from the others when its own data is damaged or gone."),
     flag(CLUSTERING, "pre-vote",                             Bool,                   "true",                          Full,             "Enable the raft Pre-Vote algorithm."),
     flag(CLUSTERING, "auto-compaction-retention",            Text,                   "0",                             Full,             "Auto compaction retention length. 0 means disable auto compaction."),

@@ -11,6 +11,7 @@ mod survey;
 
 use std::fmt::Display;
 use std::io;
+use std::time::Duration;
 
 use platform::{Disk, OsDisk};
 use replica::BootError;
@@ -55,6 +56,11 @@ pub(crate) fn launch<T>(
 
 fn files(config: &Config) -> Files<OsDisk> {
     Files { disk: OsDisk, member_dir: config.data_dir().join("member"), wal_dir: config.wal_dir() }
+}
+
+/// The time limit for waits that hold up a sound member. It is enough for a connection and an election.
+fn short_wait(config: &Config) -> Duration {
+    Duration::from_secs(1) + 2 * Duration::from_millis(config.election_ms)
 }
 
 fn disk_error(files: &Files<OsDisk>, err: &io::Error) -> StartError {

@@ -33,7 +33,7 @@ const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
 const ROUND_MARK: u64 = 2 << 44;
 
 /// What must happen at least once in many runs.
-pub const EVENTS: [&str; 17] = [
+pub(crate) const EVENTS: [&str; 17] = [
     "emptied disk",
     "emptied log",
     "flipped bit",

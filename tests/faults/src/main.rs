@@ -227,7 +227,8 @@ fn tell(kind: Kind, ours: &Path, folder: &Path, options: &Options) -> Result<Rep
     let seed = options.seed;
     let telling = async {
         let access = Access::new(options.manner.unwrap_or(kind.manner), folder)?;
-        let mut cluster = Cluster::new(ours, folder, kind.members, &FLAGS, access, Some(seed));
+        let proxies = kind.has_proxies().then_some(seed);
+        let mut cluster = Cluster::new(ours, folder, kind.members, &FLAGS, access, proxies);
         kind.prepare(&mut cluster)?;
         let mut story = Story::begin(cluster, folder, &kind, seed).await?;
         kind.tell(&mut story).await?;

@@ -149,6 +149,11 @@ impl Kind {
         self.plot == Plot::HealAmongEtcd
     }
 
+    /// Whether the members talk through proxies. Healing opens many connections, each of which costs a proxy much time.
+    pub(super) fn has_proxies(&self) -> bool {
+        !matches!(self.plot, Plot::Heal(..) | Plot::HealAmongEtcd)
+    }
+
     /// Chooses the programs and the flags of the members before they start.
     pub(super) fn prepare(&self, cluster: &mut Cluster) -> Result<(), String> {
         for member in cluster.members() {

@@ -121,3 +121,33 @@ impl Audit {
             && accused.all(|member| present.hashes.contains_key(&member.id))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use cluster::Member;
+
+    use super::*;
+
+    /// The verdict of the first of `hashes`, which are id, hash and compact revision. Members 1 to 3 vote, and 4 is a learner.
+    fn verdict(hashes: &[(u64, u32, i64)]) -> Verdict {
+        let member = |id| Member { id, is_learner: id == 4, ..Member::default() };
+        let hash = |(_, hash, compact_revision)| KvHash { hash, compact_revision, revision: 9 };
+        let mut comparison = Comparison::new(hashes[0].0, hash(hashes[0]));
+        hashes[1..].iter().for_each(|it| comparison.add(it.0, PeerHash::Known(hash(*it))));
+        comparison.verdict(&Cluster::from_members(1, (1..=4).map(member)))
+    }
+
+    #[test]
+    fn a_majority_of_the_voters_decides() {
+        assert_eq!(verdict(&[(1, 7, 0), (2, 7, 0), (3, 8, 0)]), Verdict::Confirmed);
+        assert_eq!(verdict(&[(1, 7, 0), (2, 8, 0), (3, 8, 0)]), Verdict::Outvoted);
+        assert_eq!(verdict(&[(1, 7, 0), (2, 8, 0), (3, 9, 0)]), Verdict::Disputed);
+    }
+
+    #[test]
+    fn learners_and_hashes_of_other_revisions_do_not_count() {
+        assert_eq!(verdict(&[(4, 7, 0), (1, 7, 0)]), Verdict::Unknown);
+        assert_eq!(verdict(&[(1, 7, 0), (2, 8, 0), (4, 8, 0)]), Verdict::Disputed);
+        assert_eq!(verdict(&[(1, 7, 0), (2, 8, 5), (3, 8, 5)]), Verdict::Unknown);
+    }
+}

@@ -12,8 +12,8 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use transport::Tls;
 
-use super::disk_error;
 use super::survey::{EMPTY, Survey};
+use super::{disk_error, short_wait};
 use crate::connection_limit::ConnectionLimits;
 use crate::listen::Stopper;
 use crate::log::List;
@@ -39,14 +39,14 @@ pub(super) fn admit(
     // If the port is taken, the member may be running, and must not be replaced.
     let port = PeerPort::bind(config)?;
     let has_journal = OsDisk.exists(&files.journal_path()).map_err(failed)?;
-    let admission =
+    let mut admission =
         Admission::new(files.clone(), applicant(config, has_journal)?).map_err(failed)?;
     let text = if admission.is_empty_founder() { EMPTY } else { "this member waits to join" };
     let runtime = new_runtime()?;
     let stopper = Stopper::new().map_err(|err| StartError::Listen(err.to_string()))?;
     let (handle, port_tls) = (runtime.handle().clone(), tls.clone());
     let limit = ConnectionLimits::by_descriptors()?.peers;
-    let (called, callers) = mpsc::channel(1);
+    let (called, mut callers) = mpsc::channel(1);
     let acceptor = port.accept(limit, &stopper, move |socket, permit, is_secure| {
         let (tls, called) = (is_secure.then(|| port_tls.clone()), called.clone());
         handle.spawn(async move {
@@ -57,7 +57,18 @@ pub(super) fn admit(
             drop(permit);
         });
     })?;
-    let work = move || runtime.block_on(run(admission, callers, &Survey::new(config, tls), files));
+    let survey = Survey { tls: tls.clone(), timeout: config.request_timeout() };
+    let work = move || {
+        runtime.block_on(async {
+            // If there are other members, they dial this one ten times a second.
+            if admission.urls().is_empty()
+                && let Ok(Some(urls)) = timeout(short_wait(config), callers.recv()).await
+            {
+                admission.add_caller(urls);
+            }
+            run(admission, &survey, files).await
+        })
+    };
     // The caller's thread may belong to another runtime, within which this one must not block.
     let start = thread::scope(|scope| scope.spawn(work).join());
     stopper.stop();
@@ -100,7 +111,6 @@ fn is_advertised(config: &Config, initial: &InitialCluster, urls: &[String]) -> 
 
 async fn run(
     mut admission: Admission<OsDisk>,
-    mut callers: mpsc::Receiver<Vec<String>>,
     survey: &Survey,
     files: &Files<OsDisk>,
 ) -> Result<Start, StartError> {
@@ -109,12 +119,6 @@ async fn run(
         let message = "self-heal: pausing before another replacement; check this member's disk and the leader's";
         warn!(pause = std_duration(pause), "{message}");
         sleep(pause).await;
-    }
-    // If there are other members, they dial this one ten times a second.
-    if admission.urls().is_empty()
-        && let Ok(Some(urls)) = timeout(survey.timeout, callers.recv()).await
-    {
-        admission.add_caller(urls);
     }
     let mut last_line = LastLine::default();
     loop {

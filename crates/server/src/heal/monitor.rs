@@ -66,7 +66,7 @@ pub(crate) fn start(
         monitor: monitor.map_err(|err| super::disk_error(&files, &err))?,
         auditor: Auditor {
             requests: Arc::clone(requests),
-            survey: Survey::new(config, &requests.tls),
+            survey: Survey { tls: requests.tls.clone(), timeout: super::short_wait(config) },
         },
         audits_before_serving: config.feature_gates.initial_corrupt_check,
         started: Instant::now(),

@@ -8,8 +8,6 @@ use replica::heal::Answer;
 use tokio::task::JoinSet;
 use transport::{Call, PeerUrl, Tls};
 
-use crate::Config;
-
 /// What a founder without data answers to all requests, with the status 503. Other founders recognize it by this text.
 pub(super) const EMPTY: &str = "this member has no data and waits for the other founders";
 
@@ -17,16 +15,11 @@ pub(super) const EMPTY: &str = "this member has no data and waits for the other 
 #[derive(Clone)]
 pub(super) struct Survey {
     pub(super) tls: Tls,
-    /// The time limit for a request, which is enough to connect and to wait for an election.
+    /// The time limit for a request.
     pub(super) timeout: Duration,
 }
 
 impl Survey {
-    pub(super) fn new(config: &Config, tls: &Tls) -> Self {
-        let timeout = Duration::from_secs(1) + 2 * Duration::from_millis(config.election_ms);
-        Self { tls: tls.clone(), timeout }
-    }
-
     /// Asks all URLs for the members at the same time, until a member gives a current answer. Returns the answers, and why the other URLs gave none.
     pub(super) async fn ask_all(
         &self,
