@@ -10,7 +10,7 @@ use mvcc::KvHash;
 /// # Errors
 /// The first damage that was found.
 pub fn check_pages(backend: &backend::Reader) -> Result<(), String> {
-    let found = bolt::check_scope(&backend.snapshot(), bolt::Scope::Buckets);
+    let found = bolt::check(&backend.snapshot());
     found.first().map_or(Ok(()), |damage| Err(damage.to_string()))
 }
 
