@@ -22,7 +22,7 @@ use crate::view::decode;
 use crate::{Error, Rev};
 
 /// The size of a batch: small enough for the processor's cache.
-const BATCH_BYTES: usize = 2 << 20;
+const BATCH_BYTES: usize = 1 << 20;
 
 /// The content of bucket `key`.
 pub(crate) struct Restored {

@@ -202,9 +202,18 @@ impl Leaf {
 /// The number of leading bytes in which two keys agree.
 #[inline]
 pub(crate) fn shared_len(a: &[u8], b: &[u8]) -> usize {
-    let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
-    let len = 8 * words.take_while(|(a, b)| a == b).count();
-    len + a[len..].iter().zip(&b[len..]).take_while(|(a, b)| a == b).count()
+    let (mut len, end) = (0, a.len().min(b.len()));
+    while let (Some(a), Some(b)) = (a[len..].first_chunk(), b[len..].first_chunk()) {
+        let difference = u64::from_le_bytes(*a) ^ u64::from_le_bytes(*b);
+        if difference != 0 {
+            return len + difference.trailing_zeros() as usize / 8;
+        }
+        len += 8;
+    }
+    while len < end && a[len] == b[len] {
+        len += 1;
+    }
+    len
 }
 
 fn offset(len: usize) -> u32 {

@@ -7,81 +7,92 @@ use crate::index::shared_len;
 /// Rows in revision order.
 #[derive(Default)]
 pub(super) struct Batch {
-    rows: Vec<Row>,
-    /// The keys of all rows, one after the other, and where each one ends.
-    keys: Vec<u8>,
-    key_ends: Vec<usize>,
+    /// For each row: the length of the packed row in one byte, the key, and the packed row.
+    records: Vec<u8>,
+    places: Vec<Place>,
+}
+
+/// Where the key of a row is in the records.
+#[derive(Clone, Copy)]
+struct Place {
+    /// The part of the key by which the row is being sorted.
+    digit: u64,
+    start: u32,
+    len: u32,
 }
 
 impl Batch {
+    #[inline]
     pub(super) fn push(&mut self, key: &[u8], row: Row) {
-        self.rows.push(row);
-        self.keys.extend_from_slice(key);
-        self.key_ends.push(self.keys.len());
+        self.records.push(0);
+        let start = self.records.len();
+        self.records.extend_from_slice(key);
+        row.pack(&mut self.records);
+        self.records[start - 1] = (self.records.len() - start - key.len()) as u8;
+        let narrow = |len| u32::try_from(len).expect("batches and keys are shorter than 2 GiB");
+        self.places.push(Place { digit: 0, start: narrow(start), len: narrow(key.len()) });
     }
 
     /// The memory that the rows take.
     pub(super) fn bytes(&self) -> usize {
-        self.keys.len() + self.rows.len() * size_of::<(Row, usize)>()
+        self.records.len() + size_of_val(self.places.as_slice())
     }
 
-    /// Empties the batch, and returns its rows in key order.
+    /// Empties the batch, and returns its rows in key order; rows of the same key are in revision order.
     pub(super) fn take_sorted(&mut self) -> Run {
-        let run = Run::new(self.order().into_iter().map(|row| (self.key(row), self.rows[row])));
-        self.rows.clear();
-        self.keys.clear();
-        self.key_ends.clear();
+        self.sort();
+        let run = Run::new(self.places.drain(..).map(|place| {
+            let (start, len) = (place.start as usize, place.len as usize);
+            (&self.records[start..start + len + usize::from(self.records[start - 1])], len)
+        }));
+        self.records.clear();
         run
     }
 
-    fn key(&self, row: usize) -> &[u8] {
-        let start = row.checked_sub(1).map_or(0, |before| self.key_ends[before]);
-        &self.keys[start..self.key_ends[row]]
-    }
-
-    /// The positions of the rows in key order; rows of the same key are in revision order.
-    fn order(&self) -> Vec<usize> {
-        let mut order: Vec<(u64, usize)> = (0..self.rows.len()).map(|row| (0, row)).collect();
+    fn sort(&mut self) {
         // Ranges of rows that are still to be sorted, with the number of leading bytes in which
         // their keys agree. This is a list and not a recursion because clients choose the keys, and
         // long ones would nest deeply.
-        let mut pending = vec![(0, order.len(), 0)];
+        let mut pending = vec![(0, self.places.len(), 0)];
         while let Some((start, end, from)) = pending.pop() {
-            let range = &mut order[start..end];
-            let Some(agreed) = self.agreed(range, from) else {
-                range.sort_unstable_by_key(|(_, row)| *row);
+            let range = &mut self.places[start..end];
+            let Some(agreed) = agreed(&self.records, range, from) else {
+                range.sort_unstable_by_key(|place| place.start);
                 continue;
             };
-            for (prefix, row) in range.iter_mut() {
-                *prefix = eight_bytes(self.key(*row), agreed);
+            for place in range.iter_mut() {
+                place.digit = eight_bytes(place.key(&self.records), agreed);
             }
-            range.sort_unstable_by_key(|(prefix, _)| *prefix);
+            range.sort_unstable_by_key(|place| place.digit);
             let mut at = start;
-            for same in range.chunk_by(|a, b| a.0 == b.0) {
+            for same in range.chunk_by(|a, b| a.digit == b.digit) {
                 if same.len() > 1 {
                     pending.push((at, at + same.len(), agreed));
                 }
                 at += same.len();
             }
         }
-        order.into_iter().map(|(_, row)| row).collect()
     }
+}
 
-    /// The number of leading bytes in which all keys of `range` agree; they are known to agree in
-    /// the first `from`. `None` if all keys are equal.
-    fn agreed(&self, range: &[(u64, usize)], from: usize) -> Option<usize> {
-        let (_, first) = range.first()?;
-        let first = &self.key(*first)[from..];
-        let mut agreed = first.len();
-        let mut same = true;
-        for (_, row) in range {
-            let key = &self.key(*row)[from..];
-            let common = shared_len(&first[..agreed], key);
-            same &= common == first.len() && common == key.len();
-            agreed = agreed.min(common);
-        }
-        (!same).then_some(from + agreed)
+impl Place {
+    #[inline]
+    fn key(self, records: &[u8]) -> &[u8] {
+        &records[self.start as usize..][..self.len as usize]
     }
+}
+
+/// The number of leading bytes in which all keys of `range` agree; they are known to agree in the
+/// first `from`. `None` if all keys are equal.
+fn agreed(records: &[u8], range: &[Place], from: usize) -> Option<usize> {
+    let first = &range.first()?.key(records)[from..];
+    let (mut agreed, mut same) = (first.len(), true);
+    for place in range {
+        let key = &place.key(records)[from..];
+        agreed = shared_len(&first[..agreed], key);
+        same &= agreed == first.len() && agreed == key.len();
+    }
+    (!same).then_some(from + agreed)
 }
 
 /// Packs the next seven bytes of `key`, plus the remaining length capped at 8, into a `u64` that

@@ -96,6 +96,7 @@ impl Merge {
         (select_unpredictable(is_a, a, b), select_unpredictable(is_a, b, a))
     }
 
+    #[cold]
     fn play_by_keys(&self, a: Player, b: Player) -> (Player, Player) {
         let key = |player: Player| self.runs[player.run].key.as_slice();
         let shared = shared_len(key(a), key(b));

@@ -17,6 +17,21 @@ pub(super) struct Row {
     pub(super) lease: i64,
 }
 
+impl Row {
+    #[inline]
+    pub(super) fn pack(self, out: &mut Vec<u8>) {
+        self.change.pack(0, out);
+        self.origin.pack(out);
+        varint::put(out, self.lease.cast_unsigned());
+    }
+
+    #[inline]
+    fn unpack(bytes: &mut &[u8]) -> Self {
+        let (change, origin) = (Change::unpack(0, bytes), Origin::unpack(bytes));
+        Self { change, origin, lease: varint::take(bytes).cast_signed() }
+    }
+}
+
 /// Sorted rows that are read once.
 pub(super) struct Run {
     /// The current row and its key; `None` before the first row and after the last.
@@ -29,17 +44,16 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) fn new<'a>(sorted: impl Iterator<Item = (&'a [u8], Row)>) -> Self {
+    /// Each item is a key followed by its packed row, and the length of the key.
+    pub(super) fn new<'a>(sorted: impl Iterator<Item = (&'a [u8], usize)>) -> Self {
         let (mut blocks, mut block) = (Vec::new(), Vec::new());
         let mut previous: &[u8] = b"";
-        for (key, row) in sorted {
+        for (record, key_len) in sorted {
+            let key = &record[..key_len];
             let shared = shared_len(previous, key);
             varint::put(&mut block, shared as u64);
             varint::put(&mut block, (key.len() - shared) as u64);
-            block.extend_from_slice(&key[shared..]);
-            row.change.pack(0, &mut block);
-            row.origin.pack(&mut block);
-            varint::put(&mut block, row.lease.cast_unsigned());
+            block.extend_from_slice(&record[shared..]);
             previous = key;
             if block.len() >= BLOCK_BYTES {
                 // A clone has no spare capacity.
@@ -65,8 +79,7 @@ impl Run {
         let (rest, mut bytes) = bytes.split_at(len);
         self.key.truncate(shared);
         self.key.extend_from_slice(rest);
-        let (change, origin) = (Change::unpack(0, &mut bytes), Origin::unpack(&mut bytes));
-        self.row = Some(Row { change, origin, lease: varint::take(&mut bytes).cast_signed() });
+        self.row = Some(Row::unpack(&mut bytes));
         self.read = self.block.len() - bytes.len();
         Some(shared)
     }
