@@ -23,6 +23,10 @@ use crate::{AutoCompaction, Stats};
 
 pub use restore::RestoreError;
 
+/// A snapshot is due after this many bytes of entries, because a restart reads all entries after the last snapshot into
+/// memory. DIFF(etcd): etcd only counts the entries, and 10,000 of them can have 15 GB.
+const SNAPSHOT_BYTES: usize = 128 << 20;
+
 /// Options of an [`Applier`].
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -96,6 +100,8 @@ pub struct Applier {
     /// The last applied entry.
     pub(crate) applied: EntryId,
     snapshot_index: u64,
+    /// The size of the entries that this process has applied since its last snapshot.
+    pub(crate) bytes_since_snapshot: usize,
     compaction_at: Duration,
     /// The term in which this member is the leader; `None` if it is not.
     pub(crate) leads: Option<u64>,
@@ -292,14 +298,16 @@ impl Applier {
         self.is_snapshot_forced = true;
     }
 
-    /// Prepares a snapshot if one is due by the number of entries or was requested. It may be saved
+    /// Prepares a snapshot if one is due by the number or size of entries or was requested. It may be saved
     /// only after the backend has everything up to its index on disk.
     pub(crate) fn propose_snapshot(&mut self) {
         let is_forced = std::mem::take(&mut self.is_snapshot_forced);
-        if !is_forced && self.applied.index - self.snapshot_index <= self.options.snapshot_count {
+        let is_due = self.applied.index - self.snapshot_index > self.options.snapshot_count
+            || self.bytes_since_snapshot > SNAPSHOT_BYTES;
+        if !is_forced && !is_due {
             return;
         }
-        self.snapshot_index = self.applied.index;
+        (self.snapshot_index, self.bytes_since_snapshot) = (self.applied.index, 0);
         self.commits.wait_for_snapshot(Snapshot {
             data: self.cluster.v2_snapshot(),
             metadata: SnapshotMetadata {

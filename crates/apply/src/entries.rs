@@ -52,6 +52,7 @@ impl Applier {
             }
         }
         self.applied = entry.id();
+        self.bytes_since_snapshot += entry.data.len();
         let is_of_auth = |entry: &Entry| {
             let request = InternalRequestRef::decode(&entry.data).ok();
             request

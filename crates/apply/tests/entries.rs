@@ -379,3 +379,24 @@ fn a_snapshot_of_an_old_leader_is_taken_over() {
     let put = pb::PutRequest { key: "k".into(), ..Default::default() };
     assert_eq!(member.apply(OpRef::Put(&put.encode_to_vec())), Outcome::Applied);
 }
+
+#[test]
+fn a_few_long_entries_make_a_snapshot_due() {
+    let mut member = Member::new();
+    // Deleting a key that does not exist stores nothing.
+    let delete = pb::DeleteRangeRequest { key: vec![1; 1 << 20].into(), ..Default::default() };
+    let delete = delete.encode_to_vec();
+    let request =
+        InternalRequestRef { op: Some(OpRef::DeleteRange(&delete)), ..Default::default() };
+    let data = Bytes::from(request.encode_to_vec());
+    let mut snapshots = Vec::new();
+    for _ in 0..300 {
+        let mut out = member.entry(EntryType::Normal, data.clone());
+        while let Some(batch) = out.commit.take() {
+            let done = member.committer.commit(batch).expect("a disk in memory");
+            member.applier.handle(Input::Committed(done), Duration::ZERO, &mut out);
+        }
+        snapshots.extend(out.snapshot.map(|snapshot| snapshot.metadata.index));
+    }
+    assert_eq!(snapshots, [128, 256]);
+}

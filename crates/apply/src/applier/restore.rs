@@ -72,6 +72,7 @@ impl Applier {
             conf_state,
             applied: EntryId { term, index },
             snapshot_index,
+            bytes_since_snapshot: 0,
             compaction_at: now,
             leads: None,
             has_leader: false,
