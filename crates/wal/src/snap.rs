@@ -20,7 +20,7 @@ const DB_MODE: u32 = 0o600;
 const SNAP_BYTES_MAX: u64 = 512 << 20;
 /// A database that is being received is synced whenever it has grown by this much. The log's syncs wait behind those of
 /// other files on the same disk, so these must be short.
-const SYNC_BYTES: u64 = 1 << 20;
+const SYNC_BYTES: u64 = 2 << 20;
 
 /// The directory `member/snap`.
 #[derive(Clone, Debug)]

@@ -187,3 +187,11 @@ proptest! {
         prop_assert!(result.is_err() || result.is_ok_and(|found| found == snapshot(3, 300)));
     }
 }
+
+#[test]
+fn a_database_that_cannot_fit_is_refused_before_it_is_written() {
+    let snapshotter = Snapshotter::new(platform::OsDisk, Path::new(env!("CARGO_TARGET_TMPDIR")));
+    snapshotter.check_room(0).expect("room for nothing");
+    let Err(Error::Io { source, .. }) = snapshotter.check_room(u64::MAX) else { panic!("room") };
+    assert_eq!(source.kind(), std::io::ErrorKind::StorageFull);
+}
