@@ -9,6 +9,7 @@
 
 mod echo;
 mod proxy;
+mod scale;
 mod tls;
 
 use std::fmt::Write as _;
@@ -158,7 +159,8 @@ fn run(options: Options) -> Result<bool, String> {
     }
     let begun = Instant::now();
     let mut tables = String::new();
-    if options.only.iter().any(|name| name != "echo") || options.only.is_empty() {
+    if options.only.iter().any(|name| name != "echo" && name != "scale") || options.only.is_empty()
+    {
         let rows = compare_servers(&tools, &options, &mut outcome)?;
         print_table(&rows);
         tables = markdown(&rows, options.quick);
@@ -167,6 +169,15 @@ fn run(options: Options) -> Result<bool, String> {
         let table = echo::run(&tools, options.quick, &mut outcome)?;
         println!("{table}");
         let _ = write!(tables, "\n{table}");
+    }
+    if options.only.iter().any(|name| name == "scale") {
+        let sides = [
+            Side { name: "etcd", binary: tools.bin("etcd") },
+            Side { name: "ours", binary: our_binary(options.ours.clone())? },
+        ];
+        let work = tools.work.join("bench");
+        let _ = fs::remove_dir_all(&work);
+        println!("{}", scale::run(&sides, &work, options.quick, &mut outcome)?);
     }
     if let Some(path) = &options.markdown {
         fs::write(path, tables).map_err(|e| format!("{}: {e}", path.display()))?;
