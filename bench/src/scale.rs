@@ -109,7 +109,11 @@ fn measure_both(
     let file_bytes = original.file_bytes()?;
     let figures = |side: &Side, subject: Subject<'_>| {
         eprintln!("bench: {data} in {}", side.name);
-        measure(&subject)
+        measure(&subject).inspect(|figures| {
+            for (quantity, value) in figures {
+                eprintln!("bench:   {}: {}", quantity.name, digits(*value));
+            }
+        })
     };
     Ok(Measured { file_bytes, ours: figures(ours, copy)?, etcd: figures(etcd, original)? })
 }
