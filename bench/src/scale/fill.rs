@@ -34,9 +34,9 @@ impl Data {
         let member = Member::new(dir);
         let server = Server::start(binary, &member, &FLAGS)?;
         with_client(&member.endpoint(), async |client| self.send(client).await)?;
-        server.stop()?;
-        // The member would do this at its next purge, within 30 seconds.
+        // The member would do this within 30 seconds. While it runs, it locks the segments that it still needs.
         wal::purge(&OsDisk, &member.dir.join("member/wal"), LOG_SEGMENTS)?;
+        server.stop()?;
         Ok(member)
     }
 
@@ -51,6 +51,13 @@ impl Data {
         }
         for result in running.join_all().await {
             result?;
+        }
+        // A download begins when the file has caught up with the log. The puts lead to a raft snapshot after that.
+        for _ in 0..2 {
+            client.snapshot().await?.next().await?;
+            for _ in 0..=TXN_PUTS {
+                client.put("/", "").await?;
+            }
         }
         Ok(())
     }
