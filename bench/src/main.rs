@@ -11,10 +11,11 @@ mod echo;
 mod proxy;
 mod scale;
 mod tls;
+mod upkeep;
 
 use std::fmt::Write as _;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -27,6 +28,12 @@ use lexopt::prelude::{Long, ValueExt as _};
 
 const USAGE: &str =
     "usage: cargo xtask bench [--quick] [--ours PATH] [--markdown FILE] [--only NAME,...]";
+
+/// A comparison that returns a table of its own. It gets the servers, a folder, and whether to be quick.
+type LongRun = fn(&[Side; 2], &Path, bool, &mut Outcome) -> Result<String, String>;
+
+/// These take many minutes, so they run only if they are named.
+const LONG_RUNS: [(&str, LongRun); 2] = [("upkeep", upkeep::run), ("scale", scale::run)];
 
 struct Options {
     ours: Option<PathBuf>,
@@ -159,8 +166,9 @@ fn run(options: Options) -> Result<bool, String> {
     }
     let begun = Instant::now();
     let mut tables = String::new();
-    if options.only.iter().any(|name| name != "echo" && name != "scale") || options.only.is_empty()
-    {
+    let has_own_table =
+        |name: &String| name == "echo" || LONG_RUNS.iter().any(|(it, _)| it == name);
+    if options.only.is_empty() || !options.only.iter().all(has_own_table) {
         let rows = compare_servers(&tools, &options, &mut outcome)?;
         print_table(&rows);
         tables = markdown(&rows, options.quick);
@@ -170,14 +178,12 @@ fn run(options: Options) -> Result<bool, String> {
         println!("{table}");
         let _ = write!(tables, "\n{table}");
     }
-    if options.only.iter().any(|name| name == "scale") {
-        let sides = [
-            Side { name: "etcd", binary: tools.bin("etcd") },
-            Side { name: "ours", binary: our_binary(options.ours.clone())? },
-        ];
-        let work = tools.work.join("bench");
+    for (_, run) in LONG_RUNS.iter().filter(|(name, _)| options.only.iter().any(|it| it == name)) {
+        let (sides, work) = prepare(&tools, &options)?;
+        let table = run(&sides, &work, options.quick, &mut outcome)?;
         let _ = fs::remove_dir_all(&work);
-        println!("{}", scale::run(&sides, &work, options.quick, &mut outcome)?);
+        println!("{table}");
+        let _ = write!(tables, "\n{table}");
     }
     if let Some(path) = &options.markdown {
         fs::write(path, tables).map_err(|e| format!("{}: {e}", path.display()))?;
@@ -187,18 +193,24 @@ fn run(options: Options) -> Result<bool, String> {
     Ok(outcome.success())
 }
 
-/// Compares the complete servers.
-fn compare_servers(
-    tools: &Tools,
-    options: &Options,
-    outcome: &mut Outcome,
-) -> Result<Vec<Row>, String> {
+/// Returns both servers, and an empty place for their data.
+fn prepare(tools: &Tools, options: &Options) -> Result<([Side; 2], PathBuf), String> {
     let sides = [
         Side { name: "etcd", binary: tools.bin("etcd") },
         Side { name: "ours", binary: our_binary(options.ours.clone())? },
     ];
     let work = tools.work.join("bench");
     let _ = fs::remove_dir_all(&work);
+    Ok((sides, work))
+}
+
+/// Compares the complete servers.
+fn compare_servers(
+    tools: &Tools,
+    options: &Options,
+    outcome: &mut Outcome,
+) -> Result<Vec<Row>, String> {
+    let (sides, work) = prepare(tools, options)?;
     let quick = options.quick;
     let mut comparison = Comparison { tools, sides, work, quick, rows: Vec::new(), outcome };
     for members in [1, 3] {

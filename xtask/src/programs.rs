@@ -20,7 +20,8 @@ pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, Str
             args
         }
         "bench" | "bench-raft" => {
-            cargo.args(["--package", "bench", "--bin", task]);
+            // `bench` measures latency with a client of its own.
+            cargo.args(["--release", "--package", "bench", "--bin", task]);
             args
         }
         "fuzz" => match args {
@@ -68,7 +69,7 @@ mod tests {
             words.collect::<Vec<_>>().join(" ")
         };
         assert_eq!(words("faults", &["--seed", "7"]), "run --package faults -- --seed 7");
-        assert_eq!(words("bench-raft", &[]), "run --package bench --bin bench-raft --");
+        assert_eq!(words("bench-raft", &[]), "run --release --package bench --bin bench-raft --");
         assert!(words("fuzz", &["http2", "--threads", "1"]).ends_with(" -- --threads 1"));
         assert!(command("nothing", &[]).is_none());
         assert!(command("fuzz", &["http3".to_owned()]).is_some_and(|command| command.is_err()));

@@ -1,0 +1,150 @@
+//! `--only upkeep`: the latency of a steady load while a member compacts, defragments, sends snapshots, lets keys
+//! expire, and serves large lists.
+
+mod probe;
+mod work;
+
+use std::fmt::Write as _;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use client::{Client, Config};
+use harness::Outcome;
+use harness::server::{Member, Server};
+use tokio::runtime::{Builder, Runtime};
+
+use self::work::{Target, Work};
+use crate::{Side, digits, median};
+
+const VALUE: [u8; 256] = [b'v'; 256];
+
+/// How far maintenance may raise the p99.9 of puts above its idle value.
+const RISE_MAX: f64 = 1.5;
+
+/// The size of a run.
+struct Size {
+    keys: u64,
+    rounds: usize,
+    /// Work that ends earlier is repeated.
+    duration_min: Duration,
+}
+
+/// The result of one kind of work.
+#[derive(Clone, Copy)]
+struct Figures {
+    /// p50, p99, p99.9 and the maximum, in milliseconds.
+    puts: [f64; 4],
+    reads: [f64; 4],
+    /// How long it took to do the work once.
+    seconds: f64,
+}
+
+/// Measures both servers, judges ours, and returns the table as Markdown.
+pub(crate) fn run(
+    [etcd, ours]: &[Side; 2],
+    folder: &Path,
+    quick: bool,
+    outcome: &mut Outcome,
+) -> Result<String, String> {
+    let rounds = if quick { 1 } else { 3 };
+    let size = Size { keys: 1_000_000, rounds, duration_min: Duration::from_secs(10) };
+    let (etcd, ours) = (measure(etcd, folder, &size)?, measure(ours, folder, &size)?);
+    let (etcd_idle, our_idle) = (etcd[0].put_tail(), ours[0].put_tail());
+    let mut table = String::from(
+        "| ms | | put p50 | p99 | p99.9 | max | read p50 | p99 | p99.9 | max | put p99.9 / idle | work, s |\n\
+         |---|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n",
+    );
+    for (((work, name), etcd), ours) in Work::ALL.into_iter().zip(etcd).zip(ours) {
+        for (head, figures, idle) in [(name, etcd, etcd_idle), ("", ours, our_idle)] {
+            let side = if head.is_empty() { "ours" } else { "etcd" };
+            let took = if work == Work::Idle { "-".to_owned() } else { digits(figures.seconds) };
+            let (cells, rise) = (figures.cells(), figures.put_tail() / idle);
+            let _ = writeln!(table, "| {head} | {side} | {cells} | {rise:.2} | {took} |");
+        }
+        if work == Work::Idle {
+            continue;
+        }
+        let own_bound = format!("{RISE_MAX} times its idle value");
+        for (what, bound) in [(&*own_bound, RISE_MAX * our_idle), ("etcd's idle value", etcd_idle)]
+        {
+            let tail = ours.put_tail();
+            let result =
+                if tail <= bound { Ok(()) } else { Err(format!("{tail:.2} > {bound:.2} ms")) };
+            outcome.case(&format!("{name}: p99.9 of puts is below {what}"), result);
+        }
+    }
+    Ok(table)
+}
+
+/// Returns the figures in the order of [`Work::ALL`].
+fn measure(side: &Side, folder: &Path, size: &Size) -> Result<Vec<Figures>, String> {
+    let member = Member::new(folder.join(format!("upkeep-{}", side.name)));
+    let _server = Server::start(&side.binary, &member, &[])?;
+    let target = Target { binary: &side.binary, member: &member, keys: size.keys };
+    let runtime = runtime()?;
+    let client = runtime.block_on(connect(&member.endpoint()))?;
+    eprintln!("bench: {} keys in {}", size.keys, side.name);
+    runtime.block_on(target.fill(&client)).map_err(|err| err.to_string())?;
+    let mut rounds = Work::ALL.map(|_| Vec::new());
+    for _ in 0..size.rounds {
+        for ((work, name), rounds) in Work::ALL.into_iter().zip(&mut rounds) {
+            let failed = |err| format!("{name} in {}: {err}", side.name);
+            runtime.block_on(target.prepare(&client, work)).map_err(failed)?;
+            let mut seconds = 0.0;
+            let mut latencies = probe::during(&member.endpoint(), size.keys, || {
+                work::yield_to_others()?;
+                let (begun, mut times) = (Instant::now(), 0);
+                while times == 0 || work.is_repeatable() && begun.elapsed() < size.duration_min {
+                    runtime.block_on(target.perform(&client, work)).map_err(failed)?;
+                    times += 1;
+                }
+                seconds = begun.elapsed().as_secs_f64() / f64::from(times);
+                Ok(())
+            })?;
+            let puts = probe::percentiles(&mut latencies.puts);
+            let figures =
+                Figures { puts, reads: probe::percentiles(&mut latencies.reads), seconds };
+            eprintln!("bench: {name} in {}, {seconds:.1} s: {}", side.name, figures.cells());
+            rounds.push(figures);
+        }
+    }
+    Ok(rounds.iter().map(|rounds| Figures::of_rounds(rounds)).collect())
+}
+
+impl Figures {
+    /// The median of each percentile, so that one pause of the machine decides nothing, and the highest maximum.
+    fn of_rounds(rounds: &[Self]) -> Self {
+        let combine = |pick: fn(&Self) -> [f64; 4]| {
+            let [mut p50, mut p99, mut p999, max]: [Vec<f64>; 4] =
+                std::array::from_fn(|at| rounds.iter().map(|round| pick(round)[at]).collect());
+            let max = max.into_iter().fold(0.0, f64::max);
+            [median(&mut p50), median(&mut p99), median(&mut p999), max]
+        };
+        let seconds = median(&mut rounds.iter().map(|round| round.seconds).collect::<Vec<_>>());
+        Self { puts: combine(|round| round.puts), reads: combine(|round| round.reads), seconds }
+    }
+
+    /// The p99.9 of puts.
+    fn put_tail(&self) -> f64 {
+        self.puts[2]
+    }
+
+    fn cells(&self) -> String {
+        [self.puts, self.reads].map(|figures| figures.map(digits).join(" | ")).join(" | ")
+    }
+}
+
+/// A key of 32 bytes.
+fn key(number: u64) -> String {
+    format!("/keys/{number:026}")
+}
+
+fn runtime() -> Result<Runtime, String> {
+    Builder::new_current_thread().enable_all().build().map_err(|err| err.to_string())
+}
+
+async fn connect(endpoint: &str) -> Result<Client, String> {
+    let client = Client::connect(Config::new([endpoint])).await.map_err(|err| err.to_string())?;
+    client.get("/").await.map_err(|err| err.to_string())?;
+    Ok(client)
+}
