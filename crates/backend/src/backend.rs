@@ -178,6 +178,15 @@ impl Backend {
         self.pending
     }
 
+    /// Whether the open batch is full, already removes revisions, and waits for a commit. A compaction must then pause, or
+    /// its deletions would pile up in memory.
+    #[must_use]
+    pub fn is_behind_compaction(&self) -> bool {
+        self.in_flight.is_some()
+            && self.removes_revisions
+            && self.pending >= self.options.batch_limit
+    }
+
     /// Whether it is time to [`Backend::freeze`]: the open batch is full, or the batch interval
     /// has passed since the first call that found writes in it, and no frozen batch is waiting
     /// for its commit.

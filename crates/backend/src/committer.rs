@@ -1,17 +1,16 @@
 //! The part of the backend that writes the file, owned by the commit thread.
 
-use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-use known_bugs::known_bug;
 use platform::Disk;
 
+use crate::defrag::Defrag;
 use crate::overlay::Overlay;
 use crate::{Backend, Bucket, Error, Options};
 
-/// How many bytes a transaction of a defragmentation holds in memory.
-const COMPACT_TX_BYTES_MAX: usize = 4 << 20;
+/// The size of the steps of a defragmentation that runs alone.
+const DEFRAG_STEP_BYTES: usize = 4 << 20;
 
 /// A frozen batch that is to be committed.
 #[derive(Debug)]
@@ -38,6 +37,15 @@ pub enum CommitStep {
     PagesMerged,
 }
 
+/// The result of [`Committer::defrag_step`].
+#[derive(Debug)]
+pub enum DefragProgress {
+    /// More steps are needed. So far, keys and values of this many bytes are copied.
+    Copied(u64),
+    /// The new file has replaced the old one.
+    Finished(Committed),
+}
+
 /// Writes batches into the database file.
 #[derive(Debug)]
 pub struct Committer<D: Disk> {
@@ -45,6 +53,8 @@ pub struct Committer<D: Disk> {
     db: bolt::Db<D>,
     /// Whether a commit has made sure that the file has all buckets.
     has_buckets: bool,
+    /// The defragmentation under way, or the error that has ended it since its last step.
+    defrag: Option<Result<Defrag<D>, Error>>,
 }
 
 impl Batch {
@@ -75,7 +85,7 @@ impl Batch {
 
 impl<D: Disk> Committer<D> {
     pub(crate) fn new(disk: D, db: bolt::Db<D>) -> Self {
-        Self { disk, db, has_buckets: false }
+        Self { disk, db, has_buckets: false, defrag: None }
     }
 
     /// Writes a batch and makes it durable. After an error the process must stop.
@@ -97,23 +107,18 @@ impl<D: Disk> Committer<D> {
             if self.has_buckets && batch.rows.rows(bucket).iter_from(b"").next().is_none() {
                 continue;
             }
-            let mut rows = tx.create_bucket_if_missing(bucket.name())?;
-            let has_puts = batch.rows.rows(bucket).iter_from(b"").any(|(_, value)| value.is_some());
-            rows.set_fill_percent(bucket.fill_percent(has_puts));
-            for (key, value) in batch.rows.rows(bucket).iter_from(b"") {
-                match value {
-                    Some(value) => rows.put(key.as_slice(), value)?,
-                    None => {
-                        rows.delete(key.as_slice())?;
-                    }
-                }
-            }
+            batch.rows.write(bucket, &mut tx, |_| true)?;
         }
         reached(CommitStep::RowsSet);
         tx.rebalance()?;
         reached(CommitStep::PagesMerged);
         tx.commit()?;
         self.has_buckets = true;
+        if let Some(Ok(defrag)) = &mut self.defrag
+            && let Err(err) = defrag.follow(&batch.rows)
+        {
+            self.defrag = Some(Err(err));
+        }
         Ok(self.committed(Some(batch.id)))
     }
 
@@ -131,26 +136,26 @@ impl<D: Disk> Committer<D> {
     /// If this fails before the new file has replaced the old one, the new file is removed and the
     /// old one stays in use. If it fails later, every following [`Committer::commit`] fails, too.
     pub fn defrag(&mut self) -> Result<Committed, Error> {
-        let path = self.db.path().to_owned();
-        // Any name of this form will do: there is only one defragmentation at a time, and a start
-        // removes what a crash has left.
-        let temporary = path.with_file_name(format!("db.tmp.{}", self.db.begin_read().txid()));
-        let result = self.rewrite(&temporary).and_then(|mut fresh| {
-            let renamed = fresh.rename(&path);
-            if fresh.path() == path && !known_bug!("11613") {
-                self.db = fresh;
-            }
-            Ok(renamed?)
-        });
-        match result {
-            Ok(()) => Ok(self.committed(None)),
-            Err(err) => {
-                // If the file cannot be removed, the next start removes it. The first error is the
-                // more useful one.
-                let _ = self.remove(&temporary);
-                Err(err)
+        loop {
+            if let DefragProgress::Finished(done) = self.defrag_step(DEFRAG_STEP_BYTES)? {
+                return Ok(done);
             }
         }
+    }
+
+    /// Does a part of [`Committer::defrag`], or begins it. Batches may be committed between the steps. A step copies about
+    /// `bytes` bytes, and at least twice what was committed since the last one, so the end comes under any load. After an
+    /// error or [`Committer::install`], the next step begins anew.
+    pub fn defrag_step(&mut self, bytes: usize) -> Result<DefragProgress, Error> {
+        let mut defrag =
+            self.defrag.take().unwrap_or_else(|| Defrag::begin(&self.disk, &self.db))?;
+        if defrag.step(&self.db.begin_read(), bytes)? {
+            defrag.replace(&mut self.db)?;
+            return Ok(DefragProgress::Finished(self.committed(None)));
+        }
+        let copied_bytes = defrag.copied_bytes();
+        self.defrag = Some(Ok(defrag));
+        Ok(DefragProgress::Copied(copied_bytes))
     }
 
     /// Replaces this database by the one at `from`, which a leader sent with a snapshot, and
@@ -167,27 +172,6 @@ impl<D: Disk> Committer<D> {
         fresh.db.rename(&path)?;
         *self = fresh;
         Ok(backend)
-    }
-
-    /// Copies the database to `path` and makes the copy durable.
-    fn rewrite(&self, path: &Path) -> Result<bolt::Db<D>, Error> {
-        self.remove(path)?;
-        let options = self.db.options().clone();
-        let no_sync = options.no_sync;
-        let options = bolt::Options { no_sync: true, ..options };
-        let mut fresh = bolt::Db::open(self.disk.clone(), path, options)?;
-        bolt::compact(&self.db.begin_read(), &mut fresh, COMPACT_TX_BYTES_MAX)?;
-        if !no_sync {
-            fresh.sync()?;
-        }
-        Ok(fresh)
-    }
-
-    fn remove(&self, path: &Path) -> Result<(), Error> {
-        match self.disk.remove(path) {
-            Err(err) if err.kind() == ErrorKind::NotFound => Ok(()),
-            result => result.map_err(|source| Error::disk("remove", path, source)),
-        }
     }
 
     fn committed(&self, batch_id: Option<u64>) -> Committed {

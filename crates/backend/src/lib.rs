@@ -20,13 +20,14 @@
 mod backend;
 mod bucket;
 mod committer;
+mod defrag;
 mod hash;
 mod overlay;
 mod reader;
 
 pub use backend::{Backend, CONSISTENT_INDEX_KEY, ConsistentIndex, Options, TERM_KEY, Writer};
 pub use bucket::Bucket;
-pub use committer::{Batch, CommitStep, Committed, Committer};
+pub use committer::{Batch, CommitStep, Committed, Committer, DefragProgress};
 pub use hash::{hash, skip_local};
 pub use reader::{Reader, Row};
 
@@ -37,6 +38,17 @@ pub enum Error {
     /// The file is damaged, held by another process, or the disk failed.
     #[error(transparent)]
     Bolt(#[from] bolt::Error),
+    /// A defragmentation was given up before it filled the disk.
+    #[error(
+        "no space left on device to defragment {}: the database is unchanged; make room for a copy of up to {} MB and try again",
+        path.display(), needed_bytes.div_ceil(1_000_000)
+    )]
+    NoSpace {
+        /// The database.
+        path: std::path::PathBuf,
+        /// The size of its pages in use.
+        needed_bytes: u64,
+    },
     /// A disk operation outside the database file failed.
     #[error("{operation} {}: {source}", path.display())]
     Disk {

@@ -67,6 +67,31 @@ impl Overlay {
         self.buckets.iter().map(Rows::len).sum()
     }
 
+    /// The bytes of the keys and values of all rows that are set.
+    pub(crate) fn put_bytes(&self) -> u64 {
+        let rows = self.buckets.iter().flat_map(|rows| rows.iter_from(b""));
+        rows.filter_map(|(key, value)| Some((key.as_slice().len() + value.as_ref()?.len()) as u64))
+            .sum()
+    }
+
+    /// Sets and removes the rows of a bucket in a file, in ascending order while `is_wanted` holds for their keys. Creates
+    /// the bucket if it is missing.
+    pub(crate) fn write<D: platform::Disk>(
+        &self,
+        bucket: Bucket,
+        tx: &mut bolt::WriteTx<'_, D>,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Result<(), bolt::Error> {
+        let rows =
+            || self.rows(bucket).iter_from(b"").take_while(|(key, _)| is_wanted(key.as_slice()));
+        let mut file = tx.create_bucket_if_missing(bucket.name())?;
+        file.set_fill_percent(bucket.fill_percent(rows().any(|(_, value)| value.is_some())));
+        rows().try_for_each(|(key, value)| match value {
+            Some(value) => file.put(key.as_slice(), value),
+            None => file.delete(key.as_slice()).map(drop),
+        })
+    }
+
     /// Returns an empty overlay with capacity for as many rows as `self` has, so that under a
     /// steady load the vectors do not have to grow again for every batch.
     pub(crate) fn successor(&self) -> Self {

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use backend::{Backend, Bucket, Committer, ConsistentIndex, Options, Row};
+use backend::{Backend, Bucket, Committer, ConsistentIndex, DefragProgress, Options, Row};
 use bytes::Bytes;
 use platform::{Call, Disk, Layer, Layered, MemDisk};
 
@@ -229,4 +229,104 @@ fn reads_stay_consistent_while_rows_move_between_layers() {
         }
         stop.store(true, Ordering::Relaxed);
     });
+}
+
+/// The changes lie before, at and after the position of the copy, in every bucket.
+#[test]
+fn commits_between_the_steps_reach_the_new_file() {
+    let hash = |tx: &bolt::ReadTx| backend::hash(tx, |_, _| false).expect("hash");
+    for seed in 0..20_u32 {
+        let disk = MemDisk::new();
+        let (mut backend, mut committer) = open(disk.clone());
+        let value = |round: u32| Bytes::from(round.to_string());
+        for (bucket, row) in Bucket::ALL.into_iter().flat_map(|b| (0..8).map(move |row| (b, row))) {
+            backend.put(bucket, &[row], value(0));
+        }
+        for round in 1.. {
+            for (number, bucket) in (0..).zip(Bucket::ALL) {
+                let random = (seed << 20 | round << 8 | number).wrapping_mul(0x9e37_79b9) >> 24;
+                match random / 8 {
+                    0 | 1 => backend.put(bucket, &[random as u8 % 8], value(round)),
+                    2..8 => backend.delete(bucket, &[random as u8 % 8]),
+                    _ => {}
+                }
+            }
+            backend.delete(Bucket::Key, b"missing");
+            commit(&mut backend, &mut committer);
+            let expected = hash(&committer.view());
+            let progress = committer.defrag_step(1).expect("a step");
+            assert_eq!(
+                hash(&open(disk.crashed()).1.view()),
+                expected,
+                "seed {seed}, round {round}"
+            );
+            if matches!(progress, DefragProgress::Finished(_)) {
+                assert!(round > 5 && bolt::check(&committer.view()).is_empty());
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_defragmentation_overtakes_commits_that_are_larger_than_its_steps() {
+    let (mut backend, mut committer) = open(MemDisk::new());
+    fill(&mut backend, &mut committer, 800);
+    let mut expected = keys(&backend);
+    let mut rows = 800..1000_u32;
+    let done = loop {
+        if let DefragProgress::Finished(done) = committer.defrag_step(1).expect("a step") {
+            break done;
+        }
+        assert!(!rows.is_empty(), "the copy falls behind");
+        for row in rows.by_ref().take(10) {
+            backend.put(Bucket::Key, &row.to_be_bytes(), Bytes::from(vec![row as u8; 200]));
+            expected.push(row);
+        }
+        commit(&mut backend, &mut committer);
+    };
+    backend.handle_committed(done);
+    assert_eq!(keys(&backend), expected);
+}
+
+/// Refuses writes to the new file of a defragmentation while it is set.
+#[derive(Clone, Debug, Default)]
+struct FullCopy(Arc<AtomicBool>);
+
+impl Layer for FullCopy {
+    fn before(&self, path: &Path, call: Call<'_>) -> io::Result<()> {
+        let is_copy = path != Path::new(PATH) && matches!(call, Call::WriteAllAt { .. });
+        if is_copy && self.0.load(Ordering::Relaxed) {
+            Err(ErrorKind::StorageFull.into())
+        } else {
+            Ok(())
+        }
+    }
+}
+
+#[test]
+fn a_commit_succeeds_although_the_new_file_refuses_it() {
+    let disk = Layered::new(MemDisk::new(), FullCopy::default());
+    let (mut backend, mut committer) = open(disk.clone());
+    fill(&mut backend, &mut committer, 80);
+    committer.defrag_step(500).expect("a step");
+    disk.layer().0.store(true, Ordering::Relaxed);
+    backend.delete(Bucket::Key, &0_u32.to_be_bytes());
+    commit(&mut backend, &mut committer);
+    assert_eq!(disk.list(Path::new("/d")).expect("list"), ["db"]);
+    disk.layer().0.store(false, Ordering::Relaxed);
+    committer.defrag_step(500).expect_err("the copy lacks the commit");
+    backend.handle_committed(committer.defrag().expect("a new attempt"));
+    assert_eq!(keys(&backend), (8..80).step_by(8).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_stop_removes_the_unfinished_file() {
+    let disk = MemDisk::new();
+    let (mut backend, mut committer) = open(disk.clone());
+    fill(&mut backend, &mut committer, 80);
+    committer.defrag_step(1).expect("a step");
+    assert_eq!(disk.list(Path::new("/d")).expect("list").len(), 2);
+    drop(committer);
+    assert_eq!(disk.list(Path::new("/d")).expect("list"), ["db"]);
 }

@@ -37,6 +37,8 @@ enum Op {
     Commit,
     Committed,
     Defrag,
+    /// One step of a defragmentation, of this many bytes.
+    DefragStep(usize),
     Scan(Bucket, u16, u16, usize),
     Lend(Bucket, u16),
 }
@@ -53,6 +55,7 @@ fn op() -> impl Strategy<Value = Op> {
         4 => Just(Op::Commit),
         4 => Just(Op::Committed),
         1 => Just(Op::Defrag),
+        6 => (0..600_usize).prop_map(Op::DefragStep),
         6 => (bucket.clone(), key.clone(), key.clone(), 0..20_usize)
             .prop_map(|(bucket, from, to, limit)| Op::Scan(bucket, from, to, limit)),
         3 => (bucket, key).prop_map(|(bucket, key)| Op::Lend(bucket, key)),
@@ -131,6 +134,13 @@ impl Run {
                 self.step(&Op::Committed);
                 self.done = Some(self.committer.defrag().expect("defrag"));
                 self.step(&Op::Committed);
+            }
+            Op::DefragStep(bytes) => {
+                self.step(&Op::Committed);
+                let progress = self.committer.defrag_step(bytes).expect("a step");
+                if let backend::DefragProgress::Finished(done) = progress {
+                    self.backend.handle_committed(done);
+                }
             }
             Op::Scan(bucket, from, to, limit) => {
                 verify_scan(&self.backend.reader(), &self.model, bucket, from, to, limit);

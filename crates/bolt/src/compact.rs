@@ -18,13 +18,16 @@ struct Level<'a> {
     name: &'a [u8],
     sequence: u64,
     cursor: Cursor<'a>,
+    /// The key of the row that was copied last; empty before the first one.
+    last_key: &'a [u8],
 }
 
-/// How much more a transaction of the copy may hold.
+/// How many more rows a transaction of the copy may hold, and how many bytes it holds.
 #[derive(Debug)]
 struct TxBudget {
     rows: usize,
     bytes: usize,
+    bytes_max: usize,
 }
 
 /// Why copying a bucket stopped.
@@ -53,13 +56,45 @@ pub fn compact_with_fill<D: Disk>(
     tx_bytes_max: usize,
     fill_percent: f64,
 ) -> Result<(), Error> {
-    // From the bucket that holds the top-level buckets down to the one that is being copied.
-    let mut levels = vec![Level::new(b"", src.root()?)];
-    while !levels.is_empty() {
+    let mut copy = Copier::with_fill(fill_percent);
+    while !copy.step(src, dst, tx_bytes_max)? {}
+    Ok(())
+}
+
+/// Copies a database in order, one transaction at a time. The source may change between two steps, if the caller
+/// repeats in the copy each change of a row that [`Copier::has_passed`].
+#[derive(Debug)]
+pub struct Copier {
+    /// The names of the buckets around the row that was copied last, and then its key. The key is empty if the innermost
+    /// bucket was only created.
+    position: Vec<Vec<u8>>,
+    fill_percent: f64,
+    copied_bytes: u64,
+}
+
+impl Default for Copier {
+    fn default() -> Self {
+        Self::with_fill(FILL_PERCENT)
+    }
+}
+
+impl Copier {
+    fn with_fill(fill_percent: f64) -> Self {
+        Self { position: vec![Vec::new()], fill_percent, copied_bytes: 0 }
+    }
+
+    /// Copies the next rows, about `bytes_max` bytes of them. Returns whether the copy is complete.
+    pub fn step<D: Disk>(
+        &mut self,
+        src: &ReadTx,
+        dst: &mut Db<D>,
+        bytes_max: usize,
+    ) -> Result<bool, Error> {
+        let mut levels = self.resume(src)?;
         let mut tx = dst.begin_write()?;
-        let mut budget = TxBudget { rows: TX_ROWS_MAX, bytes: tx_bytes_max };
+        let mut budget = TxBudget { rows: TX_ROWS_MAX, bytes_max: bytes_max.max(1), bytes: 0 };
         while !levels.is_empty() {
-            match copy_rows(src, &mut tx, &mut levels, &mut budget, fill_percent)? {
+            match copy_rows(src, &mut tx, &mut levels, &mut budget, self.fill_percent)? {
                 Stop::Done => {
                     levels.pop();
                 }
@@ -71,8 +106,40 @@ pub fn compact_with_fill<D: Disk>(
             }
         }
         tx.commit()?;
+        self.position = levels.iter().map(|level| level.last_key.to_vec()).collect();
+        self.copied_bytes += budget.bytes as u64;
+        Ok(self.position.is_empty())
     }
-    Ok(())
+
+    /// Whether later steps will not come to a bucket or row. `path` has the names from the top-level bucket down to it.
+    #[must_use]
+    pub fn has_passed(&self, path: &[&[u8]]) -> bool {
+        self.position.is_empty() || path.iter().copied().le(self.position.iter().map(Vec::as_slice))
+    }
+
+    /// The bytes of all keys and values that were copied.
+    #[must_use]
+    pub fn copied_bytes(&self) -> u64 {
+        self.copied_bytes
+    }
+
+    /// Opens the buckets from the one that holds the top-level buckets down to the one that is being copied.
+    fn resume<'a>(&'a self, src: &'a ReadTx) -> Result<Vec<Level<'a>>, Error> {
+        let mut levels = Vec::new();
+        let mut inner = Some(Level::new(b"", src.root()?));
+        for key in &self.position {
+            let Some(mut level) = inner.take() else { break };
+            level.last_key = key;
+            if level.cursor.seek(key)?.is_some_and(|item| item.key == key) {
+                inner = level.cursor.bucket()?.map(|bucket| Level::new(key, bucket));
+            } else {
+                // The row is gone, and the cursor is on one that is not copied yet.
+                level.cursor.prev()?;
+            }
+            levels.push(level);
+        }
+        Ok(levels)
+    }
 }
 
 /// Copies rows of the innermost bucket, and creates its copy if it is missing.
@@ -85,9 +152,14 @@ fn copy_rows<'a, D: Disk>(
 ) -> Result<Stop<'a>, Error> {
     let mut bucket = make(tx, levels, fill_percent)?;
     let Some(level) = levels.last_mut() else { return Ok(Stop::Done) };
-    while budget.rows > 0 && budget.bytes > 0 {
+    while budget.rows > 0 && budget.bytes < budget.bytes_max {
         budget.rows -= 1;
         let Some(item) = level.cursor.next()? else { return Ok(Stop::Done) };
+        if item.key <= level.last_key {
+            // The next step would resume at an earlier row, so the copy might never end.
+            return Err(src.pages().damaged(0, "keys are not in order"));
+        }
+        level.last_key = item.key;
         if let Some(inner) = level.cursor.bucket()? {
             return Ok(Stop::Bucket(Level::new(item.key, inner)));
         }
@@ -95,7 +167,7 @@ fn copy_rows<'a, D: Disk>(
             return Err(src.pages().damaged(0, "a value among the top-level buckets"));
         };
         bucket.put(item.key, item.value)?;
-        budget.bytes = budget.bytes.saturating_sub(item.key.len() + item.value.len());
+        budget.bytes += item.key.len() + item.value.len();
     }
     Ok(Stop::Full)
 }
@@ -121,6 +193,6 @@ fn make<'tx, D: Disk>(
 
 impl<'a> Level<'a> {
     fn new(name: &'a [u8], bucket: Bucket<'a>) -> Self {
-        Self { name, sequence: bucket.sequence(), cursor: bucket.cursor() }
+        Self { name, sequence: bucket.sequence(), cursor: bucket.cursor(), last_key: b"" }
     }
 }

@@ -42,7 +42,7 @@ mod walk;
 mod write;
 
 pub use check::{Scope, check, check_scope};
-pub use compact::{compact, compact_with_fill};
+pub use compact::{Copier, compact, compact_with_fill};
 pub use cursor::{Cursor, Item};
 pub use db::{Db, Options, open_read_only};
 pub use error::{Damage, Error};

@@ -1,6 +1,7 @@
 //! The stages that write to the disk: the log, the database, and snapshots from other members.
 
 use apply::Input;
+use backend::DefragProgress;
 use raft::Message;
 use replica::{Event, Persist};
 
@@ -77,7 +78,15 @@ impl Process {
                     Input::Committed(self.committer.commit(batch).map_err(disk_error)?)
                 }
                 CommitInput::Defragment => {
-                    Input::Defragmented(self.committer.defrag().map_err(|err| err.to_string()))
+                    // Even a small database takes several steps, with commits and faults between them.
+                    match self.committer.defrag_step(self.committer.view().size() as usize / 64) {
+                        Ok(DefragProgress::Finished(done)) => Input::Defragmented(Ok(done)),
+                        Err(err) => Input::Defragmented(Err(err.to_string())),
+                        Ok(DefragProgress::Copied(_)) => {
+                            self.commits.push_back(CommitInput::Defragment);
+                            continue;
+                        }
+                    }
                 }
                 CommitInput::Install(snapshot) => {
                     let path = self

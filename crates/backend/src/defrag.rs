@@ -1,0 +1,122 @@
+//! The new file of a defragmentation, which is written in steps while commits go on.
+//!
+//! Each step copies the next rows from the latest commit. A commit also writes its changes to the new file, as far as
+//! they concern rows that are copied already. So no old state is kept, and the old file does not grow meanwhile.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use platform::{Disk, File, Open};
+
+use crate::Error;
+use crate::overlay::Overlay;
+
+/// The space that the new file leaves on the disk for the log and for commits, whose failure would stop the member. On a
+/// disk that is nearly full it leaves a quarter of what was free, because that is when a defragmentation is needed most.
+const RESERVE_BYTES: u64 = 256 << 20;
+
+/// A defragmentation that has begun.
+#[derive(Debug)]
+pub(crate) struct Defrag<D: Disk> {
+    db: bolt::Db<D>,
+    /// The file of `db`, if it is to be synced. `db` itself would sync twice in each step.
+    synced_file: Option<D::File>,
+    copier: bolt::Copier,
+    /// How many bytes must be copied by the end of the next step, so that the copy gains on the commits.
+    due_bytes: u64,
+    reserve_bytes: u64,
+    temporary: Temporary<D>,
+}
+
+/// The name of a file that is removed when this is dropped, unless it was renamed.
+#[derive(Debug)]
+struct Temporary<D: Disk> {
+    disk: D,
+    path: PathBuf,
+}
+
+impl<D: Disk> Defrag<D> {
+    /// Creates the new file beside that of `old`.
+    pub(crate) fn begin(disk: &D, old: &bolt::Db<D>) -> Result<Self, Error> {
+        // Any name of this form will do: there is only one defragmentation at a time, and a start
+        // removes what a crash has left.
+        let path = old.path().with_file_name(format!("db.tmp.{}", old.begin_read().txid()));
+        match disk.remove(&path) {
+            Err(err) if err.kind() == ErrorKind::NotFound => {}
+            result => result.map_err(|source| Error::disk("remove", &path, source))?,
+        }
+        let temporary = Temporary { disk: disk.clone(), path: path.clone() };
+        let options = bolt::Options { no_sync: true, ..old.options().clone() };
+        let db = bolt::Db::open(disk.clone(), &path, options)?;
+        let file = (!old.options().no_sync).then(|| disk.open(&path, Open::ReadWrite));
+        let synced_file = file.transpose().map_err(|source| Error::disk("open", &path, source))?;
+        let reserve_bytes = RESERVE_BYTES.min(temporary.free_bytes() / 4);
+        let copier = bolt::Copier::default();
+        Ok(Self { db, synced_file, copier, due_bytes: 0, reserve_bytes, temporary })
+    }
+
+    /// Copies about `bytes` bytes, and syncs them so that a sync of the log never waits behind much data. Returns whether
+    /// the copy is complete.
+    pub(crate) fn step(&mut self, old: &bolt::ReadTx, bytes: usize) -> Result<bool, Error> {
+        let is_complete = loop {
+            let free_bytes = self.temporary.free_bytes();
+            if free_bytes < self.reserve_bytes {
+                let (path, needed_bytes) = (old.path().to_owned(), old.size_in_use());
+                return Err(Error::NoSpace { path, needed_bytes });
+            }
+            let is_complete = self.copier.step(old, &mut self.db, bytes)?;
+            if is_complete || self.copied_bytes() >= self.due_bytes {
+                break is_complete;
+            }
+        };
+        self.due_bytes = self.copied_bytes();
+        match &self.synced_file {
+            None => {}
+            Some(_) if is_complete => self.db.sync()?,
+            Some(file) => {
+                file.sync_data().map_err(|err| Error::disk("sync", self.db.path(), err))?
+            }
+        }
+        Ok(is_complete)
+    }
+
+    /// Repeats a commit of the old file, for the rows that are copied already.
+    pub(crate) fn follow(&mut self, rows: &Overlay) -> Result<(), Error> {
+        self.due_bytes += 2 * rows.put_bytes();
+        let mut tx = self.db.begin_write()?;
+        for bucket in crate::Bucket::ALL {
+            if self.copier.has_passed(&[bucket.name()]) {
+                rows.write(bucket, &mut tx, |key| self.copier.has_passed(&[bucket.name(), key]))?;
+            }
+        }
+        Ok(tx.commit()?)
+    }
+
+    pub(crate) fn copied_bytes(&self) -> u64 {
+        self.copier.copied_bytes()
+    }
+
+    /// Puts the complete copy in the place of `old`.
+    pub(crate) fn replace(mut self, old: &mut bolt::Db<D>) -> Result<(), Error> {
+        let renamed = self.db.rename(old.path());
+        if self.db.path() == old.path() && !known_bugs::known_bug!("11613") {
+            *old = self.db;
+        }
+        Ok(renamed?)
+    }
+}
+
+impl<D: Disk> Temporary<D> {
+    fn free_bytes(&self) -> u64 {
+        self.disk.free_bytes(self.path.parent().unwrap_or(Path::new("."))).unwrap_or(u64::MAX)
+    }
+}
+
+impl<D: Disk> Drop for Temporary<D> {
+    fn drop(&mut self) {
+        if self.disk.exists(&self.path).unwrap_or(true) {
+            // If the file cannot be removed, the next start removes it.
+            let _ = self.disk.remove(&self.path);
+        }
+    }
+}
