@@ -10,6 +10,14 @@ use crate::lessor::Lease;
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of leases revoked per second.
 const REVOKE_RATE: usize = 1000;
+/// The least time between two revocations, on average.
+const REVOKE_INTERVAL: Duration = Duration::from_micros(1_000_000 / REVOKE_RATE as u64);
+/// The time that is allowed for deleting each key of a lease, so that other requests are applied between large leases.
+const REVOKE_TIME_PER_KEY: Duration = Duration::from_micros(8);
+/// The most keys of a lease that are counted for that.
+const REVOKE_KEYS_MAX: usize = 4096;
+/// The revocations of this much time are proposed at once when expired leases are found.
+const REVOKE_BURST: Duration = Duration::from_millis(7);
 /// The time after which a revocation is proposed again if it was not applied.
 const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// The maximum number of checkpoints in one proposal.
@@ -44,6 +52,8 @@ pub(crate) struct Primary {
     /// all leases.
     checkpoints: BTreeSet<(Duration, i64)>,
     ticked_at: Option<Duration>,
+    /// When the next lease may be revoked, while expired leases may be left.
+    revoke_at: Option<Duration>,
 }
 
 impl Primary {
@@ -128,23 +138,34 @@ impl Lessor {
         Ok(ttl)
     }
 
-    /// The leases to propose for revocation. Returns at most 500 leases, and none within 500 ms of
-    /// the last call that looked for some. A lease that still exists after 3 s is returned again.
+    /// The leases to propose for revocation. It looks for expired leases every 500 ms, and then hands them out evenly, 1,000
+    /// in a second. A lease that still exists after 3 s is returned again.
+    // DIFF(etcd): etcd proposes up to 500 revocations at once, and other requests wait behind them.
     pub fn tick(&mut self, now: Duration) -> Vec<i64> {
         let mut expired = Vec::new();
-        let Some(primary) = &mut self.primary else { return expired };
-        if primary.ticked_at.is_some_and(|at| now < at + TICK_INTERVAL) {
-            return expired;
+        let Some(mut primary) = self.primary.take() else { return expired };
+        if primary.ticked_at.is_none_or(|at| now >= at + TICK_INTERVAL) {
+            primary.ticked_at = Some(now);
+            let at = primary.revoke_at.unwrap_or(now.saturating_sub(REVOKE_BURST));
+            primary.revoke_at = Some(at.max(now.saturating_sub(TICK_INTERVAL)));
         }
-        primary.ticked_at = Some(now);
-        while expired.len() < REVOKE_RATE / 2 {
-            let Some(id) = Primary::take_due(&mut primary.expiries, now) else { break };
+        while let Some(at) = primary.revoke_at.take_if(|at| *at <= now)
+            && let Some(id) = Primary::take_due(&mut primary.expiries, now)
+        {
+            let keys = self.keys(id).take(REVOKE_KEYS_MAX).count() as u32;
+            primary.revoke_at = Some(at + REVOKE_INTERVAL.max(REVOKE_TIME_PER_KEY * keys));
             let lease = self.leases.get_mut(&id).expect("a lease in the queue is there");
             lease.wake_at = None;
             primary.wake(id, lease, now + REVOKE_RETRY_INTERVAL);
             expired.push(id);
         }
+        self.primary = Some(primary);
         expired
+    }
+
+    /// When [`Lessor::tick`] hands out the next one of the expired leases that it has found.
+    pub fn next_revocation(&self) -> Option<Duration> {
+        self.primary.as_ref()?.revoke_at
     }
 
     /// The checkpoints that are due, as lease id and remaining seconds. Returns at most 1000, which

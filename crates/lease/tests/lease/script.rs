@@ -285,8 +285,7 @@ fn checkpoints() {
     );
 }
 
-/// If more leases expire at the same time than can be revoked in a second, at most 500 are returned
-/// every half second.
+/// Expired leases are revoked evenly, 1,000 in a second, however often the lessor is asked.
 #[test]
 fn a_pile_of_expired_leases() {
     let mut backend = backend();
@@ -297,16 +296,17 @@ fn a_pile_of_expired_leases() {
     }
     let mut now = Duration::from_secs(2);
     let mut counts = Vec::new();
-    for _ in 0..5 {
+    for millis in [0, 0, 1, 1, 10, 400, 2000, 500, 500] {
+        now += Duration::from_millis(millis);
         let expired = lessor.tick(now);
-        assert!(lessor.tick(now + Duration::from_millis(499)).is_empty());
         for &id in &expired {
             lessor.revoke(&mut backend, id).expect("there");
         }
         counts.push(expired.len());
-        now += Duration::from_millis(500);
+        let next = (!lessor.is_empty()).then(|| now + Duration::from_millis(1));
+        assert_eq!(lessor.next_revocation(), next);
     }
-    assert_eq!(counts, [500, 500, 200, 0, 0]);
+    assert_eq!(counts, [8, 0, 1, 1, 10, 400, 501, 279, 0]);
     assert!(lessor.is_empty());
 }
 
