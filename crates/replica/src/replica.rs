@@ -54,6 +54,10 @@ pub struct Replica {
     /// The number of snapshots being sent to other members. The log is not compacted meanwhile, so that the receivers find
     /// the entries that follow their snapshot.
     snapshots_in_flight: usize,
+    /// The last index of the log when the first of them was begun.
+    snapshots_begun_at: u64,
+    /// The log is not compacted by snapshots before this index, because a receiver is still catching up.
+    keep_log_until: u64,
     leadership: Leadership,
     committed: u64,
     /// The ticks during which this member tries to become leader, counted from now, because the
@@ -131,10 +135,7 @@ impl Replica {
             }
             Event::Unreachable(id) => self.node.report_unreachable(id),
             Event::Gone(id) => self.handle_gone(id),
-            Event::SnapshotSent { to, status } => {
-                self.snapshots_in_flight = self.snapshots_in_flight.saturating_sub(1);
-                self.node.report_snapshot(to, status);
-            }
+            Event::SnapshotSent { to, status } => self.handle_snapshot_sent(to, status),
             Event::TransferLeader(id) => self.node.transfer_leader(id),
             Event::Stop => self.handle_stop(out),
         }
@@ -212,6 +213,9 @@ impl Replica {
                 out.push(Effect::Apply(message.entries));
             }
             _ if message.msg_type == MessageType::Snap => {
+                if self.snapshots_in_flight == 0 {
+                    self.snapshots_begun_at = self.node.storage().last_index();
+                }
                 self.snapshots_in_flight += 1;
                 out.push(Effect::SendSnapshot(message));
             }

@@ -374,3 +374,32 @@ fn a_change_of_the_members_waits_for_a_leader() {
     let is_refused = |effect: &Effect| matches!(effect, Effect::Refused(ids, api::Error::Stopped) if ids == &[77]);
     assert!(effects.iter().any(is_refused), "{effects:?}");
 }
+
+#[test]
+fn a_leader_keeps_its_log_while_the_receiver_of_a_snapshot_catches_up() {
+    let mut replica = leader(7);
+    let mut last = 2;
+    // Commits ten entries with member 2, takes a snapshot, and describes the log.
+    let mut write_ten = |replica: &mut Replica| {
+        last += 10;
+        let conf_state = ConfState::from_voters(vec![1, 2, 3]);
+        let metadata = SnapshotMetadata { conf_state, index: last, term: 2 };
+        let snapshot = Some(Snapshot { metadata, ..Snapshot::default() });
+        for event in [
+            Event::ProposeAsLeader { term: 2, data: vec![Bytes::from_static(b"x"); 10] },
+            Event::Peer(Message { index: last, ..from(2, MessageType::AppResp, 2) }),
+            Event::Applied { index: last, conf_changes: Vec::new(), snapshot },
+        ] {
+            let effects = step(replica, event);
+            settle(replica, effects);
+        }
+        replica.describe()
+    };
+    assert!(write_ten(&mut replica).contains("log 8..=12"));
+    let effects = step(&mut replica, Event::Peer(from(3, MessageType::HeartbeatResp, 2)));
+    assert!(effects.iter().any(|effect| matches!(effect, Effect::SendSnapshot(_))), "{effects:?}");
+    assert!(write_ten(&mut replica).contains("log 8..=22"));
+    step(&mut replica, Event::SnapshotSent { to: 3, status: raft::SnapshotStatus::Finish });
+    assert!(write_ten(&mut replica).contains("log 8..=32"));
+    assert!(write_ten(&mut replica).contains("log 38..=42"));
+}

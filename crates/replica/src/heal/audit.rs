@@ -14,15 +14,17 @@ pub fn check_pages(backend: &backend::Reader) -> Result<(), String> {
     found.first().map_or(Ok(()), |damage| Err(damage.to_string()))
 }
 
-/// This member's hash at a revision; `None` if it does not have the revision.
+/// This member's hash at a revision; `None` if it does not have the revision, or is installing a snapshot.
 ///
 /// # Errors
 /// The damage that keeps the rows from being read.
 pub fn local_hash(reader: &mvcc::Reader, revision: i64) -> Result<Option<KvHash>, String> {
     match reader.hash_kv(revision) {
         Ok((hash, _)) => Ok(Some(hash)),
-        Err(mvcc::Error::Compacted | mvcc::Error::Future) => Ok(None),
-        Err(damage) => Err(damage.to_string()),
+        Err(mvcc::Error::Compacted | mvcc::Error::Future | mvcc::Error::Retired) => Ok(None),
+        Err(damage @ (mvcc::Error::Backend(_) | mvcc::Error::Damaged { .. })) => {
+            Err(damage.to_string())
+        }
     }
 }
 
@@ -149,5 +151,20 @@ mod tests {
         assert_eq!(verdict(&[(4, 7, 0), (1, 7, 0)]), Verdict::Unknown);
         assert_eq!(verdict(&[(1, 7, 0), (2, 8, 0), (4, 8, 0)]), Verdict::Disputed);
         assert_eq!(verdict(&[(1, 7, 0), (2, 8, 5), (3, 8, 5)]), Verdict::Unknown);
+    }
+
+    #[test]
+    fn a_store_that_makes_room_for_a_snapshot_is_not_damaged() {
+        let opened =
+            backend::Backend::open(platform::MemDisk::new(), "db".as_ref(), Default::default());
+        let (mut backend, _committer) = opened.expect("a backend");
+        let (mut store, _) = mvcc::Store::restore(&mut backend).expect("a store");
+        let mut txn = store.begin(&mut backend, false);
+        for key in 0..2100 {
+            txn.put(format!("{key:<2100}").as_bytes(), b"", 0, false).expect("a put");
+        }
+        assert!(txn.finish().is_some());
+        store.retire();
+        assert_eq!(local_hash(&store.reader(), 0), Ok(None));
     }
 }

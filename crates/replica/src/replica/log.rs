@@ -1,7 +1,7 @@
 //! The log: what the disk must write, what it has acknowledged, and what may be discarded.
 
 use known_bugs::known_bug;
-use raft::{EntryId, HardState, Message, MessageType, Snapshot, Storage};
+use raft::{EntryId, HardState, Message, MessageType, Snapshot, SnapshotStatus, Storage};
 
 use super::Replica;
 use crate::message::{Effect, Persist};
@@ -79,6 +79,18 @@ impl Replica {
         }));
     }
 
+    /// The receiver of a snapshot needs all entries that were appended during the transfer. They are kept until twice as
+    /// many have followed, or a long transfer would only lead to the next one.
+    pub(super) fn handle_snapshot_sent(&mut self, to: u64, status: SnapshotStatus) {
+        if status == SnapshotStatus::Finish && self.snapshots_in_flight > 0 {
+            let last = self.node.storage().last_index();
+            let backlog = last.saturating_sub(self.snapshots_begun_at);
+            self.keep_log_until = self.keep_log_until.max(last + 2 * backlog);
+        }
+        self.snapshots_in_flight = self.snapshots_in_flight.saturating_sub(1);
+        self.node.report_snapshot(to, status);
+    }
+
     /// Registers a snapshot and compacts the log in memory. Some entries before the snapshot stay
     /// for followers that are only slightly behind. Returns false if a newer snapshot from the
     /// leader has replaced this one.
@@ -90,7 +102,7 @@ impl Replica {
             return false;
         }
         let keep_from = metadata.index.saturating_sub(self.options.catchup_entries);
-        if keep_from > 0 && self.snapshots_in_flight == 0 {
+        if keep_from > 0 && self.snapshots_in_flight == 0 && metadata.index >= self.keep_log_until {
             // This fails if the log already begins later, which is fine.
             let _ = storage.compact(keep_from);
         }

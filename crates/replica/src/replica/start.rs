@@ -161,6 +161,8 @@ impl Replica {
             last_change,
             installed: 0,
             snapshots_in_flight: 0,
+            snapshots_begun_at: 0,
+            keep_log_until: 0,
             leadership: Leadership::default(),
             committed: 0,
             candidacy: None,
