@@ -16,11 +16,15 @@ use crate::shared::{Grace, WALK_KEYS};
 use crate::store::{FINISHED_COMPACT_KEY, put_compact_mark};
 use crate::{Error, KvHash, Reader, Rev};
 
-/// How many chunks of [`WALK_KEYS`] keys one step prunes in the index: this takes 1 or 2 ms.
-const WALKS_PER_STEP: usize = 16;
+/// How many chunks of [`WALK_KEYS`] keys one step prunes in the index: a fraction of a millisecond, in which
+/// no entry is applied.
+const WALKS_PER_STEP: usize = 4;
+
+/// The most rows that one step looks at. A larger batch takes several steps, and its rows are removed by the last one.
+const STEP_ROWS_MAX: usize = 250;
 
 /// The number of revisions that are sorted at once.
-const RUN_REVS: usize = 16 * 1024;
+const RUN_REVS: usize = 4 * 1024;
 
 /// The outcome of a call of [`crate::Store::compaction_step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +89,10 @@ struct RowWalk {
     kept: bool,
     hasher: Hasher,
     rows_removed: u64,
+    /// How many rows of the current batch were looked at.
+    batch_rows: usize,
+    /// The keys of those of them that are to be removed.
+    gone: Vec<Vec<u8>>,
 }
 
 /// The revisions to remove. They are collected in key order and looked up in revision order. They
@@ -108,6 +116,10 @@ impl Compactor {
         let hash_counts = self.scheduled == self.finished;
         self.scheduled = Some(revision);
         self.jobs.push_back(Job { revision, compact_before, hash_counts });
+    }
+
+    pub(crate) fn is_within_batch(&self) -> bool {
+        matches!(self.phase, Phase::Index { .. } | Phase::Rows(RowWalk { batch_rows: 1.., .. }))
     }
 
     pub(crate) fn step(
@@ -187,11 +199,13 @@ impl Phase {
             kept,
             hasher: Hasher::new(job.compact_before, job.revision),
             rows_removed: 0,
+            batch_rows: 0,
+            gone: Vec::new(),
         })
     }
 }
 
-/// Prunes some thousand keys of the index.
+/// Prunes the next keys of the index.
 fn prune(reader: &Reader, job: &Job, cursor: &mut Cursor, removed: &mut Removed, kept: &mut bool) {
     for _ in 0..WALKS_PER_STEP {
         if cursor.is_done() {
@@ -206,8 +220,8 @@ fn prune(reader: &Reader, job: &Job, cursor: &mut Cursor, removed: &mut Removed,
 }
 
 impl RowWalk {
-    /// Looks at `batch_limit` rows and deletes those to remove. Returns whether there are no more
-    /// rows.
+    /// Looks at the next rows, and after `batch_limit` of them deletes those to remove. Returns whether there are
+    /// no more rows.
     fn step(
         &mut self,
         reader: &Reader,
@@ -215,25 +229,28 @@ impl RowWalk {
         batch_limit: usize,
     ) -> Result<bool, Error> {
         let (from, end) = (self.next.to_key(), self.end.to_key());
-        let mut gone: Vec<Vec<u8>> = Vec::new();
+        let limit = batch_limit.saturating_sub(self.batch_rows).clamp(1, STEP_ROWS_MAX);
         let mut rows = 0;
         let mut looked = Ok(());
-        reader.backend.scan(Bucket::Key, &from, &end, batch_limit, |key, value| {
+        reader.backend.scan(Bucket::Key, &from, &end, limit, |key, value| {
             rows += 1;
             looked = self.look(key, value).map(|goes| {
                 if goes {
-                    gone.push(key.to_vec());
+                    self.gone.push(key.to_vec());
                 }
             });
             if looked.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         looked?;
-        let mut writer = backend.write();
-        for key in &gone {
-            writer.delete(Bucket::Key, key);
+        self.batch_rows += rows;
+        let is_last = rows < limit;
+        if is_last || self.batch_rows >= batch_limit {
+            self.batch_rows = 0;
+            self.rows_removed += self.gone.len() as u64;
+            let mut writer = backend.write();
+            self.gone.drain(..).for_each(|key| writer.delete(Bucket::Key, &key));
         }
-        self.rows_removed += gone.len() as u64;
-        Ok(rows < batch_limit)
+        Ok(is_last)
     }
 
     /// Adds a row to the hash; returns whether the row is to be removed.

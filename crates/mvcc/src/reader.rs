@@ -60,19 +60,25 @@ impl Reader {
         self.read(|view| view.range(args, &mut sink))
     }
 
-    /// Like [`Reader::range`], but stops soon after `is_over` is set. Then the result is `None`, and `sink` may have got any
-    /// part of the rows. Once set, `is_over` must stay set.
+    /// Whether a range takes so little time that other requests may wait for it. The answer itself is quick for any range.
+    #[must_use]
+    pub fn is_short(&self, args: &RangeArgs<'_>) -> bool {
+        self.view().is_short(args)
+    }
+
+    /// Like [`Reader::range`], but calls `is_over` after every few keys, while it holds no lock. Once that returns `true`, it
+    /// must keep doing so. The result is then `None`, and `sink` may have got any part of the rows.
     ///
     /// # Errors
     /// As [`Reader::range`].
     pub fn range_until(
         &self,
         args: &RangeArgs<'_>,
-        is_over: &AtomicBool,
+        is_over: impl Fn() -> bool,
         mut sink: impl FnMut(Row<'_>),
     ) -> Result<Option<RangeResult>, Error> {
         self.read(|view| {
-            let view = View { is_over: Some(is_over), ..view };
+            let view = View { is_over: Some(&is_over), ..view };
             let result = view.range(args, &mut sink)?;
             Ok((!view.is_over()).then_some(result))
         })

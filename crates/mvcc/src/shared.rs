@@ -8,7 +8,7 @@ use crate::KvHash;
 use crate::index::Index;
 
 /// The number of keys visited before the index lock is released: about 100 us.
-pub(crate) const WALK_KEYS: usize = 1024;
+pub(crate) const WALK_KEYS: usize = 256;
 
 /// The state that readers on any thread see.
 ///

@@ -126,9 +126,9 @@ impl Store {
         Ok(())
     }
 
-    /// Continues the requested compactions, oldest first. Each call looks at no more than
-    /// `batch_limit` rows, or at some thousand keys of the index. Call it between batches, about 10
-    /// ms apart, until it returns [`CompactionProgress::Idle`].
+    /// Continues the requested compactions, oldest first. Each call looks at some hundred rows or keys
+    /// of the index, and rows are removed in batches of `batch_limit`. Call it between entries until it returns
+    /// [`CompactionProgress::Idle`].
     ///
     /// # Errors
     /// If the backend fails or is damaged.
@@ -138,6 +138,12 @@ impl Store {
         batch_limit: usize,
     ) -> Result<CompactionProgress, Error> {
         self.compactor.step(&self.reader, backend, batch_limit)
+    }
+
+    /// Whether the last step of a compaction has ended in the index or in the middle of a batch, and so has written nothing.
+    #[must_use]
+    pub fn is_within_compaction_batch(&self) -> bool {
+        self.compactor.is_within_batch()
     }
 
     /// The number of compaction steps that have pruned the index.

@@ -2,7 +2,6 @@
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
-use std::sync::atomic::{self, AtomicBool};
 
 use api::key_value::KeyValueRef;
 use api::wire::Encode;
@@ -15,15 +14,20 @@ use crate::rev::REV_KEY_BYTES;
 use crate::shared::{Shared, WALK_KEYS};
 use crate::{Error, Rev};
 
+/// The most keys that a short range visits in the index.
+const SHORT_KEYS_MAX: usize = 1024;
+/// The most rows that a short range reads from the backend.
+const SHORT_ROWS_MAX: usize = 128;
+
 /// What a read sees: the shared index and the backend, at one revision.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
     pub(crate) shared: &'a Shared,
     pub(crate) backend: &'a backend::Reader,
     /// The current revision.
     pub(crate) current: i64,
-    /// When this is set, the rest of a range is no longer wanted.
-    pub(crate) is_over: Option<&'a AtomicBool>,
+    /// Tells whether the rest of a range is no longer wanted. It is never called while a lock is held.
+    pub(crate) is_over: Option<&'a dyn Fn() -> bool>,
 }
 
 /// A row that is to be sorted.
@@ -45,6 +49,19 @@ impl View<'_> {
     fn resolve<'a>(&self, args: &RangeArgs<'a>) -> Result<(i64, Option<Span<'a>>), Error> {
         let at = args.revision_at(self.current, self.shared.compact())?;
         Ok((at, Span::new(args.key, args.range_end)))
+    }
+
+    /// Whether a range has few keys to count, and few rows to read. An error is short, too.
+    pub(crate) fn is_short(&self, args: &RangeArgs<'_>) -> bool {
+        let Ok((at, Some(span))) = self.resolve(args) else { return true };
+        if span.single().is_some() {
+            return true;
+        }
+        let (mut cursor, mut keys) = (Cursor::default(), 0);
+        self.shared.index.read().walk(&span, &mut cursor, at, SHORT_KEYS_MAX, |_, _| keys += 1);
+        let rows =
+            if args.sort_target == SortTarget::Value { keys } else { args.limit().min(keys) };
+        cursor.is_done() && (args.count_only || args.is_from_index() || rows <= SHORT_ROWS_MAX)
     }
 
     /// Reads a range and passes each row to `sink`.
@@ -126,7 +143,7 @@ impl View<'_> {
 
     /// Whether the rest of the range is no longer wanted.
     pub(crate) fn is_over(&self) -> bool {
-        self.is_over.is_some_and(|is_over| is_over.load(atomic::Ordering::Relaxed))
+        self.is_over.is_some_and(|is_over| is_over())
     }
 
     /// Visits all keys of `span` that exist at revision `at`, in ascending order.

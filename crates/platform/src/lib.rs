@@ -14,6 +14,7 @@ mod heap;
 mod layered;
 mod mem;
 mod os;
+mod yielder;
 
 use std::io;
 use std::ops::Range;
@@ -24,6 +25,7 @@ pub use heap::trim_heap;
 pub use layered::{Call, Layer, Layered, LayeredFile};
 pub use mem::{Fault, Losses, MemDisk, MemFile, MemMap, Moment, Operation, Survival, Unsynced};
 pub use os::{OsDisk, OsFile, OsMap};
+pub use yielder::Yielder;
 
 /// How [`Disk::open`] opens a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -232,6 +232,23 @@ impl File for OsFile {
 }
 
 impl OsFile {
+    /// Whether the file has no name, and is neither open nor mapped anywhere else, in any process. `false` where the file
+    /// system does not tell.
+    pub fn is_last_reference(&self) -> io::Result<bool> {
+        /// Linux has this number on all architectures; the `libc` crate lacks it for some.
+        const F_SETSIG: i32 = 10;
+        let control = |command: i32, argument: i32| {
+            // SAFETY: the descriptor is open, and these commands take one integer.
+            unsafe { libc::fcntl(self.file.as_raw_fd(), command, argument) == 0 }
+        };
+        // Linux grants a write lease only to the sole opener. Another opener would raise a signal while the lease is held,
+        // so one is chosen that is ignored by default.
+        Ok(self.file.metadata()?.nlink() == 0
+            && control(F_SETSIG, libc::SIGURG)
+            && control(libc::F_SETLEASE, libc::F_WRLCK)
+            && control(libc::F_SETLEASE, libc::F_UNLCK))
+    }
+
     /// Sets or queries a lock on the byte [`READERS_LOCK_AT`]. It belongs to the open file, not to the process. Returns the
     /// kind of lock that the system reports.
     fn readers_lock(&self, command: i32, kind: i32) -> io::Result<i32> {

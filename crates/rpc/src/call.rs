@@ -9,8 +9,8 @@ use crate::core_state::{CoreState, CredentialsId};
 use crate::grpc::Head;
 #[cfg(feature = "interop")]
 use crate::service::interop;
-use crate::service::{health, kv, lease, maintenance, reflection, watch};
-use crate::task::{CancelFlag, CancelOnDrop, TaskStream};
+use crate::service::{health, lease, maintenance, range_stream, reflection, watch};
+use crate::task::{CancelFlag, CancelOnDrop, Job, TaskStream};
 
 /// How a call ends whose client has cancelled it, or is gone.
 pub(crate) const CANCELED: Status = Status::fixed(Code::Canceled, "");
@@ -74,6 +74,8 @@ pub(crate) enum Next {
     Task(CancelOnDrop),
     /// Another thread computes the response.
     Work(CancelFlag),
+    /// A worker thread computes the response, when the owner of the call starts the job.
+    Job(CancelFlag, Job),
 }
 
 /// The progress of a call.
@@ -112,7 +114,7 @@ impl CallState {
 pub(crate) enum CallStream {
     Watch(watch::WatchStream),
     LeaseKeepAlive(lease::KeepAlive),
-    Range(Box<kv::RangeStream>),
+    Range(Box<range_stream::RangeStream>),
     Snapshot(maintenance::SnapshotStream),
     HealthWatch(health::HealthWatch),
     Reflection(reflection::Reflection),
@@ -172,13 +174,7 @@ impl CallStream {
                 snapshot.read_on(core, call);
                 StreamProgress::Idle
             }
-            Self::Range(range) => {
-                if range.advance(core)? {
-                    StreamProgress::LastMessage
-                } else {
-                    StreamProgress::Message
-                }
-            }
+            Self::Range(range) => range.advance(core, call)?,
             Self::HealthWatch(health) => {
                 if health.advance(core)? {
                     StreamProgress::Message

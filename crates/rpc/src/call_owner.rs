@@ -6,6 +6,7 @@ use mvcc::watch::Response;
 use crate::call::{CallInfo, CallState, CallStream, Next, StreamProgress};
 use crate::core_state::{CoreState, PendingRead};
 use crate::service::maintenance::SnapshotCursor;
+use crate::task::Job;
 
 /// What a call has waited for.
 #[derive(Debug)]
@@ -57,6 +58,11 @@ pub(crate) trait CallOwner {
     /// Sends responses of the watch hub on a watch stream.
     fn on_watch_responses(&mut self, id: Self::Id, responses: &[Response], core: &mut CoreState);
 
+    /// Starts the job that computes a call's response, now or when there is room for the response.
+    fn start_job(&mut self, _id: Self::Id, job: Job, _core: &CoreState) {
+        job.start();
+    }
+
     /// Continues a call with what it has waited for.
     fn on_event(&mut self, id: Self::Id, event: CallEvent<'_>, core: &mut CoreState) {
         match event {
@@ -80,6 +86,10 @@ pub(crate) trait CallOwner {
             }
             Ok(Next::Task(task)) => *state = CallState::Task(task),
             Ok(Next::Work(work)) => *state = CallState::Work(work),
+            Ok(Next::Job(flag, job)) => {
+                *state = CallState::Work(flag);
+                self.start_job(id, job, core);
+            }
             Ok(Next::Answer) if info.is_unary() => self.answer(id, core),
             Ok(Next::Answer) => {
                 self.send(id, core);

@@ -31,6 +31,8 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 const READS_MAX: usize = 16;
 /// How often one connection is written and refilled with output in one turn.
 const WRITES_MAX: usize = 64;
+/// After this many bytes a connection continues in the next turn, so that a long response does not hold up other ones.
+const TURN_BYTES_MAX: usize = 256 << 10;
 
 /// Whether the first line is that of an HTTP/1 request; `None` while it is incomplete. A connection that begins
 /// otherwise is closed without an answer, as in etcd.
@@ -214,7 +216,11 @@ impl Connection {
         let Phase::Http2(http2) = &mut self.phase else { return NextAction::Wait };
         let waker = self.waker.clone();
         let mut cx = Context::from_waker(&waker);
+        let mut turn_bytes = 0;
         for _ in 0..WRITES_MAX {
+            if turn_bytes >= TURN_BYTES_MAX && !http2.has_borrowed_responses() {
+                break;
+            }
             if !http2.output().has_remaining() {
                 http2.refill(core);
             }
@@ -236,6 +242,7 @@ impl Connection {
                 Poll::Ready(Ok(0) | Err(_)) => return NextAction::Close,
                 Poll::Ready(Ok(written)) => {
                     output.advance(written);
+                    turn_bytes += written;
                     http2.on_written(core);
                 }
             }

@@ -36,7 +36,7 @@ const TICK_LONG: Duration = Duration::from_secs(1);
 /// The size of the buffer that all sockets are read into.
 const READ_BYTES: usize = 64 << 10;
 /// The most worker threads for hashes, snapshots and large ranges.
-const WORKERS_MAX: usize = 4;
+const WORKERS_MAX: usize = 8;
 
 /// One thread of the front door, with its connections and their calls.
 #[derive(Debug)]

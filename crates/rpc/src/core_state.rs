@@ -234,14 +234,15 @@ impl CoreState {
     }
 
     /// Computes a response on another thread, so that this core's other connections need not wait; see
-    /// [`task::spawn_blocking`].
+    /// [`task::job`].
     pub(crate) fn spawn_blocking(
         &self,
         call: &CallInfo,
         request: Bytes,
         job: impl FnOnce(&mut Frame, &AtomicBool) -> Result<(), Status> + Send + 'static,
     ) -> Next {
-        Next::Work(task::spawn_blocking(self.local.clone(), *call, request, job))
+        let (flag, job) = task::job(self.local.clone(), *call, request, job);
+        Next::Job(flag, job)
     }
 
     /// Ends a call with an error, at the end of the turn.

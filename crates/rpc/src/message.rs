@@ -41,6 +41,26 @@ pub(crate) struct Frame {
 const FRONT_BYTES: usize = PREFIX_BYTES + 2 + 4 * 11;
 /// A frame without long rows is copied to the output if it is shorter than this.
 const LARGE: usize = 32 << 10;
+/// Giving a buffer of this size back to the system takes about a millisecond.
+const HUGE: usize = 8 << 20;
+
+/// A buffer that a worker thread frees, so that the core's other calls don't wait for that.
+struct HugeBuffer(Vec<u8>);
+
+impl AsRef<[u8]> for HugeBuffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for HugeBuffer {
+    fn drop(&mut self) {
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            let bytes = std::mem::take(&mut self.0);
+            runtime.spawn_blocking(move || drop(bytes));
+        }
+    }
+}
 
 impl Frame {
     /// Begins an empty message, to which fields can be appended.
@@ -99,13 +119,6 @@ impl Frame {
         Ok(self.message_len)
     }
 
-    /// As [`Frame::set`], for a message whose rows may be borrowed from the database file.
-    pub(crate) fn set_borrowed(&mut self, message: &impl Encode) -> Result<usize, TooLarge> {
-        let len = self.set(message)?;
-        self.is_borrowed = !self.splices.is_empty();
-        Ok(len)
-    }
-
     /// As [`Frame::set`], for a message of a generated type.
     pub(crate) fn set_message(&mut self, message: &impl prost::Message) -> Result<usize, TooLarge> {
         self.clear();
@@ -148,7 +161,11 @@ impl Frame {
 
     /// Removes and returns the whole content, without copying it.
     pub(crate) fn take(&mut self) -> impl Iterator<Item = Bytes> + use<> {
-        let pieces = self.splices.take(std::mem::take(&mut self.bytes).into(), self.start);
+        let bytes = match std::mem::take(&mut self.bytes) {
+            bytes if bytes.len() < HUGE => bytes.into(),
+            bytes => Bytes::from_owner(HugeBuffer(bytes)),
+        };
+        let pieces = self.splices.take(bytes, self.start);
         self.clear();
         pieces
     }

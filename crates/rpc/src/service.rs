@@ -18,6 +18,7 @@ pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod maintenance;
 pub(crate) mod outcome;
+pub(crate) mod range_stream;
 pub(crate) mod reflection;
 pub(crate) mod txn;
 pub(crate) mod watch;
@@ -47,7 +48,7 @@ pub(crate) fn dispatch(core: &mut CoreState, call: &CallInfo, request: &[u8]) ->
 fn handle(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     match call.rpc {
         Rpc::KvRange => kv::range(core, call, request),
-        Rpc::KvRangeStream => kv::range_stream(core, call, request),
+        Rpc::KvRangeStream => range_stream::begin(core, call, request),
         Rpc::KvPut => kv::put(core, call, request),
         Rpc::KvDeleteRange => kv::delete_range(core, call, request),
         Rpc::KvTxn => txn::txn(core, call, request),
@@ -99,7 +100,7 @@ pub(crate) fn read_ready(core: &mut CoreState, waiter: PendingRead, arena: &[u8]
     let request = |part| arena.get(part).unwrap_or_default();
     match op {
         ReadOp::Range(part) => kv::serve_range(core, &call, request(part)),
-        ReadOp::RangeStream(part) => kv::serve_range_stream(core, &call, request(part)),
+        ReadOp::RangeStream(part) => range_stream::serve(core, &call, request(part)),
         ReadOp::Txn(request) => txn::serve_read_only(core, &call, &request),
         ReadOp::MemberList => cluster::serve_member_list(core),
         ReadOp::Downgrade(action) => downgrade::serve(core, &call, action),

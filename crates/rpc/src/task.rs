@@ -99,16 +99,31 @@ pub(crate) fn cancelled() -> Status {
     Status::fixed(Code::Canceled, "context canceled")
 }
 
-/// Computes a response on a worker thread. When the flag is set because the call has ended, `job` should return
+/// Work for a worker thread that has not started.
+pub(crate) struct Job(Box<dyn FnOnce() + Send>);
+
+impl Job {
+    pub(crate) fn start(self) {
+        tokio::task::spawn_blocking(self.0);
+    }
+}
+
+impl std::fmt::Debug for Job {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Job")
+    }
+}
+
+/// Prepares to compute a response on a worker thread. When the flag is set because the call has ended, `job` should return
 /// [`cancelled`]. It does not start at all if the call ends while the job still waits for a thread.
-pub(crate) fn spawn_blocking(
+pub(crate) fn job(
     to_core: mpsc::UnboundedSender<TaskMessage>,
     call: CallInfo,
     request: Bytes,
     job: impl FnOnce(&mut Frame, &AtomicBool) -> Result<(), Status> + Send + 'static,
-) -> CancelFlag {
+) -> (CancelFlag, Job) {
     let (flag, is_cancelled) = CancelFlag::new();
-    tokio::task::spawn_blocking(move || {
+    let work = Box::new(move || {
         let begun = Instant::now();
         let mut frame = Frame::default();
         let result = if is_cancelled.load(Ordering::Relaxed) {
@@ -120,7 +135,7 @@ pub(crate) fn spawn_blocking(
         let worked = WorkerResult { call, request, took: begun.elapsed(), result };
         let _ = to_core.send(TaskMessage::WorkerResult(worked));
     });
-    flag
+    (flag, Job(work))
 }
 
 /// Passes the responses of a streaming call from its task to the core.
@@ -259,6 +274,16 @@ mod tests {
         CallInfo::new(key, &Head::new(Rpc::KvRange), CredentialsId::NONE, Instant::now())
     }
 
+    fn start(
+        to_core: &mpsc::UnboundedSender<TaskMessage>,
+        stream: u32,
+        work: impl FnOnce(&mut Frame, &AtomicBool) -> Result<(), Status> + Send + 'static,
+    ) -> CancelFlag {
+        let (flag, job) = job(to_core.clone(), call(stream), Bytes::new(), work);
+        job.start();
+        flag
+    }
+
     /// Waits for the next result. Returns the call's stream id, and whether the work succeeded.
     async fn outcome(worked: &mut mpsc::UnboundedReceiver<TaskMessage>) -> (u32, bool) {
         match worked.recv().await.expect("an outcome") {
@@ -275,13 +300,12 @@ mod tests {
     ) -> (CancelFlag, oneshot::Receiver<()>, oneshot::Sender<()>) {
         let (begin, has_begun) = oneshot::channel();
         let (end, may_end) = oneshot::channel();
-        let flag =
-            spawn_blocking(to_core.clone(), call(1), Bytes::new(), move |_, is_cancelled| {
-                assert!(!is_cancelled.load(Ordering::Relaxed));
-                begin.send(()).expect("the test waits");
-                may_end.blocking_recv().expect("the test goes on");
-                if is_cancelled.load(Ordering::Relaxed) { Err(cancelled()) } else { Ok(()) }
-            });
+        let flag = start(to_core, 1, move |_, is_cancelled| {
+            assert!(!is_cancelled.load(Ordering::Relaxed));
+            begin.send(()).expect("the test waits");
+            may_end.blocking_recv().expect("the test goes on");
+            if is_cancelled.load(Ordering::Relaxed) { Err(cancelled()) } else { Ok(()) }
+        });
         (flag, has_begun, end)
     }
 
@@ -306,10 +330,8 @@ mod tests {
             let (to_core, mut worked) = mpsc::unbounded_channel();
             let (_first, has_begun, end) = long(&to_core);
             has_begun.await.expect("begun");
-            drop(spawn_blocking(to_core.clone(), call(3), Bytes::new(), |_, _| {
-                panic!("nobody wants it")
-            }));
-            let _last = spawn_blocking(to_core.clone(), call(5), Bytes::new(), |_, _| Ok(()));
+            drop(start(&to_core, 3, |_, _| panic!("nobody wants it")));
+            let _last = start(&to_core, 5, |_, _| Ok(()));
             end.send(()).expect("it waits");
             for expected in [(1, true), (3, false), (5, true)] {
                 assert_eq!(outcome(&mut worked).await, expected);

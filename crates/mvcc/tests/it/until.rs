@@ -7,7 +7,7 @@ use crate::harness::Member;
 
 const KEYS: usize = 10_000;
 /// The number of rows that are read between two checks of the flag.
-const AT_ONCE: usize = 1024;
+const AT_ONCE: usize = 256;
 
 fn member() -> Member {
     let mut member = Member::open(MemDisk::new());
@@ -44,7 +44,11 @@ fn an_uncancelled_range_matches_a_plain_range() {
         let mut rows = Vec::new();
         let until = AtomicBool::new(false);
         let sink = |row: backend::Row<'_>| rows.push(row.to_vec());
-        let result = member.store.reader().range_until(&args, &until, sink).expect("well");
+        let result = member
+            .store
+            .reader()
+            .range_until(&args, || until.load(Ordering::Relaxed), sink)
+            .expect("well");
         assert_eq!((result.expect("wanted"), rows), member.range(&args).expect("well"), "{args:?}");
     }
 }
@@ -56,10 +60,14 @@ fn a_cancelled_range_stops_reading() {
         for after in [0, 1, AT_ONCE, AT_ONCE + 1] {
             let until = AtomicBool::new(after == 0);
             let mut rows = 0;
-            let result = member.store.reader().range_until(&args, &until, |_| {
-                rows += 1;
-                until.store(rows >= after, Ordering::Relaxed);
-            });
+            let result = member.store.reader().range_until(
+                &args,
+                || until.load(Ordering::Relaxed),
+                |_| {
+                    rows += 1;
+                    until.store(rows >= after, Ordering::Relaxed);
+                },
+            );
             assert_eq!(result.expect("well"), None, "{args:?}");
             let is_sorted =
                 args.sort_target != SortTarget::Key || args.sort_order == SortOrder::Descend;
@@ -81,7 +89,29 @@ fn a_cancelled_range_stops_counting_keys() {
     let args = RangeArgs { key: b"k", range_end: b"l", count_only: true, ..RangeArgs::default() };
     for (is_over, expected) in [(true, None), (false, i64::try_from(KEYS).ok())] {
         let until = AtomicBool::new(is_over);
-        let result = member.store.reader().range_until(&args, &until, |_| ()).expect("well");
+        let result = member
+            .store
+            .reader()
+            .range_until(&args, || until.load(Ordering::Relaxed), |_| ())
+            .expect("well");
         assert_eq!(result.map(|result| result.count), expected);
+    }
+}
+
+#[test]
+fn a_range_is_short_if_it_counts_few_keys_and_reads_few_rows() {
+    let reader = member().store.reader();
+    let to = |range_end| RangeArgs { key: b"k00000", range_end, ..RangeArgs::default() };
+    for (args, is_short) in [
+        (to(b""), true),
+        (to(b"k00100"), true),
+        (to(b"k00500"), false),
+        (RangeArgs { limit: 1, ..to(b"k00500") }, true),
+        (RangeArgs { count_only: true, ..to(b"k00500") }, true),
+        (RangeArgs { limit: 1, sort_target: SortTarget::Value, ..to(b"k00500") }, false),
+        (RangeArgs { limit: 1, ..to(b"l") }, false),
+        (RangeArgs { count_only: true, ..to(b"l") }, false),
+    ] {
+        assert_eq!(reader.is_short(&args), is_short, "{args:?}");
     }
 }

@@ -13,7 +13,7 @@ mod requests;
 mod responses;
 mod watch_streams;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
 use bytes::Buf as _;
@@ -25,6 +25,7 @@ use super::page_streams::PageStreams;
 use crate::call::ConnectionKey;
 use crate::core_state::{ConnectionCredentials, CoreState};
 use crate::keepalive::Keepalive;
+use crate::task::Job;
 use crate::transport::Remote;
 use call::Call;
 pub use events::FIELDS_TARGET;
@@ -61,6 +62,10 @@ pub(crate) struct Http2 {
     blocked_watch_streams: Vec<StreamId>,
     /// The streams of requests that wait until the client has read enough of the earlier responses, oldest first.
     queued_requests: VecDeque<StreamId>,
+    /// Jobs that wait for room for their responses, or for the end of other jobs.
+    queued_jobs: BTreeMap<StreamId, Job>,
+    /// The streams whose jobs were started. Some may have ended since.
+    running_jobs: Vec<StreamId>,
     /// The stream of a response that exceeds the limit for all responses by itself. It does not count against that
     /// limit, so that small calls need not wait for its end.
     oversized_response: Option<StreamId>,
@@ -124,6 +129,8 @@ impl Http2 {
             ready_watch_streams: Vec::new(),
             blocked_watch_streams: Vec::new(),
             queued_requests: VecDeque::new(),
+            queued_jobs: BTreeMap::new(),
+            running_jobs: Vec::new(),
             oversized_response: None,
             borrowed_responses: Vec::new(),
             is_read_paused: false,
@@ -159,6 +166,9 @@ impl Http2 {
         self.handle_events(&[], core);
         if !self.queued_requests.is_empty() {
             self.resume_queued_requests(core);
+        }
+        if !self.queued_jobs.is_empty() {
+            self.start_queued_jobs(core);
         }
         if !self.ready_watch_streams.is_empty() {
             self.continue_watch_streams(core);

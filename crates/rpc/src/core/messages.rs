@@ -191,7 +191,7 @@ impl EventLoop {
         let result = result.and_then(|frame| {
             self.core.frame = frame;
             if call.rpc == Rpc::KvRange {
-                self.core.users.check_unchanged(call.credentials)?;
+                service::kv::check_permission_again(&mut self.core, &call, &request)?;
             }
             Ok(())
         });

@@ -8,6 +8,7 @@ use api::internal::OpRef;
 use api::{Code, Error, Status};
 use bytes::Bytes;
 use pb::alarm_request::AlarmAction;
+use platform::Yielder;
 use prost::Message as _;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
@@ -238,7 +239,7 @@ impl SnapshotCursor {
     }
 
     fn read(&mut self) -> Result<()> {
-        let size = self.tx.size();
+        let (size, yielder) = (self.tx.size(), Yielder::default());
         while self.blobs.len() < BLOBS_AHEAD && self.offset < size {
             let mut blob = vec![0; BLOB_BYTES];
             let read = self
@@ -250,6 +251,7 @@ impl SnapshotCursor {
             }
             blob.truncate(read);
             self.sha.update(&blob);
+            yielder.yield_if_due();
             self.offset += read as u64;
             self.blobs.push((blob.into(), size.saturating_sub(self.offset)));
         }

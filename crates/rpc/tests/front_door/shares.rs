@@ -211,3 +211,35 @@ async fn compact(client: &Client, revision: i64) {
     let compact = pb::CompactionRequest { revision, physical: true };
     assert_eq!(client.call("/etcdserverpb.KV/Compact", &compact).await.error(), "0 ");
 }
+
+/// Worker threads read these lists. Each response has the revision at which it was read.
+#[tokio::test]
+async fn long_lists_are_read_only_as_fast_as_their_client_takes_them() {
+    let member = Member::with_limits(limits());
+    let (lister, writer) =
+        (Client::connect(member.address).await, Client::connect(member.address).await);
+    for row in 0..200 {
+        let value = vec![b'x'; 20_000].into();
+        let put = pb::PutRequest { key: format!("l{row}").into(), value, ..Default::default() };
+        assert_eq!(writer.call(PUT, &put).await.code, 0);
+    }
+    let list = pb::RangeRequest { key: "l".into(), range_end: "m".into(), ..get() };
+    let mut calls = Vec::new();
+    for _ in 0..24 {
+        let mut call = lister.open(RANGE, &[]).await;
+        call.send_bytes(frame(&list), true);
+        calls.push(call);
+    }
+    // Workers take jobs in order, so all lists that were passed to them are begun before these are answered.
+    for _ in 0..2 {
+        assert_eq!(writer.call(RANGE, &list).await.code, 0);
+    }
+    put(&writer, 1).await;
+    let answers: tokio::task::JoinSet<_> = calls.into_iter().map(Call::answer).collect();
+    let responses: Vec<pb::RangeResponse> =
+        answers.join_all().await.iter().map(|it| it.ok()).collect();
+    assert!(responses.iter().all(|response| response.kvs.len() == 200));
+    let is_late =
+        |response: &&pb::RangeResponse| response.header.is_some_and(|it| it.revision == 202);
+    assert!(responses.iter().filter(is_late).count() >= 4);
+}

@@ -18,6 +18,10 @@ const INCOMPLETE_BYTES_MAX: usize = 128 << 20;
 /// queued, so that a client that stops reading cannot exhaust memory.
 pub(super) const RESPONSES_MAX: usize = 32 << 20;
 
+/// The most jobs of one connection on worker threads. Their responses count against [`RESPONSES_MAX`] only when they are
+/// complete, and other connections need workers, too.
+const JOBS_MAX: usize = 4;
+
 /// The stream id under which an incomplete header block is counted as an incomplete request; no stream has it.
 const UNFINISHED_HEAD: StreamId = StreamId(0);
 
@@ -60,6 +64,23 @@ impl Http2 {
                 }
             }
         }
+    }
+
+    /// Starts the oldest jobs as long as there is room for responses.
+    pub(super) fn start_queued_jobs(&mut self, core: &CoreState) {
+        self.running_jobs.retain(|stream| self.calls.contains_key(stream));
+        while self.running_jobs.len() < JOBS_MAX
+            && !self.is_full(core)
+            && let Some((stream, job)) = self.queued_jobs.pop_first()
+        {
+            self.running_jobs.push(stream);
+            job.start();
+        }
+    }
+
+    /// Whether output refers to memory of the database file, and is copied unless it is written in this turn.
+    pub(crate) fn has_borrowed_responses(&self) -> bool {
+        !self.borrowed_responses.is_empty()
     }
 
     /// Returns flow-control window to the client for requests that were handled.

@@ -12,6 +12,7 @@ use crate::call_owner::CallOwner;
 use crate::core_state::{CoreState, PendingRead};
 use crate::grpc::StatusFields;
 use crate::service;
+use crate::task::Job;
 
 /// With more unanswered renewals than this, a LeaseKeepAlive stream gets no more flow-control window.
 const RENEWALS_MAX: usize = 1024;
@@ -111,6 +112,11 @@ impl CallOwner for Http2 {
         self.on_result(stream, result, core);
     }
 
+    fn start_job(&mut self, stream: StreamId, job: Job, core: &CoreState) {
+        self.queued_jobs.insert(stream, job);
+        self.start_queued_jobs(core);
+    }
+
     fn on_watch_responses(
         &mut self,
         stream: StreamId,
@@ -153,6 +159,7 @@ impl Http2 {
                 core.close_watch_stream(watch.hub_stream)
             }
             CallState::Waiting | CallState::Work(_) => {
+                self.queued_jobs.remove(&stream);
                 core.withdraw(call.info.key);
                 core.log_call(&call.info, self.remote);
             }

@@ -1,0 +1,34 @@
+//! Lets long computations share a processor with threads that serve requests.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+/// How long a computation runs before it offers its processor to other threads.
+const RUN_TIME: Duration = Duration::from_micros(100);
+
+/// Offers the processor to waiting threads at short intervals. The scheduler would otherwise let a thread that has just
+/// woken wait for some milliseconds. A lower priority does not prevent that, and a thread with one could be interrupted
+/// for long while it holds a lock.
+#[derive(Debug)]
+pub struct Yielder {
+    next: Cell<Instant>,
+}
+
+impl Default for Yielder {
+    fn default() -> Self {
+        Self { next: Cell::new(Instant::now() + RUN_TIME) }
+    }
+}
+
+impl Yielder {
+    /// Lets waiting threads run if it is time. Call it often, and never with a lock.
+    pub fn yield_if_due(&self) {
+        let begin = Instant::now();
+        if begin >= self.next.get() {
+            std::thread::yield_now();
+            // After a long wait the computation runs longer, so that it keeps a share of a busy machine.
+            let end = Instant::now();
+            self.next.set(end + RUN_TIME.max((end - begin) / 2));
+        }
+    }
+}

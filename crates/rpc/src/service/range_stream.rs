@@ -1,0 +1,236 @@
+//! `RangeStream` of `etcdserverpb.KV`.
+
+use api::Error;
+use api::error::transport;
+use api::etcdserverpb::ResponseHeader;
+use api::request::RangeRequestRef;
+use api::response::{RangeResponseRef, RangeStreamResponseRef};
+use bytes::Bytes;
+use mvcc::{RangeArgs, RangeResult, Reader, SortOrder, SortTarget};
+use platform::Yielder;
+use tokio::sync::oneshot;
+
+use super::kv::{check_range, undecodable};
+use super::{Result, refuse_learner, store_error};
+use crate::call::{CallInfo, CallKey, CallStream, Next, StreamProgress};
+use crate::core_state::{CoreState, CredentialsId, ReadOp};
+use crate::message::Frame;
+use crate::task::TaskMessage;
+use crate::trace::operation;
+
+/// The state of a `RangeStream`. Its chunks all have the same revision, and are sent as fast as the client reads.
+#[derive(Debug)]
+pub(crate) struct RangeStream {
+    credentials: CredentialsId,
+    cursor: Cursor,
+    /// The chunk that a worker thread is reading.
+    pending: Option<oneshot::Receiver<Result<Chunk>>>,
+}
+
+/// A response, and the position after it unless it is the last one.
+#[derive(Debug)]
+struct Chunk {
+    frame: Frame,
+    next: Option<Cursor>,
+}
+
+/// The part of the range that is not sent yet.
+#[derive(Clone, Debug)]
+struct Cursor {
+    key: Vec<u8>,
+    range_end: Vec<u8>,
+    /// The revision to read; 0 until the first chunk is read, unless the client has named one.
+    revision: i64,
+    keys_only: bool,
+    count_only: bool,
+    /// The field by which each chunk is sorted.
+    sort_target: SortTarget,
+    /// The number of rows that may still be sent.
+    left: usize,
+    chunk_rows: usize,
+    /// The number of rows that were sent.
+    count: usize,
+    /// The store's current revision when the first chunk was read.
+    header_revision: Option<i64>,
+}
+
+/// The number of rows in the first chunk.
+const CHUNK_ROWS: usize = 10;
+/// After this many rows, other threads get a chance to run.
+const YIELD_ROWS: usize = 200;
+
+/// `RangeStream`: sorting, except by key in ascending order, and filters by revision are refused.
+pub(crate) fn begin(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let range = RangeRequestRef::decode(request).map_err(undecodable)?;
+    refuse_learner(core)?;
+    check_range(&range)?;
+    // A sort target without an order is accepted, and sorts each chunk by itself.
+    let is_sorted = range.sort_order == SortOrder::Descend as i32
+        || (range.sort_order == SortOrder::Ascend as i32
+            && range.sort_target != SortTarget::Key as i32);
+    if is_sorted {
+        return Err(Error::RangeStreamSort.into());
+    }
+    let filters = [
+        range.min_mod_revision,
+        range.max_mod_revision,
+        range.min_create_revision,
+        range.max_create_revision,
+    ];
+    if filters != [0; 4] {
+        return Err(Error::RangeStreamFilter.into());
+    }
+    core.traces.begin(call.key, || operation::range_stream(&range));
+    if range.serializable {
+        return serve(core, call, request);
+    }
+    Ok(core.read_request(call, request, ReadOp::RangeStream))
+}
+
+/// Begins to send the response of a `RangeStream`, once the state is fresh enough.
+pub(crate) fn serve(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let range = RangeRequestRef::decode(request).map_err(undecodable)?;
+    core.users.check_range(call.credentials, range.key, range.range_end)?;
+    let cursor = Cursor {
+        key: range.key.to_vec(),
+        range_end: range.range_end.to_vec(),
+        revision: range.revision,
+        keys_only: range.keys_only,
+        count_only: range.count_only,
+        sort_target: SortTarget::try_from(range.sort_target).unwrap_or_default(),
+        left: usize::try_from(range.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX),
+        chunk_rows: CHUNK_ROWS,
+        count: 0,
+        header_revision: None,
+    };
+    let stream = RangeStream { credentials: call.credentials, cursor, pending: None };
+    Ok(Next::Stream(CallStream::Range(Box::new(stream))))
+}
+
+impl RangeStream {
+    /// Writes the next message into the core's frame, or lets a worker thread read it.
+    pub(crate) fn advance(
+        &mut self,
+        core: &mut CoreState,
+        call: CallKey,
+    ) -> Result<StreamProgress> {
+        // The user may have lost the permission since the stream began.
+        core.users.check_range(self.credentials, &self.cursor.key, &self.cursor.range_end)?;
+        let chunk = match &mut self.pending {
+            Some(pending) => pending.try_recv().ok(),
+            None => self.begin_chunk(core, call),
+        };
+        let Some(Chunk { frame, next }) = chunk.transpose()? else {
+            return Ok(StreamProgress::Idle);
+        };
+        core.users.check_unchanged(self.credentials)?;
+        (core.frame, self.pending) = (frame, None);
+        let Some(next) = next else { return Ok(StreamProgress::LastMessage) };
+        self.cursor = next;
+        Ok(StreamProgress::Message)
+    }
+
+    /// Returns the next chunk if it can be read at once.
+    fn begin_chunk(&mut self, core: &CoreState, call: CallKey) -> Option<Result<Chunk>> {
+        core.link.metrics.mvcc_range_total.inc();
+        let (cursor, reader) = (self.cursor.clone(), core.link.reader.clone());
+        let (header, chunk_bytes) = (core.header(0), core.link.limits.max_request_bytes);
+        if reader.is_short(&cursor.args()) {
+            return Some(cursor.read(&reader, header, chunk_bytes));
+        }
+        let (done, pending) = oneshot::channel();
+        self.pending = Some(pending);
+        let to_core = core.local.clone();
+        tokio::task::spawn_blocking(move || {
+            if !done.is_closed() && done.send(cursor.read(&reader, header, chunk_bytes)).is_ok() {
+                let _ = to_core.send(TaskMessage::StreamReady(call));
+            }
+        });
+        None
+    }
+}
+
+impl Cursor {
+    /// The range of the next chunk.
+    fn args(&self) -> RangeArgs<'_> {
+        RangeArgs {
+            key: &self.key,
+            range_end: &self.range_end,
+            limit: i64::try_from(self.chunk_rows.min(self.left)).unwrap_or(i64::MAX),
+            revision: self.revision,
+            keys_only: self.keys_only,
+            // DIFF(etcd): in etcd, the next chunk begins after the row that is last by the sort order, so that rows
+            // are left out or sent twice.
+            sort_target: self.sort_target,
+            ..RangeArgs::default()
+        }
+    }
+
+    /// Reads the next chunk. Later chunks approach the size `chunk_bytes`.
+    fn read(
+        mut self,
+        reader: &Reader,
+        header: ResponseHeader,
+        chunk_bytes: usize,
+    ) -> Result<Chunk> {
+        if self.count_only {
+            let RangeResult { revision, count, .. } = self.count_rest(reader)?;
+            let header = Some(ResponseHeader { revision, ..header });
+            return Chunk::new(RangeResponseRef { header, count, ..Default::default() }, None);
+        }
+        let (mut rows, yielder) = (Vec::new(), Yielder::default());
+        let chunk = reader
+            .range_chunk(&self.args(), |row| {
+                rows.push(row.to_owned());
+                if rows.len() % YIELD_ROWS == 0 {
+                    yielder.yield_if_due();
+                }
+            })
+            .map_err(|error| store_error(&error))?;
+        let revision = *self.header_revision.get_or_insert(chunk.revision);
+        if self.revision <= 0 {
+            self.revision = revision;
+        }
+        self.count += chunk.rows;
+        self.left -= chunk.rows.min(self.left);
+        self.adapt(rows.iter().map(Bytes::len).sum(), chunk_bytes);
+        let more = chunk.next.is_some();
+        self.key = chunk.next.unwrap_or_default();
+        let response = RangeResponseRef { kvs: &rows, ..RangeResponseRef::default() };
+        if more && self.left > 0 {
+            return Chunk::new(response, Some(self));
+        }
+        let rest = if more { self.count_rest(reader)?.count } else { 0 };
+        let count = i64::try_from(self.count).unwrap_or(i64::MAX) + rest;
+        let header = Some(ResponseHeader { revision, ..header });
+        Chunk::new(RangeResponseRef { header, more, count, ..response }, None)
+    }
+
+    /// Counts the keys from `key` to the end of the range.
+    fn count_rest(&self, reader: &Reader) -> Result<RangeResult> {
+        let args = RangeArgs { count_only: true, ..self.args() };
+        reader.range(&args, |_| ()).map_err(|error| store_error(&error))
+    }
+
+    /// Doubles the size of the next chunk if the last one was small, and halves it if the last one was large.
+    fn adapt(&mut self, last_bytes: usize, chunk_bytes: usize) {
+        if last_bytes < chunk_bytes / 2 {
+            self.chunk_rows = self.chunk_rows.saturating_mul(2);
+        } else if last_bytes > chunk_bytes.saturating_mul(2) {
+            self.chunk_rows = (self.chunk_rows / 2).max(1);
+        }
+    }
+}
+
+impl Chunk {
+    fn new(range_response: RangeResponseRef<'_>, next: Option<Cursor>) -> Result<Self> {
+        let mut frame = Frame::default();
+        frame.set(&RangeStreamResponseRef { range_response }).map_err(|error| {
+            transport::streaming_message_larger_than_max(
+                error.len as u64,
+                api::frame::MESSAGE_BYTES_MAX as u64,
+            )
+        })?;
+        Ok(Self { frame, next })
+    }
+}
