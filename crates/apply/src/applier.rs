@@ -15,11 +15,12 @@ use mvcc::watch::WantPrev;
 use mvcc::{CompactionProgress, Reader, Store};
 use raft::{EntryId, Snapshot, SnapshotMetadata};
 
+use crate::auto_defrag::AutoDefrag;
 use crate::commit::Commits;
 use crate::compactor::Compactor;
 use crate::entries::Observer;
 use crate::message::{Compacted, Input, Output, SnapshotView};
-use crate::{AutoCompaction, Stats};
+use crate::{AutoCompaction, DefragRatio, Stats};
 
 pub use restore::RestoreError;
 
@@ -44,12 +45,14 @@ pub struct Options {
     pub lease_checkpoint: bool,
     /// Whether the replicated remaining time is also stored on disk.
     pub lease_checkpoint_persist: bool,
-    /// The number of rows read in one step of a compaction.
+    /// The number of rows read in one batch of a compaction.
     pub compaction_batch_limit: usize,
-    /// The pause between two steps of a compaction.
+    /// The time from one batch of a compaction to the next.
     pub compaction_sleep_interval: Duration,
     /// The automatic compaction; `None` if it is off.
     pub auto_compaction: Option<AutoCompaction>,
+    /// The share of free space at which the database is defragmented automatically.
+    pub auto_defrag_ratio: DefragRatio,
     /// The member's name and client URLs, which it publishes to the cluster once there is a leader.
     pub attributes: cluster::Attributes,
     /// The version that a new cluster gets.
@@ -74,6 +77,7 @@ impl Default for Options {
             compaction_batch_limit: 1000,
             compaction_sleep_interval: Duration::from_millis(10),
             auto_compaction: None,
+            auto_defrag_ratio: DefragRatio::default(),
             attributes: cluster::Attributes::default(),
             cluster_version: cluster::Version::new(3, 7, 0),
             first_request_id: 1 << 40,
@@ -96,13 +100,16 @@ pub struct Applier {
     pub(crate) commits: Commits,
     pub(crate) stats: Stats,
     compactor: Compactor,
+    auto_defrag: AutoDefrag,
     pub(crate) conf_state: raft::ConfState,
     /// The last applied entry.
     pub(crate) applied: EntryId,
     snapshot_index: u64,
     /// The size of the entries that this process has applied since its last snapshot.
     pub(crate) bytes_since_snapshot: usize,
-    compaction_at: Duration,
+    /// When a compaction has done its last step, and when it may begin its next batch.
+    compaction_stepped_at: Duration,
+    compaction_batch_at: Duration,
     /// The term in which this member is the leader; `None` if it is not.
     pub(crate) leads: Option<u64>,
     has_leader: bool,
@@ -116,8 +123,10 @@ pub struct Applier {
     is_snapshot_forced: bool,
 }
 
-/// The number of compaction steps done at once while a defragmentation waits for the compaction: some milliseconds of work.
-const COMPACTION_STEPS_AWAITED: usize = 16;
+/// The time from one step of a compaction to the next within a batch. Entries are applied in between.
+const STEP_INTERVAL: Duration = Duration::from_millis(1);
+/// The same while a defragmentation waits for the compaction. Then there is no pause between batches either.
+const AWAITED_STEP_INTERVAL: Duration = Duration::from_micros(200);
 
 impl Applier {
     /// A handle for reading keys from any thread.
@@ -203,6 +212,7 @@ impl Applier {
             }
             Input::Defragmented(result) => {
                 let result = result.map(|done| self.backend.handle_committed(done));
+                self.auto_defrag.handle_finished(now, result.is_ok());
                 self.commits.handle_defragmented(result, out);
             }
             Input::LeaderChanged { term, leader } => {
@@ -220,8 +230,8 @@ impl Applier {
     }
 
     /// Does what is due: revokes expired leases, checkpoints leases, continues compactions, and
-    /// commits a batch that is old enough. Call it about every 10 ms while [`Applier::is_busy`],
-    /// otherwise every 100 ms.
+    /// commits a batch that is old enough. Call it at [`Applier::next_tick`], and at least
+    /// every 100 ms.
     pub fn tick(&mut self, now: Duration, out: &mut Output) {
         if self.installing.is_some() {
             return;
@@ -231,22 +241,42 @@ impl Applier {
             self.expire_leases(now, out);
             self.propose_compaction(now, out);
         }
-        if now >= self.compaction_at || self.commits.is_compaction_awaited() {
-            self.compaction_at = now + self.options.compaction_sleep_interval;
-            let index_steps = self.store.index_steps();
-            let mut has_worked = self.step_compaction(out);
-            // A client waits for a defragmentation that waits for this compaction, so the pauses between steps are left out.
-            // The number of steps is limited, because no entries are applied meanwhile.
-            for _ in 1..COMPACTION_STEPS_AWAITED {
-                if !self.commits.is_compaction_awaited() {
-                    break;
-                }
-                has_worked |= self.step_compaction(out);
+        let is_due = now >= self.next_compaction_step() || self.commits.is_compaction_awaited();
+        if is_due && !self.backend.is_behind_compaction() {
+            if !self.store.is_within_compaction_batch() {
+                self.compaction_batch_at = now + self.options.compaction_sleep_interval;
             }
+            let index_steps = self.store.index_steps();
+            let has_worked = self.step_compaction(out);
+            self.compaction_stepped_at = now;
             self.stats.index_prunes += u64::from(self.store.index_steps() > index_steps);
             self.stats.compaction_steps += u64::from(has_worked);
         }
+        let backend = &self.backend;
+        if !self.is_busy() && self.auto_defrag.is_due(now, backend.size(), backend.size_in_use()) {
+            self.commits.defragment_automatically();
+        }
         self.settle(now, out);
+    }
+
+    /// When the next small step of a compaction or of the expiry of leases is due.
+    #[must_use]
+    pub fn next_tick(&self) -> Option<Duration> {
+        let may_compact = self.is_busy() && !self.backend.is_behind_compaction();
+        let compaction = may_compact.then(|| self.next_compaction_step());
+        let steps = compaction.into_iter().chain(self.lessor.next_revocation());
+        steps.min().filter(|_| self.installing.is_none())
+    }
+
+    fn next_compaction_step(&self) -> Duration {
+        if self.commits.is_compaction_awaited() {
+            self.compaction_stepped_at + AWAITED_STEP_INTERVAL
+        } else if self.store.is_within_compaction_batch() {
+            self.compaction_stepped_at
+                + STEP_INTERVAL.min(self.options.compaction_sleep_interval / 8)
+        } else {
+            self.compaction_batch_at
+        }
     }
 
     /// Whether a compaction is running.
@@ -255,7 +285,7 @@ impl Applier {
         self.commits.is_compacting()
     }
 
-    /// Whether the backend file is being rewritten.
+    /// Whether the backend file is being rewritten for a client.
     #[must_use]
     pub fn is_defragmenting(&self) -> bool {
         self.commits.is_defragmenting()

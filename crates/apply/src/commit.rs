@@ -83,6 +83,10 @@ impl Commits {
         self.defragments.ask(token, self.is_compacting().then_some(compact_revision));
     }
 
+    pub(crate) fn defragment_automatically(&mut self) {
+        self.defragments.ask_automatically();
+    }
+
     /// Whether a compaction should leave out its pauses because a defragmentation waits for it.
     pub(crate) fn is_compaction_awaited(&self) -> bool {
         self.defragments.await_compaction()
@@ -189,7 +193,7 @@ impl Commits {
     }
 
     pub(crate) fn is_defragmenting(&self) -> bool {
-        self.defragments.is_running()
+        self.defragments.is_running_for_client()
     }
 
     /// Requests a rewrite of the file if a defragmentation is ready for it.

@@ -8,7 +8,8 @@
 /// The requests that are not answered yet.
 #[derive(Debug, Default)]
 pub(crate) struct Defragments {
-    requests: Vec<(u64, Stage)>,
+    /// The token of each request; an automatic defragmentation has no token.
+    requests: Vec<(Option<u64>, Stage)>,
 }
 
 /// The progress of a request.
@@ -28,7 +29,14 @@ impl Defragments {
     /// Adds a request. `compaction` is the latest requested compact revision, if a compaction may
     /// be running.
     pub(crate) fn ask(&mut self, token: u64, compaction: Option<i64>) {
-        self.requests.push((token, compaction.map_or(Stage::Open, Stage::Compacting)));
+        self.requests.push((Some(token), compaction.map_or(Stage::Open, Stage::Compacting)));
+    }
+
+    /// Adds a request of the member itself, unless another request is open.
+    pub(crate) fn ask_automatically(&mut self) {
+        if self.requests.is_empty() {
+            self.requests.push((None, Stage::Open));
+        }
     }
 
     /// Whether a request waits for a compaction, which then should not pause.
@@ -41,9 +49,9 @@ impl Defragments {
         self.is_any(Stage::Open)
     }
 
-    /// Whether the file is being rewritten.
-    pub(crate) fn is_running(&self) -> bool {
-        self.is_any(Stage::Running)
+    /// Whether the file is being rewritten for a client.
+    pub(crate) fn is_running_for_client(&self) -> bool {
+        self.requests.iter().any(|request| matches!(request, (Some(_), Stage::Running)))
     }
 
     /// Handles that the compactions up to `revision` have removed their last row; `None` means all compactions.
@@ -65,7 +73,7 @@ impl Defragments {
     /// Whether to rewrite the file now. All ready requests share one rewrite. A request that becomes ready during a rewrite
     /// needs another one, because the current one may have read the file before the last deletions.
     pub(crate) fn begin(&mut self) -> bool {
-        let begins = self.is_any(Stage::Ready) && !self.is_running();
+        let begins = self.is_any(Stage::Ready) && !self.is_any(Stage::Running);
         if begins {
             self.promote(Stage::Ready, Stage::Running);
         }
@@ -74,7 +82,9 @@ impl Defragments {
 
     /// Handles the end of the rewrite. Returns the requests to answer.
     pub(crate) fn take_finished(&mut self) -> impl Iterator<Item = u64> {
-        self.requests.extract_if(.., |(_, stage)| *stage == Stage::Running).map(|(token, _)| token)
+        self.requests
+            .extract_if(.., |(_, stage)| *stage == Stage::Running)
+            .filter_map(|(token, _)| token)
     }
 
     fn is_any(&self, stage: Stage) -> bool {

@@ -13,6 +13,7 @@
 //! failed disk stops the process.
 
 mod applier;
+mod auto_defrag;
 mod commit;
 mod compactor;
 mod defragment;
@@ -28,6 +29,7 @@ mod stats;
 mod txn;
 
 pub use applier::{Applier, Options, RestoreError};
+pub use auto_defrag::DefragRatio;
 pub use compactor::AutoCompaction;
 pub use entries::Observer;
 pub use execute::op_name;

@@ -215,3 +215,17 @@ fn a_steady_load_does_not_block_defragmentation() {
     }
     assert_eq!(member.answers, [1]);
 }
+
+#[test]
+fn a_compaction_does_not_outrun_a_slow_disk() {
+    let mut member = Member::new();
+    member.put(12_000);
+    member.settle();
+    member.compact(12_001);
+    member.defragment(1);
+    (0..1500).for_each(|_| member.tick());
+    assert!(member.applier.backend().pending() <= 10_010);
+    assert_eq!(member.applier.next_tick(), None);
+    (0..3).for_each(|_| member.settle());
+    assert_eq!(member.rewritten, [1]);
+}

@@ -32,7 +32,7 @@ use crate::threads::{Shared, start_thread};
 /// removal is committed; if only one is left, that one can't find out otherwise.
 const REMOVAL_DELAY: Duration = Duration::from_secs(1);
 
-/// The time between two ticks of the applier, except while a compaction is under way.
+/// The longest time between two ticks of the applier.
 const TICK_IDLE: Duration = Duration::from_millis(50);
 
 /// Where the thread sends its results, besides consensus and the front door.
@@ -58,7 +58,6 @@ pub(crate) fn start(
     let thread = ApplyThread {
         applier,
         clock: shared.clock,
-        busy_tick: shared.config.compaction_sleep_interval,
         warning_duration: shared.config.warning_apply_duration,
         inputs,
         consensus: ConsensusOutbox::new(shared.consensus.clone()),
@@ -75,8 +74,6 @@ pub(crate) fn start(
 struct ApplyThread<C> {
     applier: Applier,
     clock: C,
-    /// The time between two ticks while a compaction is under way.
-    busy_tick: Duration,
     /// An entry that takes longer to apply is logged.
     warning_duration: Duration,
     inputs: Receiver<Input>,
@@ -94,11 +91,9 @@ impl<C: Clock> ApplyThread<C> {
     fn run(mut self) {
         let mut out = Output::default();
         let mut next_tick = self.clock.monotonic();
-        let mut last_tick = next_tick;
-        // A long pause between the steps of a compaction must not delay leases and batches.
-        let busy_tick = self.busy_tick.min(TICK_IDLE);
         let mut is_stopping = false;
         while !is_stopping {
+            next_tick = self.applier.next_tick().map_or(next_tick, |at| at.min(next_tick));
             let mut wait = next_tick.saturating_sub(self.clock.monotonic());
             if !self.consensus.is_empty() || !self.unsent_events.is_empty() {
                 wait = wait.min(Duration::from_millis(1));
@@ -115,20 +110,17 @@ impl<C: Clock> ApplyThread<C> {
                 is_stopping |= self.handle(input, &mut out);
                 taken += 1;
             }
+            // Replies don't wait for the work of a tick.
+            self.dispatch(&mut out);
             let now = self.clock.monotonic();
-            let is_compacting = self.applier.is_busy();
-            if is_compacting {
-                // A compaction that has just begun need not wait until the idle interval is over.
-                next_tick = next_tick.min(last_tick + busy_tick);
-            }
             if now >= next_tick {
-                last_tick = now;
+                let is_compacting = self.applier.is_busy();
                 self.applier.tick(now, &mut out);
                 let took = self.clock.monotonic() - now;
                 self.publisher.on_tick(&self.applier, is_compacting, now, took);
-                next_tick = now + if self.applier.is_busy() { busy_tick } else { TICK_IDLE };
+                self.dispatch(&mut out);
+                next_tick = now + TICK_IDLE;
             }
-            self.dispatch(&mut out);
         }
         close(&mut self.applier, &self.inputs, &self.outputs.commit, &self.clock, &mut out);
         info!("applied-index" = self.applier.applied_index(), "stopped applying");
@@ -168,7 +160,11 @@ impl<C: Clock> ApplyThread<C> {
             let _ = self.outputs.commit.send(CommitInput::Install(snapshot));
         }
         if std::mem::take(&mut out.defragment) {
-            self.publisher.state.defragmenting.store(true, Ordering::Relaxed);
+            // An automatic one does not count: all members would report NOT_SERVING at the same time.
+            self.publisher
+                .state
+                .defragmenting
+                .store(self.applier.is_defragmenting(), Ordering::Relaxed);
             let _ = self.outputs.commit.send(CommitInput::Defragment);
         }
     }

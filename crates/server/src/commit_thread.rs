@@ -1,7 +1,7 @@
-//! The commit thread: writes frozen batches to the backend's file.
+//! The commit thread: writes frozen batches to the backend's file, and defragments it between them.
 
 use std::sync::Arc;
-use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -11,13 +11,14 @@ use rpc::Metrics;
 use tracing::{error, info};
 use wal::snap::Snapshotter;
 
-use crate::defrag;
+use crate::defrag::{CommitTimes, Defragmentation};
 use crate::error::StartError;
 use crate::failpoint::reach;
 use crate::fatal::fatal;
 use crate::heal::DamageExit;
 use crate::memory_lock::MemoryLock;
 use crate::metered_disk::{Meter, MeteredDisk};
+use crate::reclaim_thread::{OldFile, Reclaimer};
 use crate::threads::{Shared, start_thread};
 
 /// What the thread is asked to do, in order. There is at most one batch at a time, because the backend freezes the next
@@ -26,7 +27,7 @@ use crate::threads::{Shared, start_thread};
 pub(crate) enum CommitInput {
     /// Write a batch.
     Commit(Batch),
-    /// Defragment the file.
+    /// Begin to defragment the file. Later inputs are handled between the steps.
     Defragment,
     /// Replace the file by the database that came with a snapshot.
     Install(raft::Snapshot),
@@ -48,6 +49,9 @@ pub(crate) fn start<D: Disk>(
         snapshotter,
         memory_lock,
         on_damage: DamageExit::new(shared.config),
+        defragmentation: None,
+        commit_times: None,
+        reclaimer: shared.reclaimer.clone(),
         meter: disk.layer().meter(),
         clock: shared.clock,
         inputs,
@@ -64,6 +68,10 @@ struct CommitThread<D: Disk, C> {
     snapshotter: Snapshotter<D>,
     memory_lock: Option<MemoryLock>,
     on_damage: DamageExit,
+    /// The defragmentation under way, and the file that it replaces.
+    defragmentation: Option<(Defragmentation, Option<OldFile>)>,
+    commit_times: Option<CommitTimes>,
+    reclaimer: Reclaimer,
     meter: Meter,
     clock: C,
     inputs: Receiver<CommitInput>,
@@ -73,22 +81,51 @@ struct CommitThread<D: Disk, C> {
 
 impl<D: Disk, C: Clock> CommitThread<D, C> {
     fn run(mut self) {
-        while let Ok(input) = self.inputs.recv() {
-            let begin = self.clock.monotonic();
-            let is_new_file = !matches!(input, CommitInput::Commit(_));
-            let done = match input {
-                CommitInput::Commit(batch) => apply::Input::Committed(self.commit(batch, begin)),
-                CommitInput::Install(snapshot) => {
-                    apply::Input::Installed(self.install(&snapshot.metadata))
-                }
-                CommitInput::Defragment => apply::Input::Defragmented(self.defragment(begin)),
-            };
-            if let Some(lock) = &mut self.memory_lock {
-                lock.update(self.committer.view().size(), is_new_file);
+        loop {
+            let wait =
+                self.defragmentation.as_ref().map_or(Duration::MAX, |(defragmentation, _)| {
+                    defragmentation.step_at.saturating_sub(self.clock.monotonic())
+                });
+            match self.inputs.recv_timeout(wait) {
+                Ok(input) => self.handle(input),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
             }
-            // Apply may have ended without waiting for a defragmentation.
-            let _ = self.apply.send(done);
+            self.continue_defragmentation();
         }
+    }
+
+    fn handle(&mut self, input: CommitInput) {
+        let begin = self.clock.monotonic();
+        match input {
+            CommitInput::Commit(batch) => {
+                let done = self.commit(batch, begin);
+                self.report(apply::Input::Committed(done));
+            }
+            CommitInput::Install(snapshot) => {
+                let backend = self.install(&snapshot.metadata);
+                if let Some((_, old_file)) = &mut self.defragmentation {
+                    *old_file = OldFile::open(self.committer.view().path());
+                }
+                self.report(apply::Input::Installed(backend));
+            }
+            CommitInput::Defragment => {
+                self.metrics.disk_defrag_inflight.set(1);
+                reach!(defragBeforeCopy);
+                let view = self.committer.view();
+                self.defragmentation =
+                    Some((Defragmentation::begin(&view, begin), OldFile::open(view.path())));
+            }
+        }
+    }
+
+    fn report(&mut self, done: apply::Input) {
+        if let Some(lock) = &mut self.memory_lock {
+            let is_new_file = !matches!(done, apply::Input::Committed(_));
+            lock.update(self.committer.view().size(), is_new_file);
+        }
+        // Apply may have ended without waiting for a defragmentation.
+        let _ = self.apply.send(done);
     }
 
     fn commit(&mut self, batch: Batch, begin: Duration) -> Committed {
@@ -110,7 +147,9 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         reach!(afterCommit);
         #[cfg(feature = "failpoints")]
         compaction.after_commit();
-        self.measure(self.clock.monotonic() - begin, merged - rows_set);
+        let end = self.clock.monotonic();
+        self.measure(end - begin, merged - rows_set);
+        self.commit_times = Some(CommitTimes::after(self.commit_times, begin, end));
         // etcd opens its next transaction here. This thread does so with the next batch, and has nothing to do between
         // the points.
         reach!(beforeStartDBTxn, afterStartDBTxn);
@@ -155,22 +194,26 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         }
     }
 
-    fn defragment(&mut self, begin: Duration) -> Result<Committed, String> {
-        self.metrics.disk_defrag_inflight.set(1);
-        reach!(defragBeforeCopy);
-        let result = defrag::run(&mut self.committer, &self.clock);
-        self.metrics.disk_defrag_inflight.set(0);
+    /// Does the next step of a defragmentation if it is due.
+    fn continue_defragmentation(&mut self) {
+        let due = self.defragmentation.take_if(|(it, _)| it.step_at <= self.clock.monotonic());
+        let Some((mut defragmentation, old_file)) = due else { return };
+        let old_view = self.committer.view();
+        let step = defragmentation.step(&mut self.committer, self.commit_times, &self.clock);
         self.meter.take();
-        match result {
-            Ok(done) => {
-                let took = self.clock.monotonic() - begin;
+        let Some(result) = step.transpose() else {
+            self.defragmentation = Some((defragmentation, old_file));
+            return;
+        };
+        self.metrics.disk_defrag_inflight.set(0);
+        match &result {
+            Ok(_) => {
+                let took = self.clock.monotonic() - defragmentation.begun;
                 self.metrics.disk_backend_defrag_duration_seconds.observe(took.as_secs_f64());
-                Ok(done)
+                self.reclaimer.reclaim_database(old_file, old_view);
             }
-            Err(err) => {
-                error!(error = %err, "failed to defragment");
-                Err(err.to_string())
-            }
+            Err(err) => error!(error = %err, "failed to defragment"),
         }
+        self.report(apply::Input::Defragmented(result.map_err(|err| err.to_string())));
     }
 }

@@ -5,7 +5,7 @@ mod validate;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use apply::AutoCompaction;
+use apply::{AutoCompaction, DefragRatio};
 use cluster::Url;
 use transport::TlsFiles;
 
@@ -107,6 +107,8 @@ pub struct Config {
     pub quota_backend_bytes: i64,
     /// Defragment the backend's file at the start if that frees this many bytes; 0 means never.
     pub bootstrap_defrag_threshold_bytes: u64,
+    /// Defragment the backend's file whenever this share of it is free; the default is never.
+    pub auto_defrag_ratio: DefragRatio,
     /// The longest time that a write waits in memory before it is committed to the backend's file.
     pub backend_batch_interval: Duration,
     /// The most operations that wait in memory before they are committed to the backend's file.
@@ -205,6 +207,7 @@ impl Default for Config {
             bcrypt_cost: 10,
             quota_backend_bytes: 0,
             bootstrap_defrag_threshold_bytes: 0,
+            auto_defrag_ratio: DefragRatio::default(),
             backend_batch_interval: Duration::from_millis(100),
             backend_batch_limit: 10_000,
             memory_mlock: false,

@@ -1,45 +1,121 @@
-//! Defragments the backend's file: at a client's request, and at the start if that frees enough space.
+//! Defragments the backend's file: in steps between the commits, and at the start if that frees enough space.
 
-use backend::{Backend, Committed, Committer};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use backend::{Backend, Committed, Committer, DefragProgress};
 use gotext::std_duration;
 use platform::{Clock, Disk, OsClock};
 use tracing::info;
 use transport::human_size;
 
-/// Defragments the file, and logs the result in etcd's words.
-///
-/// # Errors
-/// If the disk fails; see [`Committer::defrag`].
-pub(crate) fn run<D: Disk>(
-    committer: &mut Committer<D>,
-    clock: &impl Clock,
-) -> Result<Committed, backend::Error> {
-    let begin = clock.monotonic();
-    let before = committer.view();
-    info!(
-        path = %before.path().display(),
-        "current-db-size-bytes" = before.size(),
-        "current-db-size" = human_size(before.size()),
-        "current-db-size-in-use-bytes" = before.size_in_use(),
-        "current-db-size-in-use" = human_size(before.size_in_use()),
-        "defragmenting"
-    );
-    let done = committer.defrag()?;
-    let after = committer.view();
-    let difference = |after: u64, before: u64| after.cast_signed() - before.cast_signed();
-    info!(
-        path = %after.path().display(),
-        "current-db-size-bytes-diff" = difference(after.size(), before.size()),
-        "current-db-size-bytes" = after.size(),
-        "current-db-size" = human_size(after.size()),
-        "current-db-size-in-use-bytes-diff" =
-            difference(after.size_in_use(), before.size_in_use()),
-        "current-db-size-in-use-bytes" = after.size_in_use(),
-        "current-db-size-in-use" = human_size(after.size_in_use()),
-        took = std_duration(clock.monotonic() - begin),
-        "finished defragmenting directory"
-    );
-    Ok(done)
+use crate::pace::StepSize;
+
+const STEP_BYTES: RangeInclusive<usize> = 128 << 10..=4 << 20;
+/// Without a commit for this long, the member counts as idle: steps are as large as they can be, and have no pauses.
+const IDLE_TIME: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// When the last commit has ended, and how long a commit takes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CommitTimes {
+    last_end: Duration,
+    usual: Duration,
+}
+
+impl CommitTimes {
+    /// The times after one more commit. The usual time follows quick commits at once and slow ones gradually.
+    pub(crate) fn after(before: Option<Self>, begin: Duration, end: Duration) -> Self {
+        let most = before.map_or(Duration::MAX, |before| before.usual + before.usual / 4);
+        Self { last_end: end, usual: most.min(end - begin) }
+    }
+}
+
+/// A defragmentation under way. While clients write, a step takes as long as a commit, which they wait behind anyway, and
+/// the disk is then left to them for as long again.
+#[derive(Debug)]
+pub(crate) struct Defragmentation {
+    pub(crate) begun: Duration,
+    /// When the next step is due.
+    pub(crate) step_at: Duration,
+    step_size: StepSize,
+    progress_at: Duration,
+    size_before: u64,
+    in_use_before: u64,
+}
+
+impl Defragmentation {
+    /// Logs the beginning in etcd's words.
+    pub(crate) fn begin(before: &bolt::ReadTx, now: Duration) -> Self {
+        info!(
+            path = %before.path().display(),
+            "current-db-size-bytes" = before.size(),
+            "current-db-size" = human_size(before.size()),
+            "current-db-size-in-use-bytes" = before.size_in_use(),
+            "current-db-size-in-use" = human_size(before.size_in_use()),
+            "defragmenting"
+        );
+        Self {
+            begun: now,
+            step_at: now,
+            step_size: StepSize::new(STEP_BYTES),
+            progress_at: now + PROGRESS_INTERVAL,
+            size_before: before.size(),
+            in_use_before: before.size_in_use(),
+        }
+    }
+
+    /// Does the next step. The last one returns the new state of the file.
+    ///
+    /// # Errors
+    /// If the disk fails; see [`Committer::defrag`].
+    pub(crate) fn step<D: Disk>(
+        &mut self,
+        committer: &mut Committer<D>,
+        commits: Option<CommitTimes>,
+        clock: &impl Clock,
+    ) -> Result<Option<Committed>, backend::Error> {
+        let begin = clock.monotonic();
+        let commits = commits.filter(|commits| begin < commits.last_end + IDLE_TIME);
+        let bytes = if commits.is_some() { self.step_size.bytes() } else { *STEP_BYTES.end() };
+        let progress = committer.defrag_step(bytes)?;
+        let now = clock.monotonic();
+        if let Some(commits) = commits {
+            self.step_size.adapt(now - begin, commits.usual);
+            self.step_at = now + commits.usual.min(now - begin);
+        }
+        match progress {
+            DefragProgress::Finished(done) => {
+                self.log_end(&committer.view(), now);
+                return Ok(Some(done));
+            }
+            DefragProgress::Copied(bytes) if now >= self.progress_at => {
+                self.progress_at = now + PROGRESS_INTERVAL;
+                info!(
+                    copied = human_size(bytes),
+                    "of-at-most" = human_size(committer.view().size_in_use()),
+                    "still defragmenting"
+                );
+            }
+            DefragProgress::Copied(_) => {}
+        }
+        Ok(None)
+    }
+
+    fn log_end(&self, after: &bolt::ReadTx, now: Duration) {
+        let difference = |after: u64, before: u64| after.cast_signed() - before.cast_signed();
+        info!(
+            path = %after.path().display(),
+            "current-db-size-bytes-diff" = difference(after.size(), self.size_before),
+            "current-db-size-bytes" = after.size(),
+            "current-db-size" = human_size(after.size()),
+            "current-db-size-in-use-bytes-diff" = difference(after.size_in_use(), self.in_use_before),
+            "current-db-size-in-use-bytes" = after.size_in_use(),
+            "current-db-size-in-use" = human_size(after.size_in_use()),
+            took = std_duration(now - self.begun),
+            "finished defragmenting directory"
+        );
+    }
 }
 
 /// Defragments the file if that frees at least `threshold` bytes; 0 means never.
@@ -67,9 +143,14 @@ pub(crate) fn at_start<D: Disk>(
         );
         return Ok(());
     }
-    let done = run(committer, &OsClock::new())?;
-    backend.handle_committed(done);
-    Ok(())
+    let clock = OsClock::new();
+    let mut defragmentation = Defragmentation::begin(&committer.view(), clock.monotonic());
+    loop {
+        if let Some(done) = defragmentation.step(committer, None, &clock)? {
+            backend.handle_committed(done);
+            return Ok(());
+        }
+    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use platform::{Clock, Disk, OsClock};
+use platform::{Clock, Disk, Layered, OsClock};
 use replica::{Event, LogStep, LogWriter, Persist};
 use rpc::Metrics;
 use tracing::{info, warn};
@@ -17,6 +17,7 @@ use crate::failpoint::reach;
 use crate::fatal::fatal;
 use crate::metered_disk::{Meter, MeteredDisk, Spent};
 use crate::queues::DISK_BATCH_MAX;
+use crate::reclaim_thread::Reclaimer;
 use crate::threads::{Shared, start_thread};
 
 /// A sync that takes longer is logged as a warning, as in etcd.
@@ -44,7 +45,7 @@ pub(crate) fn start<D: Disk>(
     let (queue, inputs) = mpsc::channel();
     let thread = DiskThread {
         meter: disk.layer().meter(),
-        disk,
+        disk: Layered::new(disk, shared.reclaimer.clone()),
         writer,
         wal_dir,
         max_wals: shared.config.max_wals as usize,
@@ -58,7 +59,8 @@ pub(crate) fn start<D: Disk>(
 }
 
 struct DiskThread<D: Disk, C> {
-    disk: D,
+    /// The disk on which old segments are removed.
+    disk: Layered<D, Reclaimer>,
     meter: Meter,
     writer: LogWriter<D>,
     wal_dir: PathBuf,

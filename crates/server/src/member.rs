@@ -7,6 +7,7 @@ use platform::OsClock;
 use replica::heal::Start;
 use rpc::State;
 use tracing::info;
+use wal::snap::Snapshotter;
 
 use crate::apply_thread::Outputs;
 use crate::error::StartError;
@@ -21,7 +22,8 @@ use crate::security::Security;
 use crate::threads::{Shared, Threads};
 use crate::{
     Config, ETCD_VERSION, MemberNotice, announce, apply_thread, boot, commit_thread,
-    consensus_thread, disk_thread, front_door, heal, options, peers, trace_export, watch_thread,
+    consensus_thread, disk_thread, front_door, heal, options, peers, reclaim_thread, trace_export,
+    watch_thread,
 };
 
 /// A running member of a cluster.
@@ -101,7 +103,9 @@ impl Member {
             config.tracing.as_ref().map(trace_export::start).transpose()?.unzip();
         let mut state = State::new(loaded.cluster.id(), loaded.member_id, ETCD_VERSION);
         state.login = login;
-        let (shared, events, inputs) = Shared::new(&config, clock, state, notices.clone());
+        let reclaimer = reclaim_thread::start(clock)?;
+        let (shared, events, inputs) =
+            Shared::new(&config, clock, state, notices.clone(), reclaimer);
         announce::starting(&config, &loaded.cluster, loaded.member_id);
         let Restored { applier, hub, replica, committer, mut writer, wal_dir, forced, peers } =
             restore(&shared, &security.peers, loaded)?;
@@ -113,8 +117,10 @@ impl Member {
         publisher.publish_all(&applier);
 
         let snapshotter = writer.snapshotter.clone();
-        let (peers, leader) =
-            peers::start(&shared, &security.peers, &applier, snapshotter.clone(), &peers)?;
+        // The syncs of a received database must not count as those of the log.
+        let unmetered =
+            Snapshotter::new(SystemDisk::default(), &config.data_dir().join("member/snap"));
+        let (peers, leader) = peers::start(&shared, &security.peers, &applier, unmetered, &peers)?;
         let start_monitor =
             || heal::monitor::start(&shared, &peers.requests, published, ready.clone());
         let monitor = config.self_heal.then(start_monitor).transpose()?;

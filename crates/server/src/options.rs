@@ -75,6 +75,7 @@ pub(crate) fn apply(
         compaction_batch_limit: config.compaction_batch_limit,
         compaction_sleep_interval: config.compaction_sleep_interval,
         auto_compaction: config.auto_compaction,
+        auto_defrag_ratio: config.auto_defrag_ratio,
         attributes: cluster::Attributes {
             name: config.name.clone(),
             client_urls: config.advertise_client_urls.iter().map(ToString::to_string).collect(),

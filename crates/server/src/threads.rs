@@ -14,6 +14,7 @@ use crate::error::StartError;
 use crate::heal::monitor::MonitorHandle;
 use crate::notices::Notices;
 use crate::queues::{APPLY_INPUTS_MAX, CONSENSUS_EVENTS_MAX};
+use crate::reclaim_thread::Reclaimer;
 use crate::trace_export::Exporter;
 use crate::{Config, options, publish};
 
@@ -24,6 +25,7 @@ pub(crate) struct Shared<'a> {
     pub(crate) state: Arc<State>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) notices: Notices,
+    pub(crate) reclaimer: Reclaimer,
     /// The queue of the consensus thread.
     pub(crate) consensus: SyncSender<Event>,
     /// The queue of the apply thread.
@@ -40,6 +42,7 @@ impl<'a> Shared<'a> {
         clock: OsClock,
         state: State,
         notices: Notices,
+        reclaimer: Reclaimer,
     ) -> (Self, Receiver<Event>, Receiver<apply::Input>) {
         let (consensus, events) = mpsc::sync_channel(CONSENSUS_EVENTS_MAX);
         let (apply, inputs) = mpsc::sync_channel(APPLY_INPUTS_MAX);
@@ -50,6 +53,7 @@ impl<'a> Shared<'a> {
             metrics: Arc::new(publish::new_metrics(config, state.member_id)),
             state: Arc::new(state),
             notices,
+            reclaimer,
             consensus,
             apply,
             inboxes: cores.map(|_| Arc::new(Inbox::new())).collect(),

@@ -12,6 +12,7 @@ use raft::{EntryId, Snapshot};
 
 use super::{Applier, Options};
 use crate::Stats;
+use crate::auto_defrag::AutoDefrag;
 use crate::commit::Commits;
 use crate::compactor::Compactor;
 use crate::message::Output;
@@ -61,6 +62,7 @@ impl Applier {
             commits: Commits::new(index),
             stats: Stats::default(),
             compactor: Compactor::new(options.auto_compaction),
+            auto_defrag: AutoDefrag::new(options.auto_defrag_ratio),
             next_request_id: options.first_request_id,
             options,
             backend,
@@ -73,7 +75,8 @@ impl Applier {
             applied: EntryId { term, index },
             snapshot_index,
             bytes_since_snapshot: 0,
-            compaction_at: now,
+            compaction_stepped_at: now,
+            compaction_batch_at: now,
             leads: None,
             has_leader: false,
             published_at: None,

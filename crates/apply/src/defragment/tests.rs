@@ -37,3 +37,15 @@ fn a_request_made_during_a_rewriting_gets_the_next_one() {
     assert_eq!(requests.take_finished().collect::<Vec<_>>(), [3]);
     assert!(!requests.begin());
 }
+
+#[test]
+fn an_automatic_request_is_made_once_and_has_no_client() {
+    let mut requests = Defragments::default();
+    requests.ask_automatically();
+    requests.handle_frozen();
+    assert!(requests.begin() && !requests.is_running_for_client());
+    requests.ask_automatically();
+    assert_eq!(requests.take_finished().count(), 0);
+    requests.handle_frozen();
+    assert!(!requests.begin());
+}

@@ -81,6 +81,10 @@ pub(super) fn read(settings: &Settings, notes: &mut Vec<Note>) -> Result<Config,
         auth_token_ttl: Duration::from_secs(settings.number("auth-token-ttl")),
         bcrypt_cost: settings.number("bcrypt-cost"),
         quota_backend_bytes: settings.number("quota-backend-bytes"),
+        auto_defrag_ratio: settings
+            .text("auto-defrag-ratio")
+            .parse()
+            .map_err(|why| format!("--auto-defrag-ratio: {why}"))?,
         bootstrap_defrag_threshold_bytes: settings
             .number::<u64>("bootstrap-defrag-threshold-megabytes")
             .saturating_mul(1 << 20),

@@ -45,6 +45,59 @@ fn compact_defragment_and_disarm_free_a_full_database() {
     }
 }
 
+#[test]
+fn a_member_defragments_itself_after_a_compaction() {
+    let scratch = Scratch::new("auto-defrag");
+    let launch = Launch::new(&scratch.data()).flags(&["--auto-defrag-ratio=50%"]);
+    let mut server = launch.start();
+    let client = server.client();
+    let revision =
+        (0..30).fold(0, |_, byte| client.put(b"k", &vec![byte; 1 << 20]).expect("a put"));
+    let compaction = pb::CompactionRequest { revision, physical: true };
+    let _: pb::CompactionResponse = client.call("KV/Compact", &compaction).expect("compacted");
+    let mut puts = 0_u32;
+    while client.status().db_size > 8 << 20 {
+        puts += 1;
+        assert!(puts < 20_000, "the database keeps its size");
+        client.put(&puts.to_be_bytes(), b"").expect("a put meanwhile");
+    }
+    server.wait_for("finished defragmenting directory");
+    let all = client.all().expect("all keys");
+    assert_eq!(all.1.len(), puts as usize + 1);
+    server.kill();
+    assert_eq!(launch.start().client().all().expect("all keys"), all);
+}
+
+#[test]
+fn a_defragmentation_gives_up_before_it_fills_the_disk() {
+    let scratch = Scratch::new("full-disk");
+    std::fs::create_dir(scratch.data()).expect("a mount point");
+    let data = scratch.data().display().to_string();
+    // Two segments of the log take 122 MiB.
+    let mount = r#"mount -t tmpfs -o size=190m,mode=700 tmpfs "$0" && exec "$@""#;
+    let wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", mount, &data];
+    let trial = std::process::Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").status();
+    if !trial.is_ok_and(|status| status.success()) {
+        return println!("skipped: this user can't mount a small file system");
+    }
+    let server = Launch::new(&scratch.data()).under(&wrapper).start();
+    let client = server.client();
+    let defragment = || {
+        client.call::<pb::DefragmentResponse>("Maintenance/Defragment", &pb::DefragmentRequest {})
+    };
+    for key in 0..160 {
+        client.put(&[key], &vec![key; 256 << 10]).expect("a put");
+    }
+    let refused = format!("{:?}", defragment().expect_err("the copy does not fit"));
+    assert!(refused.contains("the database is unchanged; make room"), "{refused}");
+
+    let revision = (1..160).fold(0, |_, key| client.delete(&[key]).expect("a deletion"));
+    let compaction = pb::CompactionRequest { revision, physical: false };
+    let _: pb::CompactionResponse = client.call("KV/Compact", &compaction).expect("compacted");
+    defragment().expect("a small copy fits");
+    assert_eq!(client.get(&[0]).expect("a read"), Some(vec![0; 256 << 10].into()));
+}
+
 /// The header, with the member's id and the revision, and the size of the database.
 fn status(client: &Client) -> (pb::ResponseHeader, i64) {
     let status: pb::StatusResponse =
