@@ -69,12 +69,13 @@ fn a_member_defragments_itself_after_a_compaction() {
 }
 
 #[test]
+#[expect(clippy::print_stdout, reason = "says that the test was skipped")]
 fn a_defragmentation_gives_up_before_it_fills_the_disk() {
     let scratch = Scratch::new("full-disk");
     std::fs::create_dir(scratch.data()).expect("a mount point");
     let data = scratch.data().display().to_string();
     // Two segments of the log take 122 MiB.
-    let mount = r#"mount -t tmpfs -o size=190m,mode=700 tmpfs "$0" && exec "$@""#;
+    let mount = r#"mount -t tmpfs -o size=200m,mode=700 tmpfs "$0" && exec "$@""#;
     let wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", mount, &data];
     let trial = std::process::Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").status();
     if !trial.is_ok_and(|status| status.success()) {
