@@ -28,9 +28,11 @@ pub struct Committed {
     pub(crate) file: Arc<bolt::ReadTx>,
 }
 
-/// How far a commit has come, for a caller that measures its parts.
+/// How far a commit has come, for a caller that measures its parts or pauses between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitStep {
+    /// Some dozens of rows are removed from their pages, in memory. A compaction's batch reaches this many times.
+    RowsRemoved,
     /// The batch's rows are on their pages, in memory.
     RowsSet,
     /// Pages that have become too small are merged. Next, pages are split and written.
@@ -107,7 +109,7 @@ impl<D: Disk> Committer<D> {
             if self.has_buckets && batch.rows.rows(bucket).iter_from(b"").next().is_none() {
                 continue;
             }
-            batch.rows.write(bucket, &mut tx, |_| true)?;
+            batch.rows.write(bucket, &mut tx, |_| true, || reached(CommitStep::RowsRemoved))?;
         }
         reached(CommitStep::RowsSet);
         tx.rebalance()?;

@@ -86,7 +86,8 @@ impl<D: Disk> Defrag<D> {
         let mut tx = self.db.begin_write()?;
         for bucket in crate::Bucket::ALL {
             if self.copier.has_passed(&[bucket.name()]) {
-                rows.write(bucket, &mut tx, |key| self.copier.has_passed(&[bucket.name(), key]))?;
+                let is_copied = |key: &[u8]| self.copier.has_passed(&[bucket.name(), key]);
+                rows.write(bucket, &mut tx, is_copied, || ())?;
             }
         }
         Ok(tx.commit()?)

@@ -11,6 +11,9 @@ use bytes::Bytes;
 use crate::Bucket;
 use crate::reader::is_below;
 
+/// How many removals from a file take about a twentieth of a millisecond.
+const STEP_REMOVALS: usize = 64;
+
 /// The rows of one batch, by bucket.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
@@ -75,20 +78,28 @@ impl Overlay {
     }
 
     /// Sets and removes the rows of a bucket in a file, in ascending order while `is_wanted` holds for their keys. Creates
-    /// the bucket if it is missing.
+    /// the bucket if it is missing. Calls `removed_some` after every [`STEP_REMOVALS`] removals.
     pub(crate) fn write<D: platform::Disk>(
         &self,
         bucket: Bucket,
         tx: &mut bolt::WriteTx<'_, D>,
         is_wanted: impl Fn(&[u8]) -> bool,
+        mut removed_some: impl FnMut(),
     ) -> Result<(), bolt::Error> {
         let rows =
             || self.rows(bucket).iter_from(b"").take_while(|(key, _)| is_wanted(key.as_slice()));
         let mut file = tx.create_bucket_if_missing(bucket.name())?;
         file.set_fill_percent(bucket.fill_percent(rows().any(|(_, value)| value.is_some())));
+        let mut removals = 0;
         rows().try_for_each(|(key, value)| match value {
             Some(value) => file.put(key.as_slice(), value),
-            None => file.delete(key.as_slice()).map(drop),
+            None => {
+                removals += 1;
+                if removals % STEP_REMOVALS == 0 {
+                    removed_some();
+                }
+                file.delete(key.as_slice()).map(drop)
+            }
         })
     }
 

@@ -7,7 +7,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use backend::{Backend, Bucket, Committer, ConsistentIndex, DefragProgress, Options, Row};
+use backend::{
+    Backend, Bucket, CommitStep, Committer, ConsistentIndex, DefragProgress, Options, Row,
+};
 use bytes::Bytes;
 use platform::{Call, Disk, Layer, Layered, MemDisk};
 
@@ -329,4 +331,18 @@ fn a_stop_removes_the_unfinished_file() {
     assert_eq!(disk.list(Path::new("/d")).expect("list").len(), 2);
     drop(committer);
     assert_eq!(disk.list(Path::new("/d")).expect("list"), ["db"]);
+}
+
+#[test]
+fn a_commit_can_pause_among_many_removals_but_not_among_puts() {
+    let (mut backend, mut committer) = open(MemDisk::new());
+    let mut pauses = |change: fn(&mut Backend, &[u8])| {
+        (0..1000_u32).for_each(|row| change(&mut backend, &row.to_be_bytes()));
+        let (batch, mut pauses) = (backend.freeze().expect("rows"), 0);
+        let count = |step| pauses += usize::from(step == CommitStep::RowsRemoved);
+        backend.handle_committed(committer.commit_in_steps(batch, count).expect("commit"));
+        pauses
+    };
+    assert_eq!(pauses(|backend, key| backend.put(Bucket::Key, key, Bytes::from_static(b"v"))), 0);
+    assert_eq!(pauses(|backend, key| backend.delete(Bucket::Key, key)), 15);
 }

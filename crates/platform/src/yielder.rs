@@ -3,12 +3,16 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-/// How long a computation runs before it offers its processor to other threads.
-const RUN_TIME: Duration = Duration::from_micros(100);
+/// How long a computation runs before it leaves its processor to other threads.
+const RUN_TIME: Duration = Duration::from_micros(300);
+/// The system rounds this up to about 50 microseconds.
+const PAUSE: Duration = Duration::from_micros(1);
 
-/// Offers the processor to waiting threads at short intervals. The scheduler would otherwise let a thread that has just
-/// woken wait for some milliseconds. A lower priority does not prevent that, and a thread with one could be interrupted
-/// for long while it holds a lock.
+/// Leaves the processor to waiting threads at short intervals. The scheduler would otherwise let a thread that has just
+/// woken wait for some milliseconds.
+///
+/// It sleeps, because Linux returns from `sched_yield` at once if the waiting threads have lately had more than their share.
+/// A lower priority does not help either, and a thread with one could be interrupted for long while it holds a lock.
 #[derive(Debug)]
 pub struct Yielder {
     next: Cell<Instant>,
@@ -25,7 +29,7 @@ impl Yielder {
     pub fn yield_if_due(&self) {
         let begin = Instant::now();
         if begin >= self.next.get() {
-            std::thread::yield_now();
+            std::thread::sleep(PAUSE);
             // After a long wait the computation runs longer, so that it keeps a share of a busy machine.
             let end = Instant::now();
             self.next.set(end + RUN_TIME.max((end - begin) / 2));

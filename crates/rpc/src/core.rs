@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use api::Error;
+use platform::Yielder;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep};
 
@@ -98,6 +99,8 @@ struct EventLoop {
     dirty: Vec<ConnectionKey>,
     /// Connections that write their output in the next turn, so that one write does for both turns.
     dirty_next_turn: Vec<ConnectionKey>,
+    /// Interrupts a run of turns that write long responses.
+    yielder: Yielder,
     // These two are emptied in each turn, and keep their memory.
     ready_connections: Vec<u32>,
     messages: Vec<CoreMessage>,
@@ -124,6 +127,7 @@ impl EventLoop {
             buffer: vec![0; READ_BYTES],
             dirty: Vec::new(),
             dirty_next_turn: Vec::new(),
+            yielder: Yielder::default(),
             ready_connections: Vec::new(),
             messages: Vec::new(),
         }
@@ -137,6 +141,10 @@ impl EventLoop {
         self.read_connections(cx);
         self.tick_if_due();
         self.end_turn();
+        if !self.ready_connections.is_empty() && self.core.is_waiting() {
+            // The next turn follows at once, and the threads for which calls wait may need this processor.
+            self.yielder.yield_if_due();
+        }
         self.arm_timer(cx);
         if self.is_finished() { Poll::Ready(()) } else { Poll::Pending }
     }

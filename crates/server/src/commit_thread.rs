@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use backend::{Backend, Batch, CommitStep, Committed, Committer};
-use platform::{Clock, Disk, OsClock};
+use platform::{Clock, Disk, OsClock, Yielder};
 use rpc::Metrics;
 use tracing::{error, info};
 use wal::snap::Snapshotter;
@@ -135,8 +135,10 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         compaction.before_commit();
         reach!(beforeCommit);
         let (mut rows_set, mut merged) = (begin, begin);
-        let clock = &self.clock;
+        let (clock, yielder) = (&self.clock, Yielder::default());
         let committed = self.committer.commit_in_steps(batch, |step| match step {
+            // The commits of a compaction follow each other closely, and must not keep a processor from requests.
+            CommitStep::RowsRemoved => yielder.yield_if_due(),
             CommitStep::RowsSet => rows_set = clock.monotonic(),
             CommitStep::PagesMerged => merged = clock.monotonic(),
         });
