@@ -40,6 +40,19 @@ impl Splices {
         self.runs.push((buffer.len(), run));
     }
 
+    /// Turns the bytes of `buffer` from `start` on into runs, so that its owner can continue with a new buffer of `start`
+    /// bytes.
+    pub fn absorb(&mut self, buffer: &Bytes, start: usize) {
+        let later = self.runs.split_off(self.runs.partition_point(|(place, _)| *place <= start));
+        let mut from = start;
+        for (place, run) in later {
+            self.runs.extend([(start, buffer.slice(from..place)), (start, run)]);
+            from = place;
+        }
+        self.runs.push((start, buffer.slice(from..)));
+        self.bytes += buffer.len() - start;
+    }
+
     /// Returns the buffer from `start` on, with the runs in their places, in pieces. There must be no run before
     /// `start`.
     pub fn pieces<'a>(&'a self, buffer: &'a [u8], start: usize) -> impl Iterator<Item = &'a [u8]> {
@@ -107,16 +120,19 @@ mod tests {
     proptest! {
         #[test]
         fn spliced_pieces_add_up_to_the_whole_message(
-            parts in proptest::collection::vec((0usize..5, 0usize..5), 0..6),
+            parts in proptest::collection::vec((0usize..5, 0usize..5, any::<bool>()), 0..6),
             front in 0usize..4,
         ) {
             let (mut buffer, mut splices) = (vec![0; front], Splices::default());
             let mut whole = Vec::new();
-            for (index, (between, run)) in parts.into_iter().enumerate() {
+            for (index, (between, run, absorbs)) in parts.into_iter().enumerate() {
                 buffer.resize(buffer.len() + between, 1 + index as u8);
                 whole.resize(whole.len() + between, 1 + index as u8);
                 splices.push(&buffer, vec![101 + index as u8; run].into());
                 whole.resize(whole.len() + run, 101 + index as u8);
+                if absorbs {
+                    splices.absorb(&std::mem::replace(&mut buffer, vec![0; front]).into(), front);
+                }
             }
             buffer.push(99);
             whole.push(99);

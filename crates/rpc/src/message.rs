@@ -41,6 +41,11 @@ pub(crate) struct Frame {
 const FRONT_BYTES: usize = PREFIX_BYTES + 2 + 4 * 11;
 /// A frame without long rows is copied to the output if it is shorter than this.
 const LARGE: usize = 32 << 10;
+/// Rows are collected in buffers of this size. One buffer for all would be copied whenever it grows, and the allocator may
+/// make other threads wait meanwhile.
+const ROWS_BYTES: usize = 128 << 10;
+/// Room for a row that is copied, with its tag and length.
+const ROW_BYTES_MAX: usize = SPLICE_MIN + 16;
 /// Giving a buffer of this size back to the system takes about a millisecond.
 const HUGE: usize = 8 << 20;
 
@@ -80,6 +85,9 @@ impl Frame {
 
     /// Appends a field with a row. A long row is not copied.
     pub(crate) fn row(&mut self, field: u8, row: &Row<'_>) {
+        if self.bytes.len() > ROWS_BYTES - ROW_BYTES_MAX {
+            self.begin_buffer();
+        }
         self.bytes.push(field << 3 | 2);
         append_varint(&mut self.bytes, row.len() as u64);
         if row.len() < SPLICE_MIN {
@@ -87,6 +95,14 @@ impl Frame {
         }
         self.is_borrowed |= row.is_in_file();
         self.splices.push(&self.bytes, row.lend());
+    }
+
+    /// Keeps the fields so far without a copy, and continues in a new buffer.
+    #[cold]
+    fn begin_buffer(&mut self) {
+        let full = std::mem::replace(&mut self.bytes, Vec::with_capacity(ROWS_BYTES));
+        self.bytes.resize(FRONT_BYTES, 0);
+        self.splices.absorb(&full.into(), FRONT_BYTES);
     }
 
     /// Puts the frame's prefix and the header in front of the appended fields. Returns the message's length.
@@ -259,6 +275,28 @@ mod tests {
             assert_eq!(bytes[PREFIX_BYTES..], expected.encode_to_vec());
             assert_eq!(bytes[..PREFIX_BYTES], [0, 0, 0, 0, len as u8]);
         }
+    }
+
+    #[test]
+    fn a_long_list_of_short_and_long_rows_never_needs_a_large_buffer() {
+        let row = |number: usize| api::mvccpb::KeyValue {
+            key: number.to_string().into(),
+            value: vec![b'v'; number * 37 % (SPLICE_MIN + 500)].into(),
+            ..Default::default()
+        };
+        let header = ResponseHeader { revision: 9, ..ResponseHeader::default() };
+        let kvs = (0..1000).map(row).collect();
+        let expected = RangeResponse { header: Some(header), kvs, more: false, count: 1000 };
+        let mut frame = Frame::default();
+        frame.begin();
+        for row in &expected.kvs {
+            frame.row(2, &Row::Memory(&row.encode_to_vec().into()));
+            assert!(frame.bytes.len() <= ROWS_BYTES);
+        }
+        frame.number(4, 1000);
+        assert_eq!(frame.finish(&header).expect("small"), prost::Message::encoded_len(&expected));
+        let bytes: Vec<u8> = frame.take().flatten().collect();
+        assert!(bytes[PREFIX_BYTES..] == expected.encode_to_vec());
     }
 
     #[test]
