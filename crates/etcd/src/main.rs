@@ -30,8 +30,8 @@ use crate::options::{Note, Options, Refusal, Request};
 use crate::restart::Restarter;
 use cobra::goflag::UsageError;
 
-/// musl's allocator has one lock for all threads, and most buffers here are freed by another thread.
-#[cfg(target_env = "musl")]
+/// Most buffers here are freed by another thread. The allocators of musl and glibc take a lock for that, and glibc holds it
+/// for milliseconds while it copies or tidies up.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -180,6 +180,8 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
             return ExitCode::from(err.exit_code());
         }
     };
+    // This thread has built the key index, and would keep the memory that it needed for that.
+    mimalloc::collect(true);
     immediate_exit.disable();
     loop {
         match waiting.recv() {
