@@ -46,9 +46,13 @@ pub(crate) fn run(
     quick: bool,
     outcome: &mut Outcome,
 ) -> Result<String, String> {
-    let rounds = if quick { 1 } else { 3 };
-    let size = Size { keys: 1_000_000, rounds, duration_min: Duration::from_secs(10) };
-    let (etcd, ours) = (measure(etcd, folder, &size)?, measure(ours, folder, &size)?);
+    // Our figures are close to the machine's own pauses, so they need more rounds than etcd's.
+    let [etcd_size, our_size] = if quick { [1, 1] } else { [3, 5] }.map(|rounds| Size {
+        keys: 1_000_000,
+        rounds,
+        duration_min: Duration::from_secs(10),
+    });
+    let (etcd, ours) = (measure(etcd, folder, &etcd_size)?, measure(ours, folder, &our_size)?);
     let (etcd_idle, our_idle) = (etcd[0].put_tail(), ours[0].put_tail());
     let mut table = String::from(
         "| ms | | put p50 | p99 | p99.9 | max | read p50 | p99 | p99.9 | max | put p99.9 / idle | work, s |\n\
