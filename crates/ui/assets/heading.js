@@ -1,0 +1,18 @@
+// The heading of a key or folder: links to the folders above it, its name, and its actions.
+
+import { h } from './dom.js';
+import { ancestors, link, toText } from './keyname.js';
+
+// A key can be a megabyte long, or have thousands of slashes.
+const NAME_MAX = 300;
+const FOLDERS_MAX = 20;
+
+export const shortText = (key) => toText(key.slice(0, NAME_MAX)) + (key.length > NAME_MAX ? '…' : '');
+
+export function heading(key, actions) {
+  const folders = ancestors(key).slice(0, FOLDERS_MAX);
+  const crumb = (folder, index) => h('a', { href: link('folder', folder) }, h('bdi.mono', null, shortText(folder.slice(folders[index - 1]?.length))));
+  const path = key === '' ? h('p.path', null, 'The whole cluster') : h('nav.path', { 'aria-label': 'Folders above' }, h('a', { href: link('folder', '') }, 'All keys'), folders.map(crumb));
+  const name = key === '' ? 'All keys' : h('bdi.mono', null, shortText(key.slice(folders.at(-1)?.length)));
+  return h('div.heading', null, h('div', null, path, h('h1', { tabindex: -1 }, name)), actions);
+}

@@ -1,0 +1,87 @@
+// The loaded entries of one folder, or the results of a search. It asks the server for one page at a time.
+
+import { serial } from './tasks.js';
+
+const PAGE = 200;
+const PAGE_MAX = 1000;
+
+export class Level {
+  // Each is `{ key, name, text, folder, level }`, where `level` is set while a folder is open.
+  entries = [];
+  // The key at which the next page starts, or null after the last page.
+  cursor = null;
+  error = null;
+  isLoaded = false;
+  // Whether only a part of the last page has arrived.
+  isFilling = false;
+  isRestricted = false;
+  #api;
+  #onchange;
+  #wantsMore = false;
+  #wantsReload = false;
+  #update = serial(() => this.#load());
+
+  // `route` is `list` or `search`. `onchange` is called when there is something new to show.
+  constructor(api, route, prefix, onchange) {
+    this.#api = api;
+    this.#onchange = onchange;
+    Object.assign(this, { route, prefix });
+  }
+
+  // Reads as many pages as are loaded again. Open folders stay open.
+  reload() {
+    this.#wantsReload = true;
+    return this.#update();
+  }
+
+  more() {
+    this.#wantsMore = true;
+    return this.#update();
+  }
+
+  // The key of the entry that is or contains `key`, and whether that entry is a folder.
+  place(key) {
+    const slash = this.route === 'list' ? key.indexOf('/', this.prefix.length) : -1;
+    return slash < 0 ? { key, folder: false } : { key: key.slice(0, slash + 1), folder: true };
+  }
+
+  find(key) {
+    return this.entries.find((entry) => entry.key === key);
+  }
+
+  // This level and all that are open below it.
+  * open() {
+    yield this;
+    for (const { level } of this.entries) if (level) yield* level.open();
+  }
+
+  async #load() {
+    const [wantsReload, wantsMore] = [this.#wantsReload, this.#wantsMore];
+    this.#wantsReload = this.#wantsMore = false;
+    try {
+      if (wantsReload) await this.#read([], null, Math.max(1, Math.ceil(this.entries.length / PAGE)) * PAGE);
+      if (wantsMore && this.cursor !== null) await this.#read(this.entries, this.cursor, this.entries.length + PAGE);
+      this.error = null;
+    } catch (error) {
+      this.error = error;
+    }
+    this.#onchange();
+  }
+
+  // Adds to `first` until there are `count` entries. The server ends an answer early if it takes long. Such a part is shown
+  // at once, unless it has fewer entries than are shown already.
+  async #read(first, start, count) {
+    const known = new Map(this.entries.map((entry) => [entry.key, entry]));
+    for (let [entries, cursor] = [first, start]; ;) {
+      const limit = Math.min(PAGE_MAX, count - entries.length);
+      const page = await this.#api.call(this.route, { prefix: btoa(this.prefix), cursor: cursor === null ? undefined : btoa(cursor), limit });
+      entries = [...entries, ...page.entries.map((entry) => known.get(atob(entry.key)) ?? { ...entry, key: atob(entry.key) })];
+      cursor = page.cursor ? atob(page.cursor) : null;
+      const isLast = cursor === null || entries.length >= count;
+      if (!isLast && entries.length <= this.entries.length) continue;
+      Object.assign(this, { entries, cursor, isLoaded: true, isFilling: !isLast, isRestricted: page.restricted });
+      if (isLast) return;
+      this.#onchange();
+    }
+  }
+}

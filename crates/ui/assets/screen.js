@@ -1,0 +1,34 @@
+// The frame of a screen that asks one route again and again. After a failure it keeps the last answer, below the error.
+
+import { fill, h, refill } from './dom.js';
+import { repeat, serial } from './tasks.js';
+import { failure, loading } from './widgets.js';
+
+// `ask` returns an answer, and `draw` turns it into the screen's content. `controls` stand beside the title.
+export function screen({ title, controls, pause, ask, draw }, signal) {
+  const [problem, content] = [h('div.problem'), h('div.cards', null, loading())];
+  let answer = null;
+  const redraw = () => answer && refill(content, draw(answer));
+  const reload = serial(async () => {
+    try {
+      answer = await ask();
+    } catch (error) {
+      if (signal.aborted) return;
+      refill(problem, failure(error, reload));
+      if (!answer) fill(content);
+      return;
+    }
+    fill(problem);
+    redraw();
+  });
+  repeat(reload, pause, signal);
+  const head = h('div.row', null, h('h1', { tabindex: -1 }, title), h('div.row.push', null, controls));
+  // The frame scrolls and can take the focus, so that the keyboard can scroll a screen that has no controls.
+  const element = h('div.screen', { role: 'region', 'aria-label': `${title} screen`, tabindex: 0 }, h('div.cards', null, head, problem, content));
+  return { element, reload, redraw };
+}
+
+// A figure with its name above it, and a remark below.
+export function tile(name, value, remark) {
+  return h('div.tile', null, h('dt', null, name), h('dd.tile-value', null, value), h('dd.hint', null, remark));
+}
