@@ -5,7 +5,6 @@
 //! this thread shortens it when no other reader is left.
 
 use std::io;
-use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::mpsc::{self, SyncSender};
 use std::thread::sleep;
@@ -14,17 +13,13 @@ use std::time::Duration;
 use platform::{Call, Clock, Disk, File, Layer, Open, OsClock, OsDisk, OsFile};
 
 use crate::error::StartError;
-use crate::pace::StepSize;
 use crate::threads::start_thread;
 
 /// The most files that wait. Further ones are closed at once, so that their space does not pile up.
 const RECLAIM_FILES_MAX: usize = 16;
-/// A file up to this size is freed at once.
-const SMALL_FILE_BYTES: u64 = 1 << 20;
-/// How much a file is shortened at a time, and how long that should take. Where the file system discards freed blocks, the
-/// log's syncs wait behind each step, and some parts of a file take a hundred times as long as others.
-const STEP_BYTES: RangeInclusive<usize> = 64 << 10..=256 << 10;
-const STEP_TIME: Duration = Duration::from_micros(500);
+/// How much a file is shortened at a time. Smaller steps are worse where the file system discards freed blocks: a disk can
+/// stall for hundreds of milliseconds under thousands of discards.
+const STEP_BYTES: u64 = 1 << 20;
 /// The longest pause between two steps. Below that, it is as long as the step.
 const PAUSE_MAX: Duration = Duration::from_millis(5);
 /// The time after which requests have stopped reading a replaced file.
@@ -61,16 +56,10 @@ fn shorten(file: &OsFile, clock: OsClock) -> io::Result<()> {
     if !file.is_last_reference()? {
         return Ok(());
     }
-    let (mut len, mut step) = (file.len()?, StepSize::new(STEP_BYTES));
-    while len > 0 {
-        // A length inside a block would make the file system write the rest of that block.
-        let unit = *STEP_BYTES.start() as u64;
-        len = len.saturating_sub(step.bytes() as u64).next_multiple_of(unit);
+    for step in (0..file.len()?.div_ceil(STEP_BYTES)).rev() {
         let begin = clock.monotonic();
-        file.set_len(len)?;
-        let took = clock.monotonic() - begin;
-        step.adapt(took, STEP_TIME);
-        sleep(took.min(PAUSE_MAX));
+        file.set_len(step * STEP_BYTES)?;
+        sleep((clock.monotonic() - begin).min(PAUSE_MAX));
     }
     Ok(())
 }
@@ -80,7 +69,7 @@ impl OldFile {
     pub(crate) fn open(path: &Path) -> Option<Self> {
         let file = OsDisk.open(path, Open::ReadWrite).ok()?;
         let (len, free) = (file.len().ok()?, OsDisk.free_bytes(path.parent()?)?);
-        (len > SMALL_FILE_BYTES && free / 4 > len).then_some(Self { file, view: None })
+        (len > STEP_BYTES && free / 4 > len).then_some(Self { file, view: None })
     }
 }
 
@@ -117,19 +106,19 @@ mod tests {
     fn a_file_is_not_shortened_while_it_can_be_read() {
         let path = std::env::temp_dir().join(format!("reclaim-{}", std::process::id()));
         let file = OsDisk.open(&path, Open::Truncate(0o600)).expect("a file");
-        file.set_len(3 * SMALL_FILE_BYTES + 1).expect("a length");
-        let megabytes_left = || {
+        file.set_len(3 * STEP_BYTES).expect("a length");
+        let steps_left = || {
             shorten(&file, OsClock::new()).expect("an attempt");
-            file.len().expect("a length") / SMALL_FILE_BYTES
+            file.len().expect("a length") / STEP_BYTES
         };
-        assert_eq!(megabytes_left(), 3, "it has a name");
+        assert_eq!(steps_left(), 3, "it has a name");
         let reader = OsDisk.open(&path, Open::Read).expect("a reader");
         OsDisk.remove(&path).expect("removed");
-        assert_eq!(megabytes_left(), 3, "it is open");
-        let map = reader.map(SMALL_FILE_BYTES).expect("a map");
+        assert_eq!(steps_left(), 3, "it is open");
+        let map = reader.map(STEP_BYTES).expect("a map");
         drop(reader);
-        assert_eq!(megabytes_left(), 3, "it is mapped");
+        assert_eq!(steps_left(), 3, "it is mapped");
         drop(map);
-        assert_eq!(megabytes_left(), 0);
+        assert_eq!(steps_left(), 0);
     }
 }
