@@ -4,7 +4,7 @@ use super::Finding;
 
 /// Our crates, from the lowest rank to the highest. A crate may only depend on those of lower ranks.
 const RANKS: &[&[&str]] = &[
-    &["platform", "failpoints", "gotext", "known-bugs", "stdio"],
+    &["platform", "failpoints", "gotext", "hotspots", "known-bugs", "stdio"],
     &["api", "cobra", "http2", "jwt", "raft", "tls"],
     &["bolt", "env", "grpc", "http2-fuzz", "raft-node", "srv", "wal"],
     &["backend"],
@@ -13,7 +13,7 @@ const RANKS: &[&[&str]] = &[
     &["replica"],
     &["client", "rpc", "sim", "transport"],
     &["backup", "server"],
-    &["proxy"],
+    &["proxy", "ui"],
     &["benchmark", "etcd", "etcdctl", "etcdutl", "raftexample"],
     &["harness"],
     &[

@@ -1,0 +1,50 @@
+//! The command `ui`: serves a web page for the cluster on this machine, until it is interrupted.
+//!
+//! etcd's tool does not have this command.
+
+use std::io::ErrorKind;
+
+use ::ui::{Options, Server};
+use cobra::{Flag, Kind};
+
+use super::concurrency::Stop;
+use crate::exit::{ERROR, Exit};
+use crate::output;
+use crate::session::Session;
+
+pub(crate) const FLAGS: &[Flag] = &[
+    Flag::new("port", Kind::Int, "0", "port of the page on 127.0.0.1 (0 picks a free one)"),
+    Flag::switch("write", "allow the page to change keys"),
+];
+
+pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
+    session.expect_args(0, "ui command accepts no arguments")?;
+    let port = u16::try_from(session.input.int("port"))
+        .map_err(|_| Exit::arguments("--port must be between 0 and 65535"))?;
+    let client = session.client()?;
+    let write = session.input.bool("write");
+    let report = |outcome: &str| output::stderr(&format!("{outcome}\n"));
+    let options = Options { port, write, user: user(session), timeout: session.timeout(), report };
+    session.wait(async {
+        let mut stop = Stop::new()?;
+        let server = Server::bind(client, options).await.map_err(|error| {
+            let is_taken =
+                matches!(error.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied);
+            let advice = if is_taken { "; choose another --port, or leave it out" } else { "" };
+            Exit::new(ERROR, format!("cannot listen on 127.0.0.1:{port}: {error}{advice}"))
+        })?;
+        let mode = if write { "writes allowed" } else { "read-only" };
+        output::line(&format!("Open {} ({mode}; Ctrl-C stops the page)", server.link()));
+        Box::pin(server.run(stop.wait())).await;
+        Ok(())
+    })
+}
+
+/// The name in `--user`. Without `--password`, a colon separates it from the password.
+fn user(session: &Session) -> Option<String> {
+    let mut user = session.input.text("user");
+    if session.input.text("password").is_empty() {
+        user.truncate(user.find(':').unwrap_or(user.len()));
+    }
+    (!user.is_empty()).then_some(user)
+}

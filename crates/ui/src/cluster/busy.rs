@@ -1,0 +1,38 @@
+//! Collects the hot spots of all members that answer.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use super::overview::{Member, Overview};
+use crate::store::Store;
+
+/// The time that a member has to answer. It is short, because the page waits for all of them.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) async fn busy(store: &Store, overview: &Overview) -> Value {
+    let members = overview.members.iter().map(|member| async move {
+        let result = ask(store, member).await;
+        let supported = !matches!(result, Ok(None));
+        let (busy, error) = (result.as_ref().ok(), result.as_ref().err());
+        json!({ "id": member.id, "name": member.name, "busy": busy, "supported": supported, "error": error })
+    });
+    json!({ "members": join_all(members).await })
+}
+
+/// Returns the member's hot spots; `None` if it has no such page.
+async fn ask(store: &Store, member: &Member) -> Result<Option<Value>, String> {
+    let status = member.status.as_ref().ok_or_else(|| member.error.clone().unwrap_or_default())?;
+    let client = store.client.with_timeout(TIMEOUT);
+    let response = Box::pin(client.http(&status.endpoint, "/debug/busy", None)).await;
+    let response = response.map_err(|error| format!("The member does not answer ({error})."))?;
+    match response.status {
+        200 => serde_json::from_slice(&response.body)
+            .map(Some)
+            .map_err(|error| format!("The member's answer is not JSON ({error}).")),
+        404 => Ok(None),
+        401 | 403 => Err("Only users with the role root may see hot spots.".to_owned()),
+        status => Err(format!("The member answers with the HTTP status {status}.")),
+    }
+}

@@ -1,0 +1,129 @@
+//! The state of the cluster at the last sample, as the page receives it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::maintenance::StatusResponse;
+use serde::Serialize;
+use tokio::sync::watch;
+
+use super::forecast::{Forecast, Sample};
+use crate::error::{Error, Result};
+use crate::wire::Id;
+
+/// The newest overview; `None` until the first sample is complete.
+pub(crate) type Overviews = watch::Receiver<Option<Arc<Overview>>>;
+
+/// Returns the newest overview, and waits if there is none yet.
+pub(crate) async fn latest(overviews: &Overviews) -> Result<Arc<Overview>> {
+    let mut overviews = overviews.clone();
+    let overview = overviews.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+    overview.ok_or_else(Error::timed_out)
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Overview {
+    pub(super) cluster_id: Option<Id>,
+    pub(super) leader: Option<Id>,
+    pub(super) revision: Option<i64>,
+    /// Why the cluster cannot serve requests.
+    pub(crate) error: Option<String>,
+    pub(super) members: Vec<Member>,
+    pub(super) alarms: Vec<Alarm>,
+    pub(super) database: Option<Database>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Member {
+    pub(super) id: Id,
+    pub(super) name: String,
+    pub(super) learner: bool,
+    pub(super) peer_urls: Vec<String>,
+    pub(super) client_urls: Vec<String>,
+    pub(super) error: Option<String>,
+    pub(super) status: Option<Status>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Status {
+    #[serde(skip)]
+    pub(super) member: Id,
+    #[serde(skip)]
+    pub(super) cluster: Id,
+    /// The leader that this member follows.
+    #[serde(skip)]
+    pub(super) follows: Option<Id>,
+    pub(super) endpoint: String,
+    version: String,
+    leader: bool,
+    pub(super) revision: i64,
+    pub(super) raft_term: u64,
+    raft_index: u64,
+    raft_applied_index: u64,
+    pub(super) db_size: i64,
+    pub(super) db_size_in_use: i64,
+    /// Servers before 3.6 do not report it.
+    pub(super) quota: Option<i64>,
+    latency_ms: f64,
+    pub(super) errors: Vec<String>,
+}
+
+impl Status {
+    pub(super) fn new(endpoint: &str, response: StatusResponse, latency: Duration) -> Self {
+        let header = response.header.unwrap_or_default();
+        Self {
+            member: Id(header.member_id),
+            cluster: Id(header.cluster_id),
+            follows: (response.leader != 0).then_some(Id(response.leader)),
+            endpoint: endpoint.to_owned(),
+            version: response.version,
+            leader: response.leader == header.member_id,
+            revision: header.revision,
+            raft_term: response.raft_term,
+            raft_index: response.raft_index,
+            raft_applied_index: response.raft_applied_index,
+            db_size: response.db_size,
+            db_size_in_use: response.db_size_in_use,
+            quota: (response.db_size_quota > 0).then_some(response.db_size_quota),
+            latency_ms: latency.as_secs_f64() * 1e3,
+            errors: response.errors,
+        }
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(super) struct Alarm {
+    member: Id,
+    alarm: String,
+}
+
+impl Alarm {
+    /// Reads an error of a status, such as `memberID:12 alarm:NOSPACE`. The call `Alarm` is not used, because even a
+    /// listing appends an entry to the cluster's log.
+    pub(super) fn parse(error: &str) -> Option<Self> {
+        let word = |name| Some(error.split_once(name)?.1.split_whitespace().next()?.to_owned());
+        let member = word("memberID:").and_then(|id| id.parse().ok()).unwrap_or(0);
+        Some(Self { member: Id(member), alarm: word("alarm:")? })
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Database {
+    pub(super) size: i64,
+    pub(super) in_use: i64,
+    pub(super) quota: Option<i64>,
+    pub(super) samples: Vec<Sample>,
+    pub(super) forecast: Option<Forecast>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Alarm, Id};
+
+    #[test]
+    fn alarms_are_found_among_the_errors() {
+        let alarm = Alarm { member: Id(12), alarm: "NOSPACE".to_owned() };
+        assert_eq!(Alarm::parse("memberID:12  alarm:NOSPACE "), Some(alarm));
+        assert_eq!(Alarm::parse("etcdserver: no leader"), None);
+    }
+}

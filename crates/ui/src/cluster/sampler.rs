@@ -1,0 +1,132 @@
+//! Asks the members for their status in the background, so that a dead member never delays the page.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use client::Client;
+use futures_util::future::{join, join_all};
+use jiff::Timestamp;
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::forecast::{Growth, Sample};
+use super::overview::{Alarm, Database, Member, Overview, Status};
+use crate::error::{Code, Error};
+use crate::wire::Id;
+
+/// The time between two samples, which is also the time that a member has to answer.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Publishes an overview every two seconds, until the future is dropped.
+pub(crate) async fn sample(client: &Client, overviews: watch::Sender<Option<Arc<Overview>>>) {
+    let mut sampler = Sampler {
+        client: client.with_timeout(INTERVAL),
+        members: Vec::new(),
+        endpoints: BTreeMap::new(),
+        growth: Growth::default(),
+    };
+    let mut ticks = interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        overviews.send_replace(Some(Arc::new(Box::pin(sampler.overview()).await)));
+    }
+}
+
+/// The answer of each endpoint, or why there is none.
+type Answers = BTreeMap<String, Result<Status, Error>>;
+
+struct Sampler {
+    client: Client,
+    /// The last list of members that could be read.
+    members: Vec<client::cluster::Member>,
+    /// The endpoint at which each member last answered. Behind a tunnel, it is not the one that the member advertises.
+    endpoints: BTreeMap<Id, String>,
+    growth: Growth,
+}
+
+impl Sampler {
+    async fn overview(&mut self) -> Overview {
+        let mut endpoints: BTreeSet<String> = self.client.endpoints().into_iter().collect();
+        endpoints.extend(self.members.iter().filter_map(|member| self.endpoint(member)));
+        let (list, mut answers) =
+            join(self.client.member_list_serializable(), self.ask(endpoints)).await;
+        if let Ok(list) = list {
+            self.members = list.members;
+        }
+        for status in answers.values().flatten() {
+            self.endpoints.insert(status.member, status.endpoint.clone());
+        }
+        self.endpoints.retain(|id, _| self.members.iter().any(|member| member.id == id.0));
+        let endpoints = self.members.iter().filter_map(|member| self.endpoint(member));
+        let new = endpoints.filter(|endpoint| !answers.contains_key(endpoint)).collect();
+        answers.extend(self.ask(new).await);
+        self.summarize(&answers)
+    }
+
+    fn endpoint(&self, member: &client::cluster::Member) -> Option<String> {
+        self.endpoints.get(&Id(member.id)).or(member.client_urls.first()).cloned()
+    }
+
+    async fn ask(&self, endpoints: BTreeSet<String>) -> Answers {
+        let calls = endpoints.into_iter().map(|endpoint| async move {
+            let begun = Instant::now();
+            let response = self.client.status(&endpoint).await;
+            let status = response.map(|response| Status::new(&endpoint, response, begun.elapsed()));
+            (endpoint, status.map_err(Error::from))
+        });
+        join_all(calls).await.into_iter().collect()
+    }
+
+    fn summarize(&mut self, answers: &Answers) -> Overview {
+        let members: Vec<Member> = self.members.iter().map(|it| self.member(it, answers)).collect();
+        let statuses = || members.iter().filter_map(|member| member.status.as_ref());
+        let followers = statuses().filter(|status| status.follows.is_some());
+        let leader = followers.max_by_key(|status| status.raft_term).and_then(|it| it.follows);
+        let error = match (statuses().next(), answers.values().find_map(|it| it.as_ref().err())) {
+            (Some(_), _) if leader.is_some() => None,
+            (Some(_), _) => Some(
+                "The cluster has no leader. Check that a majority of its members is running."
+                    .to_owned(),
+            ),
+            (None, Some(error)) => Some(error.message.clone()),
+            (None, None) => Some("The cluster does not list its members.".to_owned()),
+        };
+        let errors = statuses().flat_map(|status| &status.errors);
+        let alarms: BTreeSet<Alarm> = errors.filter_map(|error| Alarm::parse(error)).collect();
+        let database = statuses().max_by_key(|status| status.db_size).map(|largest| {
+            let (size, in_use, quota) = (largest.db_size, largest.db_size_in_use, largest.quota);
+            self.growth.add(Sample { time: Timestamp::now().as_second(), size, in_use });
+            let (samples, forecast) = (self.growth.samples(), self.growth.forecast(quota));
+            Database { size, in_use, quota, samples, forecast }
+        });
+        let cluster_id = statuses().next().map(|status| status.cluster);
+        let revision = statuses().map(|status| status.revision).max();
+        let alarms = alarms.into_iter().collect();
+        Overview { cluster_id, leader, revision, error, members, alarms, database }
+    }
+
+    fn member(&self, member: &client::cluster::Member, answers: &Answers) -> Member {
+        let id = Id(member.id);
+        let answer = self.endpoint(member).and_then(|endpoint| answers.get_key_value(&endpoint));
+        let status = match answer {
+            Some((_, Ok(status))) if status.member == id => Ok(status.clone()),
+            Some((endpoint, Ok(_))) => Err(format!("Another member answers at {endpoint}.")),
+            Some((endpoint, Err(error))) if error.code == Code::Unavailable => {
+                Err(format!("The member does not answer at {endpoint}."))
+            }
+            Some((_, Err(error))) => Err(error.message.clone()),
+            None => Err("The member has not started yet.".to_owned()),
+        };
+        Member {
+            id,
+            name: member.name.clone(),
+            learner: member.is_learner,
+            peer_urls: member.peer_urls.clone(),
+            client_urls: member.client_urls.clone(),
+            error: status.as_ref().err().cloned(),
+            status: status.ok(),
+        }
+    }
+}

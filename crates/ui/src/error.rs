@@ -1,0 +1,104 @@
+//! The errors that the page receives.
+
+use client::{Code as GrpcCode, EtcdError};
+use hyper::StatusCode;
+use serde::Serialize;
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// The kind of an error, by which the page decides what to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Code {
+    Invalid,
+    Token,
+    Origin,
+    ReadOnly,
+    Denied,
+    NotFound,
+    Method,
+    Conflict,
+    Compacted,
+    TooLarge,
+    Busy,
+    Unavailable,
+}
+
+impl Code {
+    pub(crate) fn because(self, message: impl Into<String>) -> Error {
+        Error { code: self, message: message.into() }
+    }
+
+    pub(crate) fn status(self) -> StatusCode {
+        match self {
+            Self::Invalid => StatusCode::BAD_REQUEST,
+            Self::Token => StatusCode::UNAUTHORIZED,
+            Self::Origin | Self::ReadOnly | Self::Denied => StatusCode::FORBIDDEN,
+            Self::NotFound => StatusCode::NOT_FOUND,
+            Self::Method => StatusCode::METHOD_NOT_ALLOWED,
+            Self::Conflict => StatusCode::CONFLICT,
+            Self::Compacted => StatusCode::GONE,
+            Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::Busy => StatusCode::TOO_MANY_REQUESTS,
+            Self::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+}
+
+/// Why a request failed, with a message for the user.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Error {
+    pub(crate) code: Code,
+    pub(crate) message: String,
+}
+
+impl Error {
+    /// The error of a write, which says whether the write may have taken effect.
+    pub(crate) fn of_write(error: client::Error) -> Self {
+        let is_uncertain = error.may_have_taken_effect();
+        let mut error = Self::from(error);
+        if is_uncertain {
+            error.message += " The write may have taken effect: reload the key to find out.";
+        }
+        error
+    }
+
+    /// The error of a call that the cluster did not answer in time.
+    pub(crate) fn timed_out() -> Self {
+        client::Error::DeadlineExceeded { connection: None }.into()
+    }
+}
+
+impl From<client::Error> for Error {
+    fn from(error: client::Error) -> Self {
+        // A server gives the reason for refusing a watch only as text.
+        let is_denied_watch = matches!(&error, client::Error::WatchCanceled(reason) if reason.contains("permission denied"));
+        match error.code() {
+            _ if error.is(EtcdError::Compacted) => {
+                Code::Compacted.because("The cluster has compacted this revision.")
+            }
+            _ if error.is(EtcdError::NoSpace) => Code::Invalid.because(
+                "The database has reached its quota. Compact and defragment it, then disarm the alarm.",
+            ),
+            _ if error.is(EtcdError::UserEmpty) => Code::Denied
+                .because("The cluster requires a login. Start etcdctl ui again with --user."),
+            _ if is_denied_watch => Code::Denied.because("This user may not watch these keys."),
+            GrpcCode::PermissionDenied | GrpcCode::Unauthenticated => {
+                Code::Denied.because(format!("The cluster denies this to the user ({error})."))
+            }
+            code if error.is(EtcdError::RequestTooLarge)
+                || (code == GrpcCode::ResourceExhausted && error.to_string().contains("larger")) =>
+            {
+                Code::TooLarge.because(format!(
+                    "The message is too large ({error}). The members and etcdctl each limit it with --max-request-bytes."
+                ))
+            }
+            GrpcCode::Unavailable | GrpcCode::DeadlineExceeded | GrpcCode::Canceled => {
+                Code::Unavailable.because(format!(
+                    "The cluster does not answer ({error}). Check that a majority of its members is running."
+                ))
+            }
+            _ => Code::Invalid.because(format!("The cluster refuses the request ({error}).")),
+        }
+    }
+}

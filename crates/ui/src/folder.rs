@@ -1,0 +1,62 @@
+//! Copies, renames, deletes, exports and imports folders.
+//!
+//! A [`Plan`] says what to do. `walk` turns it into batches of keys with an action each. `preview` counts the actions at
+//! one revision, and `apply` walks the plan again to check and to write. A plan holds no keys of the cluster, so a
+//! folder can be of any size.
+
+mod apply;
+mod export;
+mod file;
+mod plan;
+mod plans;
+mod preview;
+mod transaction;
+mod walk;
+
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use crate::http::Sink;
+pub(crate) use export::{Export, ExportRequest};
+pub(crate) use plan::Plan;
+pub(crate) use plans::{ApplyRequest, Plans};
+pub(crate) use preview::preview;
+
+/// The most keys that a preview or an outcome names in one list.
+const NAMED_MAX: usize = 50;
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Tells the page how far a phase of an operation has come.
+struct Progress<'a> {
+    sink: &'a Sink,
+    phase: &'static str,
+    total: u64,
+    sent: Instant,
+}
+
+impl<'a> Progress<'a> {
+    fn begin(sink: &'a Sink, phase: &'static str, total: u64) -> Self {
+        let mut progress = Self { sink, phase, total, sent: Instant::now() };
+        progress.send(0);
+        progress
+    }
+
+    fn update(&mut self, done: u64) {
+        if self.sent.elapsed() >= PROGRESS_INTERVAL {
+            self.send(done);
+        }
+    }
+
+    fn send(&mut self, done: u64) {
+        let Self { phase, total, .. } = *self;
+        self.sink
+            .offer(&json!({ "type": "progress", "phase": phase, "done": done, "total": total }));
+        self.sent = Instant::now();
+    }
+}
+
+/// A number of keys, in words.
+fn keys(count: u64) -> String {
+    if count == 1 { "1 key".to_owned() } else { format!("{count} keys") }
+}

@@ -1,0 +1,214 @@
+//! Carries out a previewed plan, and says how far it came.
+//!
+//! A large folder takes many transactions. So the whole plan is checked first, and a change that was made between the
+//! preview and the start leaves the folder untouched instead of half done.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::plan::{Action, Counts, Operation, Plan};
+use super::transaction::{Commit, commit};
+use super::walk::{Batch, Walk};
+use super::{NAMED_MAX, Progress, keys};
+use crate::error::Error;
+use crate::http::Sink;
+use crate::store::Store;
+use crate::wire::{Key, display};
+
+/// What to do with the conflicts that the preview showed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum OnConflict {
+    Stop,
+    Skip,
+    Overwrite,
+}
+
+impl OnConflict {
+    /// Whether a key with this action is left alone.
+    pub(super) fn skips(self, action: Action) -> bool {
+        action == Action::Conflict && self != Self::Overwrite
+    }
+}
+
+/// Why a job ended early.
+#[derive(Debug)]
+enum Stop {
+    /// The preview showed conflicts, and the user has not decided about them.
+    Undecided,
+    /// These keys have changed since the preview.
+    Changed(Vec<Bytes>),
+    /// Keys of the source or the target were deleted since the preview.
+    Deleted,
+    Cancelled,
+    Failed(Error),
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// How far a job has come.
+#[derive(Debug, Default)]
+struct Reached {
+    done: u64,
+    skipped: u64,
+    /// The keys of a transaction that the cluster did not answer.
+    uncertain: u64,
+    last_key: Option<Bytes>,
+    /// The revision of the last write.
+    revision: Option<i64>,
+}
+
+/// A plan that has been started.
+#[derive(Debug)]
+pub(crate) struct Job {
+    pub(super) plan: Plan,
+    pub(super) on_conflict: OnConflict,
+    pub(super) is_cancelled: Arc<AtomicBool>,
+    pub(super) report: fn(&str),
+    pub(super) _turn: OwnedSemaphorePermit,
+}
+
+impl Job {
+    /// Runs the job, and returns the line with its outcome.
+    pub(crate) async fn run(self, store: &Store, sink: &Sink) -> Value {
+        let mut reached = Reached::default();
+        let result = match self.check(store, sink).await {
+            Ok(()) => self.write(store, sink, &mut reached).await,
+            stopped => stopped,
+        };
+        let message = self.message(result.as_ref().err(), &reached);
+        (self.report)(&format!("{}: {message}", self.plan.describe()));
+        let (state, changed) = match result {
+            Ok(()) => ("done", Vec::new()),
+            Err(Stop::Changed(changed)) => ("conflict", changed),
+            Err(Stop::Undecided | Stop::Deleted) => ("conflict", Vec::new()),
+            Err(Stop::Cancelled) => ("cancelled", Vec::new()),
+            Err(Stop::Failed(_)) => ("failed", Vec::new()),
+        };
+        json!({
+            "type": "outcome",
+            "state": state,
+            "message": message,
+            "done": reached.done,
+            "skipped": reached.skipped,
+            "total": self.plan.counts.total(),
+            "last_key": reached.last_key.map(Key),
+            "uncertain": reached.uncertain,
+            "revision": reached.revision,
+            "changed": changed.into_iter().take(NAMED_MAX).map(Key).collect::<Vec<_>>(),
+        })
+    }
+
+    async fn check(&self, store: &Store, sink: &Sink) -> Result<(), Stop> {
+        let plan = &self.plan;
+        if plan.counts.conflict > 0 && self.on_conflict == OnConflict::Stop {
+            return Err(Stop::Undecided);
+        }
+        let mut progress = Progress::begin(sink, "check", plan.counts.total());
+        let (mut walk, mut counts) = (Walk::new(store, plan, 0), Counts::default());
+        while let Some(batch) = self.next(&mut walk, sink).await? {
+            batch.items.iter().for_each(|item| counts.add(item.action, 1));
+            progress.update(counts.total());
+        }
+        // No key is newer than the preview, so only a deletion can have changed the counts.
+        if counts == plan.counts || plan.operation == Operation::Delete {
+            Ok(())
+        } else {
+            Err(Stop::Deleted)
+        }
+    }
+
+    async fn write(&self, store: &Store, sink: &Sink, reached: &mut Reached) -> Result<(), Stop> {
+        let (plan, total) = (&self.plan, self.plan.counts.total());
+        let mut progress = Progress::begin(sink, "write", total);
+        let mut walk = Walk::new(store, plan, 0);
+        while let Some(batch) = self.next(&mut walk, sink).await? {
+            let keys = batch.items.len() as u64;
+            match commit(&store.client, plan, &batch, self.on_conflict).await {
+                Ok(Commit::Done(revision)) => reached.revision = revision.or(reached.revision),
+                Ok(Commit::Changed(changed)) => return Err(Stop::Changed(changed)),
+                Err(error) => {
+                    reached.uncertain = if error.may_have_taken_effect() { keys } else { 0 };
+                    return Err(Stop::Failed(error.into()));
+                }
+            }
+            let skipped = batch.items.iter().filter(|item| self.on_conflict.skips(item.action));
+            reached.skipped += skipped.count() as u64;
+            reached.done += keys;
+            reached.last_key = batch.items.last().map(|item| item.source.key.clone());
+            progress.update(reached.done);
+        }
+        if reached.done == total || plan.operation == Operation::Delete {
+            Ok(())
+        } else {
+            Err(Stop::Deleted)
+        }
+    }
+
+    /// The next batch, unless it has changed since the preview or the job is cancelled.
+    async fn next(&self, walk: &mut Walk<'_>, sink: &Sink) -> Result<Option<Batch>, Stop> {
+        let Some(batch) = walk.next().await? else { return Ok(None) };
+        if self.is_cancelled.load(Ordering::Relaxed) || sink.is_closed() {
+            return Err(Stop::Cancelled);
+        }
+        let changed: Vec<Bytes> = batch.changed_after(self.plan.revision).collect();
+        if changed.is_empty() { Ok(Some(batch)) } else { Err(Stop::Changed(changed)) }
+    }
+
+    fn message(&self, stop: Option<&Stop>, reached: &Reached) -> String {
+        let verb = match self.plan.operation {
+            Operation::Copy => "Copied",
+            Operation::Rename => "Renamed",
+            Operation::Delete => "Deleted",
+            Operation::Export => "Exported",
+            Operation::Import => "Imported",
+        };
+        let mut text = match stop {
+            None => format!("{verb} {}.", keys(reached.done - reached.skipped)),
+            Some(Stop::Undecided) => {
+                "Choose whether to skip or overwrite the conflicts.".to_owned()
+            }
+            Some(Stop::Changed(changed)) => {
+                let key = changed
+                    .first()
+                    .map_or_else(|| "A key".to_owned(), |key| format!("\"{}\"", display(key)));
+                format!("{key} has changed since the preview. Make a new preview.")
+            }
+            Some(Stop::Deleted) => {
+                "Keys were deleted since the preview. Make a new preview.".to_owned()
+            }
+            Some(Stop::Cancelled) => "Cancelled.".to_owned(),
+            Some(Stop::Failed(error)) => error.message.clone(),
+        };
+        if stop.is_some() {
+            let (done, total) = (reached.done, keys(self.plan.counts.total()));
+            let _ = match &reached.last_key {
+                Some(last) => {
+                    write!(text, " Finished {done} of {total}, up to \"{}\".", display(last))
+                }
+                None if reached.uncertain == 0 => write!(text, " Nothing was written."),
+                None => Ok(()),
+            };
+        }
+        if reached.skipped > 0 {
+            let _ = write!(text, " Skipped {} with a conflict.", keys(reached.skipped));
+        }
+        if reached.uncertain > 0 {
+            let next = if reached.done == 0 { "first" } else { "next" };
+            let uncertain = keys(reached.uncertain);
+            let _ =
+                write!(text, " The transaction for the {next} {uncertain} may have taken effect.");
+        }
+        text
+    }
+}

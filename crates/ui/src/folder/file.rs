@@ -1,0 +1,185 @@
+//! Reads an export file, in the encodings that editors and shells save it in.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::error::Category;
+
+use crate::error::{Code, Error, Result};
+use crate::wire::{Base64, Id, display};
+
+/// The value of the field `format`.
+pub(super) const FORMAT: &str = "etcd-export-1";
+
+/// An export file.
+#[derive(Debug)]
+pub(super) struct File {
+    pub(super) cluster_id: Option<Id>,
+    pub(super) prefix: Bytes,
+    /// In the order of their keys, which are distinct and begin with `prefix`.
+    pub(super) entries: Vec<Entry>,
+}
+
+#[derive(Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "RawEntry")]
+pub(super) struct Entry {
+    pub(super) key: Bytes,
+    pub(super) value: Bytes,
+    /// The key's revision when it was exported; 0 if the file does not say.
+    pub(super) mod_revision: i64,
+    pub(super) has_lease: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(expecting = "an object with the field `keys`")]
+struct RawFile {
+    format: Option<String>,
+    cluster_id: Option<Id>,
+    prefix: Option<String>,
+    prefix_base64: Option<Base64>,
+    keys: Vec<Entry>,
+}
+
+#[derive(Deserialize)]
+#[serde(expecting = "an object with a key and a value")]
+struct RawEntry {
+    key: Option<String>,
+    key_base64: Option<Base64>,
+    value: Option<String>,
+    value_base64: Option<Base64>,
+    mod_revision: Option<i64>,
+    lease: Option<Id>,
+}
+
+impl TryFrom<RawEntry> for Entry {
+    type Error = String;
+
+    fn try_from(raw: RawEntry) -> Result<Self, String> {
+        let key = either("key", raw.key, raw.key_base64)?.filter(|key| !key.is_empty());
+        Ok(Self {
+            key: key.ok_or("an entry has no key")?,
+            value: either("value", raw.value, raw.value_base64)?.ok_or("an entry has no value")?,
+            mod_revision: raw.mod_revision.unwrap_or(0),
+            has_lease: raw.lease.is_some(),
+        })
+    }
+}
+
+/// The bytes of a field that is given either as text or as base64.
+fn either(
+    name: &str,
+    text: Option<String>,
+    base64: Option<Base64>,
+) -> Result<Option<Bytes>, String> {
+    match (text, base64) {
+        (Some(_), Some(_)) => Err(format!("both {name} and {name}_base64 are given")),
+        (text, base64) => Ok(text.map(Bytes::from).or(base64.map(|it| it.0))),
+    }
+}
+
+impl File {
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
+        let text = decode(bytes)?;
+        if text.trim().is_empty() {
+            return Err(refuse("it is empty"));
+        }
+        let raw: RawFile = serde_json::from_str(&text).map_err(|error| {
+            let detail = display(error.to_string().as_bytes());
+            refuse(&match error.classify() {
+                Category::Eof => format!("it ends too early; was it saved completely? ({detail})"),
+                Category::Data => format!("it is not an export of this page ({detail})"),
+                Category::Syntax | Category::Io => format!("it is not valid JSON ({detail})"),
+            })
+        })?;
+        if let Some(format) = raw.format.filter(|format| format != FORMAT) {
+            let format = display(format.as_bytes());
+            return Err(refuse(&format!("its format is \"{format}\" instead of \"{FORMAT}\"")));
+        }
+        let prefix = either("prefix", raw.prefix, raw.prefix_base64).map_err(|it| refuse(&it))?;
+        let (prefix, mut entries) = (prefix.unwrap_or_default(), raw.keys);
+        entries.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        if let Some(pair) = entries.windows(2).find(|pair| pair[0].key == pair[1].key) {
+            return Err(refuse(&format!("it has the key \"{}\" twice", display(&pair[0].key))));
+        }
+        if let Some(entry) = entries.iter().find(|entry| !entry.key.starts_with(&prefix)) {
+            let (key, prefix) = (display(&entry.key), display(&prefix));
+            return Err(refuse(&format!("its key \"{key}\" is outside its prefix \"{prefix}\"")));
+        }
+        Ok(Self { cluster_id: raw.cluster_id, prefix, entries })
+    }
+}
+
+fn refuse(cause: &str) -> Error {
+    Code::Invalid.because(format!("The file cannot be imported: {cause}."))
+}
+
+/// Returns the text of a file. Without a byte order mark, UTF-16 shows by the zero byte of its first character.
+fn decode(bytes: &[u8]) -> Result<Cow<'_, str>> {
+    match bytes {
+        [0x1f, 0x8b, ..] | [b'P', b'K', 3, 4, ..] => {
+            Err(refuse("it is compressed; unpack it first"))
+        }
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, ..] | [_, 0, 0, 0, ..] => {
+            Err(refuse("it is UTF-32 or binary; save it as UTF-8"))
+        }
+        [0xff, 0xfe, rest @ ..] | rest @ [_, 0, ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] | rest @ [0, _, ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
+            str::from_utf8(rest).map(Cow::from).map_err(|error| {
+                let line = rest[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
+                refuse(&format!("line {line} is not UTF-8; save the file as UTF-8"))
+            })
+        }
+    }
+}
+
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'_, str>> {
+    let (units, rest) = bytes.as_chunks();
+    let text: Result<String, _> = char::decode_utf16(units.iter().copied().map(unit)).collect();
+    let text = text.ok().filter(|_| rest.is_empty());
+    text.map(Cow::from).ok_or_else(|| refuse("it is damaged UTF-16; save it as UTF-8"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::File;
+
+    const TEXT: &str = "{\"keys\":[\r\n{\"key\":\"b\",\"value\":\"ü😀\"},\r\n{\"key_base64\":\"AP8=\",\"value\":\"\"}]}\r\n";
+
+    #[test]
+    fn files_are_read_as_people_save_them() {
+        for text in [TEXT.to_owned(), format!("\u{feff}{TEXT}")] {
+            let little = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for bytes in [text.into_bytes(), little, big] {
+                let entries = File::parse(&bytes).expect("a file").entries;
+                let pairs: Vec<_> = entries.iter().map(|it| (&it.key[..], &it.value[..])).collect();
+                assert_eq!(pairs, [(&b"\0\xff"[..], &b""[..]), (b"b", "ü😀".as_bytes())]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_the_cause() {
+        for (bytes, cause) in [
+            (&b" \r\n"[..], "is empty"),
+            (b"\x1f\x8b\x08", "compressed"),
+            (b"\xff\xfe{", "damaged UTF-16"),
+            (b"\xff\xfe\0\0{\0\0\0", "UTF-32"),
+            (b"{\n\"\xfc\"", "line 2 is not UTF-8"),
+            (b"{\"keys\":[", "ends too early"),
+            (b"a: 1", "not valid JSON"),
+            (br#"{"kvs":[]}"#, "missing field `keys`"),
+            (br#"{"format":"x","keys":[]}"#, "its format is \"x\""),
+            (br#"{"keys":[{"key":"","value":""}]}"#, "no key"),
+            (br#"{"keys":[{"key":"a"}]}"#, "no value"),
+            (br#"{"keys":[{"key":"a","value_base64":"!"}]}"#, "invalid base64"),
+            (br#"{"keys":[{"key":"a","value":""},{"key":"a","value":""}]}"#, "\"a\" twice"),
+            (br#"{"prefix":"b/","keys":[{"key":"a","value":""}]}"#, "outside its prefix"),
+        ] {
+            let message = File::parse(bytes).expect_err(cause).message;
+            assert!(message.contains(cause), "{message}");
+        }
+    }
+}

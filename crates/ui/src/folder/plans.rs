@@ -1,0 +1,99 @@
+//! Keeps the plans between their preview and their start, and lets one run at a time.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+use super::apply::{Job, OnConflict};
+use super::plan::Plan;
+use crate::error::{Code, Result};
+
+const PLANS_MAX: usize = 4;
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct ApplyRequest {
+    plan: String,
+    on_conflict: Option<OnConflict>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct CancelRequest {
+    plan: String,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    last_id: u64,
+    /// The plans that were not started yet, oldest first, with their ids.
+    waiting: VecDeque<(String, Plan)>,
+    /// The id of the plan that was started last, and the flag that cancels it.
+    started: Option<(String, Arc<AtomicBool>)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Plans {
+    state: Mutex<State>,
+    /// Held by the running job.
+    turn: Arc<Semaphore>,
+    report: fn(&str),
+}
+
+impl Plans {
+    pub(crate) fn new(report: fn(&str)) -> Self {
+        Self { state: Mutex::default(), turn: Arc::new(Semaphore::new(1)), report }
+    }
+
+    /// Keeps a previewed plan, and returns its id.
+    pub(super) fn insert(&self, plan: Plan) -> String {
+        let mut state = self.state.lock();
+        // An import holds its whole file, so only one is kept.
+        state.waiting.retain(|(_, old)| old.file.is_none() || plan.file.is_none());
+        if state.waiting.len() == PLANS_MAX {
+            state.waiting.pop_front();
+        }
+        state.last_id += 1;
+        let id = state.last_id.to_string();
+        state.waiting.push_back((id.clone(), plan));
+        id
+    }
+
+    pub(crate) fn start(&self, request: &ApplyRequest) -> Result<Job> {
+        let turn = Arc::clone(&self.turn).try_acquire_owned().map_err(|_| {
+            Code::Busy.because("Another folder operation is running. Wait for it, or cancel it.")
+        })?;
+        let mut state = self.state.lock();
+        let index = state.waiting.iter().position(|(id, _)| *id == request.plan);
+        let (id, plan) = index.and_then(|index| state.waiting.remove(index)).ok_or_else(|| {
+            Code::NotFound.because("This preview was applied already or replaced. Make a new one.")
+        })?;
+        let is_cancelled = Arc::new(AtomicBool::new(false));
+        state.started = Some((id, Arc::clone(&is_cancelled)));
+        let on_conflict = request.on_conflict.unwrap_or(OnConflict::Stop);
+        Ok(Job { plan, on_conflict, is_cancelled, report: self.report, _turn: turn })
+    }
+
+    pub(crate) fn cancel(&self, request: &CancelRequest) -> Value {
+        let mut state = self.state.lock();
+        state.waiting.retain(|(id, _)| *id != request.plan);
+        if let Some((_, is_cancelled)) =
+            state.started.as_ref().filter(|(id, _)| *id == request.plan)
+        {
+            is_cancelled.store(true, Ordering::Relaxed);
+        }
+        json!({})
+    }
+
+    /// Cancels the running job, and waits until it has reported its outcome.
+    pub(crate) async fn shut_down(&self) {
+        if let Some((_, is_cancelled)) = &self.state.lock().started {
+            is_cancelled.store(true, Ordering::Relaxed);
+        }
+        let _turn = self.turn.acquire().await;
+        self.turn.close();
+    }
+}

@@ -1,0 +1,141 @@
+//! Finds out what a plan would do at the current revision, without writing.
+
+use futures_util::future::try_join;
+use serde::Serialize;
+use serde_json::json;
+
+use super::plan::{Action, Counts, Operation, Plan};
+use super::plans::Plans;
+use super::walk::{Item, Walk};
+use super::{NAMED_MAX, Progress, keys};
+use crate::error::{Code, Result};
+use crate::http::Sink;
+use crate::store::{Span, Store};
+use crate::wire::{Id, Key};
+
+/// A key that a preview names.
+#[derive(Debug, Serialize)]
+struct Named {
+    #[serde(flatten)]
+    key: Key,
+    target: Option<Key>,
+    action: Action,
+}
+
+impl From<&Item> for Named {
+    fn from(item: &Item) -> Self {
+        let (key, target) = (Key(item.source.key.clone()), item.target.clone().map(Key));
+        Self { key, target, action: item.action }
+    }
+}
+
+/// The size of a plan.
+struct Survey {
+    keys: u64,
+    /// The action of every key, if it is known without looking at each.
+    action: Option<Action>,
+}
+
+pub(crate) async fn preview(
+    store: &Store,
+    plans: &Plans,
+    mut plan: Plan,
+    sink: &Sink,
+) -> Result<()> {
+    let Survey { keys, action } = survey(store, &mut plan).await?;
+    let (mut counts, mut sample, mut conflicts) = (Counts::default(), Vec::new(), Vec::new());
+    let mut progress = Progress::begin(sink, "preview", keys);
+    let mut walk = Walk::new(store, &plan, plan.revision);
+    while action.is_none() || sample.len() < NAMED_MAX {
+        let Some(batch) = walk.next().await? else { break };
+        for item in &batch.items {
+            counts.add(item.action, 1);
+            if sample.len() < NAMED_MAX {
+                sample.push(Named::from(item));
+            }
+            if item.action == Action::Conflict && conflicts.len() < NAMED_MAX {
+                conflicts.push(Named::from(item));
+            }
+        }
+        progress.update(counts.total());
+    }
+    drop(walk);
+    match action {
+        Some(action) => plan.counts.add(action, keys),
+        None => plan.counts = counts,
+    }
+    let mut line = json!({
+        "type": "preview",
+        "operation": plan.operation,
+        "revision": plan.revision,
+        "source": Key(plan.source.clone()),
+        "target": plan.target.clone().map(Key),
+        "keys": keys,
+        "counts": plan.counts,
+        "sample": sample,
+        "conflicts": conflicts,
+        "notes": notes(&plan),
+    });
+    line["plan"] = json!((plan.operation != Operation::Export).then(|| plans.insert(plan)));
+    sink.line(line).await;
+    Ok(())
+}
+
+/// Fixes the plan's revision, and counts its keys.
+async fn survey(store: &Store, plan: &mut Plan) -> Result<Survey> {
+    let source = Span::of_prefix(&plan.source);
+    let first = match &plan.file {
+        Some(file) => file.entries.first().and_then(|entry| plan.target_of(&entry.key)),
+        None => Some(source.start.clone()),
+    };
+    let first = first.ok_or_else(|| Code::Invalid.because("The file has no keys."))?;
+    let header = store.header(&first).await?;
+    plan.revision = header.revision;
+    let count = async |span: Span| -> Result<u64> {
+        Ok(store.count(&span, header.revision).await?.count.unsigned_abs())
+    };
+    Ok(match (&plan.file, &plan.target) {
+        (Some(file), target) => {
+            let is_same_cluster = file.cluster_id == Some(Id(header.cluster_id));
+            plan.is_round_trip = is_same_cluster && target.as_ref() == Some(&plan.source);
+            Survey { keys: file.entries.len() as u64, action: None }
+        }
+        (None, Some(target)) => {
+            let (keys, existing) = try_join(count(source), count(Span::of_prefix(target))).await?;
+            Survey { keys, action: (existing == 0).then_some(Action::Create) }
+        }
+        (None, None) => {
+            let action =
+                if plan.operation == Operation::Export { Action::Export } else { Action::Delete };
+            Survey { keys: count(source).await?, action: Some(action) }
+        }
+    })
+}
+
+/// What the user should know before applying the plan.
+fn notes(plan: &Plan) -> Vec<String> {
+    let mut notes = Vec::new();
+    let Counts { create, conflict, .. } = plan.counts;
+    if conflict > 0 {
+        notes.push(match plan.is_round_trip {
+            true => format!(
+                "Written after the export, and now different from the file: {}.",
+                keys(conflict)
+            ),
+            false => {
+                format!("Already in the target with another value or lease: {}.", keys(conflict))
+            }
+        });
+    }
+    if plan.is_round_trip && create > 0 {
+        notes.push(format!("Deleted after the export, or added to the file: {}.", keys(create)));
+    }
+    let leased = plan.file.iter().flat_map(|file| &file.entries).filter(|it| it.has_lease).count();
+    if leased > 0 {
+        let leased = keys(leased as u64);
+        notes.push(format!(
+            "Exported with a lease: {leased}. Keys that the import creates do not expire."
+        ));
+    }
+    notes
+}

@@ -1,0 +1,88 @@
+//! The transaction that writes a batch if none of its keys has changed since it was read.
+
+use bytes::Bytes;
+use client::{Client, Compare, Comparison, Delete, Get, Put, ResponseOp};
+
+use super::NAMED_MAX;
+use super::apply::OnConflict;
+use super::plan::{Action, Operation, Plan};
+use super::walk::{Batch, range_of};
+
+/// How a transaction ended.
+#[derive(Debug)]
+pub(super) enum Commit {
+    /// The batch is done, at this revision if there was anything to write.
+    Done(Option<i64>),
+    /// Nothing was written, because these keys have changed.
+    Changed(Vec<Bytes>),
+}
+
+pub(super) async fn commit(
+    client: &Client,
+    plan: &Plan,
+    batch: &Batch,
+    on_conflict: OnConflict,
+) -> client::Result<Commit> {
+    let (mut txn, mut writes) = (client.txn(), false);
+    if let Some(span) = &batch.span {
+        // This fails for a key that was changed or created after the preview, but not for a deleted one.
+        let is_old = Compare::mod_revision(span.start.clone(), Comparison::Less, plan.revision + 1);
+        let keys = Get::new(span.start.clone()).range(span.range_end()).keys_only();
+        let limit = i64::try_from(batch.items.len() + NAMED_MAX).unwrap_or(i64::MAX);
+        txn = txn.when(is_old.range(span.range_end())).otherwise(keys.limit(limit));
+        if plan.operation == Operation::Delete {
+            txn = txn.then(Delete::new(span.start.clone()).range(span.range_end()));
+            writes = true;
+        }
+    }
+    for item in batch.items.iter().filter(|item| !on_conflict.skips(item.action)) {
+        let (source, Some(target)) = (&item.source, &item.target) else { continue };
+        let is_at =
+            |key: &Bytes, revision| Compare::mod_revision(key.clone(), Comparison::Equal, revision);
+        txn = txn.when(is_at(target, item.target_revision));
+        txn = txn.otherwise(Get::new(target.clone()).keys_only());
+        if batch.span.is_some() {
+            txn = txn.when(is_at(&source.key, source.mod_revision));
+        }
+        if item.action != Action::Same {
+            txn = txn.then(Put::new(target.clone(), source.value.clone()).lease(source.lease));
+            writes = true;
+        }
+        if plan.operation == Operation::Rename {
+            txn = txn.then(Delete::new(source.key.clone()));
+            writes = true;
+        }
+    }
+    if !writes {
+        return Ok(Commit::Done(None));
+    }
+    let response = txn.await?;
+    if response.succeeded {
+        return Ok(Commit::Done(Some(response.header.unwrap_or_default().revision)));
+    }
+    Ok(Commit::Changed(changed(plan, batch, on_conflict, response.responses)))
+}
+
+/// The keys that made a transaction fail, from the reads of its other branch.
+fn changed(
+    plan: &Plan,
+    batch: &Batch,
+    on_conflict: OnConflict,
+    reads: Vec<ResponseOp>,
+) -> Vec<Bytes> {
+    let mut reads = reads.into_iter().map(|read| range_of(read).unwrap_or_default());
+    let mut changed = Vec::new();
+    if let Some(folder) = batch.span.as_ref().and_then(|_| reads.next()) {
+        let written = folder.kvs.iter().filter(|kv| kv.mod_revision > plan.revision);
+        changed.extend(written.map(|kv| kv.key.clone()));
+        let is_gone = |key: &Bytes| !folder.more && folder.kvs.iter().all(|kv| kv.key != key);
+        changed.extend(batch.items.iter().map(|item| item.source.key.clone()).filter(is_gone));
+    }
+    for (item, read) in batch.items.iter().filter(|item| !on_conflict.skips(item.action)).zip(reads)
+    {
+        if read.kvs.first().map_or(0, |kv| kv.mod_revision) != item.target_revision {
+            changed.extend(item.target.clone());
+        }
+    }
+    changed
+}

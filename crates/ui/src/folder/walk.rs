@@ -1,0 +1,167 @@
+//! Goes through the keys of a plan in batches that fit into a transaction, and finds the action for each.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use client::{Get, GetResponse, KeyValue, OpResponse, ResponseOp};
+
+use super::plan::{Action, Operation, Plan};
+use crate::error::Result;
+use crate::store::{Fields, Scan, Span, Store};
+
+/// A transaction may have 128 comparisons and 128 operations. A renamed key takes two of each, and the span one more.
+const BATCH_KEYS: usize = 63;
+/// A deletion takes one comparison and one operation, but the member reads each value for the comparison.
+const DELETE_BATCH_KEYS: usize = 256;
+/// Below the 1.5 MiB that a member accepts by default.
+const BATCH_BYTES: usize = 1 << 20;
+/// After the first batch, the source is read ahead up to this many keys or bytes, since each read opens a stream.
+const AHEAD_KEYS: usize = 4096;
+const AHEAD_BYTES: usize = 4 << 20;
+
+/// A key of the source, and what happens to it.
+#[derive(Debug)]
+pub(super) struct Item {
+    /// For an import, the lease is that of the target key.
+    pub(super) source: KeyValue,
+    pub(super) target: Option<Bytes>,
+    /// The last revision that wrote the target key; 0 if it does not exist.
+    pub(super) target_revision: i64,
+    pub(super) action: Action,
+}
+
+#[derive(Debug)]
+pub(super) struct Batch {
+    pub(super) items: Vec<Item>,
+    /// The part of the source folder that has exactly these keys; `None` for an import.
+    pub(super) span: Option<Span>,
+}
+
+impl Batch {
+    /// The keys of the cluster that were written after `revision`.
+    pub(super) fn changed_after(&self, revision: i64) -> impl Iterator<Item = Bytes> {
+        self.items.iter().flat_map(move |item| {
+            let source = self.span.is_some() && item.source.mod_revision > revision;
+            let target = item.target.clone().filter(|_| item.target_revision > revision);
+            source.then(|| item.source.key.clone()).into_iter().chain(target)
+        })
+    }
+}
+
+pub(super) struct Walk<'a> {
+    store: &'a Store,
+    plan: &'a Plan,
+    /// 0 reads the newest revision, so that a compaction does not end a long operation.
+    revision: i64,
+    scan: Scan<'a>,
+    /// The keys that were read from the source and are in no batch yet.
+    ahead: VecDeque<KeyValue>,
+    /// The part of the source folder that is in no batch yet.
+    rest: Span,
+    /// The number of keys that were read from the source.
+    read: usize,
+}
+
+impl<'a> Walk<'a> {
+    pub(super) fn new(store: &'a Store, plan: &'a Plan, revision: i64) -> Self {
+        let rest = Span::of_prefix(&plan.source);
+        let fields = if plan.target.is_some() { Fields::All } else { Fields::KeysOnly };
+        let scan = Scan::new(store, vec![rest.clone()], fields, revision);
+        Self { store, plan, revision, scan, ahead: VecDeque::new(), rest, read: 0 }
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Option<Batch>> {
+        let keys_max = if self.plan.target.is_some() { BATCH_KEYS } else { DELETE_BATCH_KEYS };
+        if self.ahead.is_empty() {
+            self.read_ahead(if self.read == 0 { keys_max } else { AHEAD_KEYS }).await?;
+        }
+        let action =
+            if self.plan.operation == Operation::Export { Action::Export } else { Action::Delete };
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        while let Some(source) = self.ahead.pop_front() {
+            let target = self.plan.target_of(&source.key);
+            // A key appears in a comparison, in an operation, and in the read after a failed comparison.
+            bytes +=
+                source.value.len() + 3 * (source.key.len() + target.as_ref().map_or(0, Bytes::len));
+            if items.len() == keys_max || (bytes > BATCH_BYTES && !items.is_empty()) {
+                self.ahead.push_front(source);
+                break;
+            }
+            items.push(Item { source, target, target_revision: 0, action });
+        }
+        if items.is_empty() {
+            return Ok(None);
+        }
+        if self.plan.target.is_some() {
+            self.compare_with_targets(&mut items).await?;
+        }
+        Ok(Some(Batch { items, span: self.plan.file.is_none().then(|| self.take_span()) }))
+    }
+
+    async fn read_ahead(&mut self, keys: usize) -> Result<()> {
+        if let Some(file) = &self.plan.file {
+            self.ahead.extend(file.entries.iter().skip(self.read).take(keys).map(|entry| {
+                KeyValue {
+                    key: entry.key.clone(),
+                    value: entry.value.clone(),
+                    mod_revision: entry.mod_revision,
+                    ..KeyValue::default()
+                }
+            }));
+        } else {
+            let mut bytes = 0;
+            while self.ahead.len() <= keys && bytes < AHEAD_BYTES {
+                let Some(chunk) = self.scan.next().await? else { break };
+                bytes += chunk.iter().map(|kv| kv.key.len() + kv.value.len()).sum::<usize>();
+                self.ahead.extend(chunk);
+            }
+            self.scan.pause();
+        }
+        self.read += self.ahead.len();
+        Ok(())
+    }
+
+    /// The span from the end of the last batch to the next key. The spans leave no gap in which a new key could hide.
+    fn take_span(&mut self) -> Span {
+        let mut span = self.rest.clone();
+        if let Some(next) = self.ahead.front().map(|kv| &kv.key).or(self.scan.position()) {
+            (span.end, self.rest.start) = (Some(next.clone()), next.clone());
+        }
+        span
+    }
+
+    async fn compare_with_targets(&self, items: &mut [Item]) -> Result<()> {
+        let mut txn = self.store.client.txn();
+        for target in items.iter().filter_map(|item| item.target.clone()) {
+            txn = txn.then(Get::new(target).revision(self.revision));
+        }
+        let responses = txn.await?.responses;
+        if responses.len() != items.len() {
+            return Err(client::Error::Unexpected("too few results of a transaction").into());
+        }
+        for (item, response) in items.iter_mut().zip(responses) {
+            let Some(current) = range_of(response)?.kvs.pop() else {
+                item.action = Action::Create;
+                continue;
+            };
+            let source = &mut item.source;
+            if self.plan.file.is_some() {
+                source.lease = current.lease;
+            }
+            item.target_revision = current.mod_revision;
+            item.action = if current.value == source.value && current.lease == source.lease {
+                Action::Same
+            } else if self.plan.is_round_trip && current.mod_revision == source.mod_revision {
+                Action::Update
+            } else {
+                Action::Conflict
+            };
+        }
+        Ok(())
+    }
+}
+
+/// The result of a read in a transaction.
+pub(super) fn range_of(response: ResponseOp) -> client::Result<GetResponse> {
+    OpResponse::try_from(response)?.try_into()
+}

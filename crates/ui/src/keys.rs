@@ -1,0 +1,13 @@
+//! The routes for keys: listings, values, history, writes and live changes.
+
+mod events;
+mod history;
+mod list;
+mod value;
+mod write;
+
+pub(crate) use events::{EventsRequest, events};
+pub(crate) use history::history;
+pub(crate) use list::{Depth, count, list};
+pub(crate) use value::{read, value};
+pub(crate) use write::{delete, put, restore};

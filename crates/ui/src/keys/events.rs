@@ -1,0 +1,145 @@
+//! Streams the changes of keys to the page, collected so that a busy cluster does not flood it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::{Client, Event, EventType, Watcher};
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt as _, stream};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use crate::cluster::Overviews;
+use crate::error::{Code, Error, Result};
+use crate::http::Sink;
+use crate::store::{Span, Store};
+use crate::wire::{Base64, Key};
+
+const CHANGES_INTERVAL: Duration = Duration::from_millis(250);
+const STATUS_INTERVAL: Duration = Duration::from_secs(2);
+const CHANGES_MAX: usize = 500;
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct EventsRequest {
+    prefix: Option<Base64>,
+    revision: Option<i64>,
+}
+
+#[derive(Debug, Serialize)]
+struct Change {
+    #[serde(flatten)]
+    key: Key,
+    deleted: bool,
+    mod_revision: i64,
+    version: i64,
+}
+
+/// The changes that are not sent yet: the last one of each key.
+#[derive(Debug, Default)]
+struct Pending {
+    changes: BTreeMap<Bytes, Change>,
+    revision: i64,
+    overflow: bool,
+}
+
+impl Pending {
+    fn add(&mut self, event: Event) {
+        let deleted = event.r#type() == EventType::Delete;
+        let Some(kv) = event.kv else { return };
+        self.revision = self.revision.max(kv.mod_revision);
+        if self.changes.len() == CHANGES_MAX && !self.changes.contains_key(&kv.key) {
+            self.overflow = true;
+            return;
+        }
+        // The copy frees the response, whose buffer the key shares with the values.
+        let key = Bytes::copy_from_slice(&kv.key);
+        let (mod_revision, version) = (kv.mod_revision, kv.version);
+        self.changes.insert(key.clone(), Change { key: Key(key), deleted, mod_revision, version });
+    }
+
+    fn take_line(&mut self) -> Value {
+        let Self { changes, revision, overflow } = std::mem::take(self);
+        let changes: Vec<Change> = changes.into_values().collect();
+        json!({ "type": "changes", "revision": revision, "overflow": overflow, "changes": changes })
+    }
+}
+
+pub(crate) async fn events(
+    store: &Store,
+    overviews: &Overviews,
+    request: EventsRequest,
+    sink: &Sink,
+) -> Result<()> {
+    // A stream of its own keeps a slow page from delaying the others. A member without a leader ends it.
+    let client = store.client.with_watch_stream().with_require_leader();
+    let span = Span::of_prefix(&request.prefix.unwrap_or_default().0);
+    let start = request.revision.filter(|it| *it > 0).map_or(0, |it| it.saturating_add(1));
+    let watchers = match watch(store, &client, std::slice::from_ref(&span), start).await {
+        Err(error) if error.code == Code::Denied => {
+            watch(store, &client, &store.readable(&span).await?, start).await?
+        }
+        watchers => watchers?,
+    };
+    let mut responses = stream::select_all(watchers.into_iter().map(|watcher| {
+        stream::unfold(watcher, |mut it| async { Some((it.next().await?, it)) }).boxed()
+    }));
+    let (mut flush, mut status) = (interval(CHANGES_INTERVAL), interval(STATUS_INTERVAL));
+    flush.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    status.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let status_line = || {
+        let error = overviews.borrow().as_ref().and_then(|overview| overview.error.clone());
+        json!({ "type": "status", "error": error })
+    };
+    status.reset();
+    sink.line(status_line()).await;
+    let mut pending = Pending::default();
+    loop {
+        tokio::select! {
+            _ = status.tick() => sink.line(status_line()).await,
+            _ = flush.tick(), if !pending.changes.is_empty() => sink.line(pending.take_line()).await,
+            response = responses.next() => {
+                let Some(response) = response else { return Ok(()) };
+                response?.events.into_iter().for_each(|event| pending.add(event));
+            }
+        }
+    }
+}
+
+async fn watch(store: &Store, client: &Client, spans: &[Span], start: i64) -> Result<Vec<Watcher>> {
+    let watches: Vec<_> = spans
+        .iter()
+        .map(|span| client.watch(span.start.clone()).range(span.range_end()))
+        .map(|watch| watch.start_revision(start).into_future())
+        .collect();
+    Ok(timeout(store.timeout, try_join_all(watches)).await.map_err(|_| Error::timed_out())??)
+}
+
+#[cfg(test)]
+mod tests {
+    use client::{Event, KeyValue};
+
+    use super::{CHANGES_MAX, Pending};
+
+    #[test]
+    fn changes_are_coalesced_and_bounded() {
+        let put = |key: String, mod_revision| Event {
+            kv: Some(KeyValue { key: key.into(), mod_revision, ..KeyValue::default() }),
+            ..Event::default()
+        };
+        let mut pending = Pending::default();
+        (1..=1000).for_each(|revision| pending.add(put("a".into(), revision)));
+        let line = pending.take_line();
+        assert_eq!(line["changes"].as_array().map(Vec::len), Some(1));
+        assert_eq!(
+            (&line["changes"][0]["mod_revision"], &line["overflow"]),
+            (&1000.into(), &false.into())
+        );
+
+        (1..=1000).for_each(|revision| pending.add(put(revision.to_string(), revision)));
+        let line = pending.take_line();
+        assert_eq!(line["changes"].as_array().map(Vec::len), Some(CHANGES_MAX));
+        assert_eq!((&line["revision"], &line["overflow"]), (&1000.into(), &true.into()));
+    }
+}

@@ -1,0 +1,105 @@
+//! The earlier versions of a key. Each is read at the revision before the next one was written.
+
+use std::time::{Duration, Instant};
+
+use client::EtcdError;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::value::Version;
+use crate::error::Result;
+use crate::store::Store;
+use crate::wire::Base64;
+
+const LIMIT: usize = 20;
+const LIMIT_MAX: usize = 200;
+/// A page ends after this time, which matters for large values.
+const BUDGET: Duration = Duration::from_millis(100);
+/// The search for a deleted key tries each of this many revisions, and then goes back in growing steps.
+const RECENT_REVISIONS: i64 = 8;
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct HistoryRequest {
+    key: Base64,
+    revision: Option<i64>,
+    limit: Option<usize>,
+}
+
+/// Why there are no older versions.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum End {
+    Created,
+    Compacted,
+    Unknown,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Page {
+    versions: Vec<Version>,
+    deleted: Option<i64>,
+    next: Option<i64>,
+    end: Option<End>,
+}
+
+pub(crate) async fn history(store: &Store, request: HistoryRequest) -> Result<Value> {
+    let (key, limit) = (&request.key.0[..], request.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX));
+    let mut revision = match request.revision {
+        Some(revision) if revision > 0 => revision,
+        _ => store.header(key).await?.revision,
+    };
+    let (mut page, begun) = (Page::default(), Instant::now());
+    page.end = loop {
+        let found = match store.client.get(key).revision(revision).await {
+            Err(error) if error.is(EtcdError::Compacted) => break Some(End::Compacted),
+            response => response?.kvs.pop(),
+        };
+        let Some(kv) = found else {
+            if page.deleted.is_some() || !page.versions.is_empty() {
+                break Some(End::Unknown);
+            }
+            let Some(deleted) = find_deletion(store, key, revision).await? else {
+                break Some(End::Unknown);
+            };
+            (page.deleted, revision) = (Some(deleted), deleted - 1);
+            continue;
+        };
+        page.versions.push(Version::from(&kv));
+        revision = kv.mod_revision - 1;
+        if kv.version <= 1 {
+            break Some(End::Created);
+        }
+        if page.versions.len() == limit || begun.elapsed() > BUDGET {
+            page.next = Some(revision);
+            break None;
+        }
+    };
+    Ok(json!(page))
+}
+
+/// Looks for a revision that deleted `key`, which does not exist at `absent`.
+///
+/// Only a watch from the oldest revision would find it for certain, and that makes the member read its whole history.
+async fn find_deletion(store: &Store, key: &[u8], mut absent: i64) -> Result<Option<i64>> {
+    // No revision up to `oldest` can be read or has keys.
+    let (newest, mut oldest) = (absent, 1);
+    let mut present = loop {
+        let step = ((newest - absent - RECENT_REVISIONS) / 2).min((absent - oldest) / 2).max(1);
+        let revision = absent - step;
+        if revision <= oldest {
+            return Ok(None);
+        }
+        match store.client.get(key).revision(revision).count_only().await {
+            Err(error) if error.is(EtcdError::Compacted) => oldest = revision,
+            Err(error) => return Err(error.into()),
+            Ok(response) if response.count > 0 => break revision,
+            Ok(_) => absent = revision,
+        }
+    };
+    while absent - present > 1 {
+        let middle = present.midpoint(absent);
+        let exists = store.client.get(key).revision(middle).count_only().await?.count > 0;
+        *(if exists { &mut present } else { &mut absent }) = middle;
+    }
+    Ok(Some(absent))
+}

@@ -1,0 +1,133 @@
+//! Lists one level of the tree, or all keys with a prefix, a page at a time.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use client::{KeyValue, prefix_end};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::error::{Code, Result};
+use crate::store::{Fields, Scan, Span, Store};
+use crate::wire::{Base64, Key, display};
+
+const LIMIT: usize = 200;
+const LIMIT_MAX: usize = 1000;
+/// A page ends this long after its first keys have arrived.
+const BUDGET: Duration = Duration::from_millis(80);
+/// After this many keys of one folder, the rest is skipped. Reading through smaller folders is cheaper than a request.
+const FOLDER_KEYS_READ: usize = 64;
+
+/// Whether the keys below a slash are folded into a folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Depth {
+    OneLevel,
+    All,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct ListRequest {
+    prefix: Base64,
+    cursor: Option<Base64>,
+    limit: Option<usize>,
+}
+
+#[derive(Debug, Serialize)]
+struct Entry {
+    #[serde(flatten)]
+    key: Key,
+    name: String,
+    folder: bool,
+    mod_revision: Option<i64>,
+    version: Option<i64>,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Page {
+    revision: i64,
+    entries: Vec<Entry>,
+    cursor: Option<Base64>,
+    restricted: bool,
+}
+
+pub(crate) async fn list(store: &Store, request: ListRequest, depth: Depth) -> Result<Value> {
+    let span = Span::of_prefix(&request.prefix.0);
+    let page = match read_page(store, vec![span.clone()], &request, depth).await {
+        Err(error) if error.code == Code::Denied && store.user.is_some() => {
+            let spans = store.readable(&span).await?;
+            Page { restricted: true, ..read_page(store, spans, &request, depth).await? }
+        }
+        Err(error) if error.code == Code::Denied => {
+            let hint = " Search for a prefix that you may read.";
+            return Err(Code::Denied.because(error.message + hint));
+        }
+        page => page?,
+    };
+    Ok(json!(page))
+}
+
+async fn read_page(
+    store: &Store,
+    spans: Vec<Span>,
+    request: &ListRequest,
+    depth: Depth,
+) -> Result<Page> {
+    let (prefix, limit) = (&request.prefix.0, request.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX));
+    let Some(first) = spans.first() else { return Ok(Page::default()) };
+    // The revision is read first, so that a watch from it misses no change to the page.
+    let mut page = Page { revision: store.header(&first.start).await?.revision, ..Page::default() };
+    let rest = Span::of_range(request.cursor.clone().unwrap_or_default().0, prefix_end(b""));
+    let spans = spans.iter().filter_map(|span| span.intersection(&rest)).collect();
+    let mut scan = Scan::new(store, spans, Fields::KeysOnly, 0);
+    let mut begun = None;
+    // The folder of the last entry, and how many of its keys were read.
+    let (mut folder, mut folder_keys) = (None::<Bytes>, 0);
+    while let Some(keys) = scan.next().await? {
+        for kv in keys {
+            if folder.as_ref().is_some_and(|folder| kv.key.starts_with(folder)) {
+                folder_keys += 1;
+                continue;
+            }
+            let entry = entry(&kv, prefix.len(), depth);
+            if page.entries.len() == limit {
+                return Ok(Page { cursor: Some(Base64(entry.key.0)), ..page });
+            }
+            (folder, folder_keys) = (entry.folder.then(|| entry.key.0.clone()), 1);
+            page.entries.push(entry);
+        }
+        let is_late = begun.get_or_insert_with(Instant::now).elapsed() > BUDGET;
+        if let Some(folder) = folder.take_if(|_| is_late || folder_keys >= FOLDER_KEYS_READ) {
+            scan.skip_to(prefix_end(&folder));
+        }
+        if is_late {
+            break;
+        }
+    }
+    Ok(Page { cursor: scan.position().cloned().map(Base64), ..page })
+}
+
+fn entry(kv: &KeyValue, prefix_len: usize, depth: Depth) -> Entry {
+    let name = kv.key.get(prefix_len..).unwrap_or_default();
+    let slash = name.iter().position(|byte| *byte == b'/').filter(|_| depth == Depth::OneLevel);
+    let name = slash.map_or(name, |slash| &name[..=slash]);
+    Entry {
+        key: Key(kv.key.slice(..kv.key.len().min(prefix_len + name.len()))),
+        name: display(name),
+        folder: slash.is_some(),
+        mod_revision: slash.is_none().then_some(kv.mod_revision),
+        version: slash.is_none().then_some(kv.version),
+    }
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct CountRequest {
+    prefix: Base64,
+}
+
+pub(crate) async fn count(store: &Store, request: CountRequest) -> Result<Value> {
+    let response = store.count(&Span::of_prefix(&request.prefix.0), 0).await?;
+    Ok(json!({ "revision": response.header.unwrap_or_default().revision, "keys": response.count }))
+}
+
+#[cfg(test)]
+mod tests;

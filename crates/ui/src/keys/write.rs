@@ -1,0 +1,61 @@
+//! Writes one key, if it is still the version that the user saw.
+
+use bytes::Bytes;
+use client::{Compare, Comparison, Delete, Op, Put};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::value::{ValueRequest, read};
+use crate::error::{Code, Error, Result};
+use crate::store::Store;
+use crate::wire::Base64;
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct PutRequest {
+    key: Base64,
+    value: Base64,
+    mod_revision: i64,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct DeleteRequest {
+    key: Base64,
+    mod_revision: i64,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct RestoreRequest {
+    key: Base64,
+    revision: i64,
+    mod_revision: i64,
+}
+
+pub(crate) async fn put(store: &Store, request: PutRequest) -> Result<Value> {
+    let PutRequest { key: Base64(key), value: Base64(value), mod_revision } = request;
+    let put = Put::new(key.clone(), value);
+    let put = if mod_revision == 0 { put } else { put.ignore_lease() };
+    commit(store, key, mod_revision, put.into()).await
+}
+
+pub(crate) async fn delete(store: &Store, request: DeleteRequest) -> Result<Value> {
+    let delete = Delete::new(request.key.0.clone());
+    commit(store, request.key.0, request.mod_revision, delete.into()).await
+}
+
+pub(crate) async fn restore(store: &Store, request: RestoreRequest) -> Result<Value> {
+    let RestoreRequest { key, revision, mod_revision } = request;
+    let old = read(store, ValueRequest { key: key.clone(), revision: Some(revision) }).await?;
+    put(store, PutRequest { key, value: Base64(old.value), mod_revision }).await
+}
+
+async fn commit(store: &Store, key: Bytes, mod_revision: i64, op: Op) -> Result<Value> {
+    let is_unchanged = Compare::mod_revision(key, Comparison::Equal, mod_revision);
+    let response = store.client.txn().when(is_unchanged).then(op).await.map_err(Error::of_write)?;
+    if response.succeeded {
+        return Ok(json!({ "revision": response.header.unwrap_or_default().revision }));
+    }
+    Err(Code::Conflict.because(match mod_revision {
+        0 => "The key exists already. Nothing was written.",
+        _ => "The key has been changed or deleted since it was read. Nothing was written; reload it first.",
+    }))
+}

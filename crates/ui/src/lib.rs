@@ -1,0 +1,89 @@
+//! The web page of `etcdctl ui`, and the server on loopback that answers its requests through a client of the cluster.
+//!
+//! [`Server::bind`] opens the port, [`Server::link`] is the address to open in a browser, and [`Server::run`] serves
+//! it. The server uses only etcd's public API, so it works with any etcd. The README describes the requests.
+//!
+//! A request passes `http`, which checks it and picks its route, and is answered by `keys`, `folder` or `cluster`.
+//! These read the cluster through `store`. `readable` turns values into text.
+
+mod cluster;
+mod error;
+mod folder;
+mod http;
+mod keys;
+mod readable;
+mod store;
+mod wire;
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use client::Client;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+use crate::http::{App, Guard};
+use crate::store::Store;
+
+/// The settings of a [`Server`].
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The port on 127.0.0.1; 0 picks a free one.
+    pub port: u16,
+    /// Whether the page may change keys.
+    pub write: bool,
+    /// The user that the client is logged in as. With it, the page can list the keys of a user who may read only some.
+    pub user: Option<String>,
+    /// The time that the cluster has for each call.
+    pub timeout: Duration,
+    /// Receives a sentence about the outcome of each folder operation, which the page misses if it is closed.
+    pub report: fn(&str),
+}
+
+/// The server of the page, with its port open.
+pub struct Server {
+    listener: TcpListener,
+    guard: Guard,
+    client: Client,
+    options: Options,
+}
+
+impl fmt::Debug for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Server").field("options", &self.options).finish_non_exhaustive()
+    }
+}
+
+impl Server {
+    /// Opens the port and draws the token.
+    ///
+    /// # Errors
+    /// The port is in use, or the system has no random numbers.
+    pub async fn bind(client: Client, options: Options) -> io::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, options.port)).await?;
+        let guard = Guard::new(listener.local_addr()?.port())?;
+        Ok(Self { listener, guard, client, options })
+    }
+
+    /// The address of the page. It contains the token, which gives access to the cluster.
+    #[must_use]
+    pub fn link(&self) -> String {
+        self.guard.link()
+    }
+
+    /// Serves the page until `stop` is ready. A running folder operation then ends after its current transaction.
+    pub async fn run(self, stop: impl Future<Output = ()>) {
+        let Self { listener, guard, client, options } = self;
+        let store = Store::new(&client, options.timeout, options.user.clone());
+        let (samples, overview) = watch::channel(None);
+        let app = Arc::new(App::new(guard, store, overview, &options));
+        tokio::select! {
+            () = http::serve(listener, Arc::clone(&app)) => {}
+            () = cluster::sample(&client, samples) => {}
+            () = stop => {}
+        }
+        app.plans.shut_down().await;
+    }
+}

@@ -1,0 +1,178 @@
+//! Turns a value into text that a person can read.
+
+mod json;
+mod kubernetes;
+mod protobuf;
+mod schema;
+
+use std::fmt::Write as _;
+
+use granit_parser::{Event, Options, Parser};
+use serde::{Deserialize, Serialize};
+
+/// The most bytes of readable text.
+const CONTENT_BYTES_MAX: usize = 256 << 10;
+/// The bytes at the start of a text that decide whether it is YAML.
+const YAML_BYTES_MAX: usize = 32 << 10;
+const YAML_DEPTH_MAX: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Kind {
+    Json,
+    Yaml,
+    Text,
+    Kubernetes,
+    Binary,
+}
+
+/// The type of a Kubernetes object.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct TypeMeta {
+    #[serde(rename(deserialize = "apiVersion"))]
+    api_version: String,
+    kind: String,
+}
+
+/// The readable form of a value.
+#[derive(Debug, Serialize)]
+pub(crate) struct Readable {
+    kind: Kind,
+    content: String,
+    cut: bool,
+    source: Option<String>,
+    kubernetes: Option<TypeMeta>,
+}
+
+pub(crate) fn render(value: &[u8]) -> Readable {
+    let text = as_text(value);
+    // Each renderer stops soon after the limit, so that the cut below is noticed.
+    let (kind, mut content, kubernetes) = if let Some((meta, yaml)) = kubernetes::render(value) {
+        (Kind::Kubernetes, yaml, Some(meta))
+    } else if let Some(text) = text {
+        match json::indent(text) {
+            Some(json) if json.starts_with('{') => {
+                (Kind::Json, json, serde_json::from_str(text).ok())
+            }
+            Some(json) => (Kind::Json, json, None),
+            None => {
+                let kind = if is_yaml(text) { Kind::Yaml } else { Kind::Text };
+                (kind, head(text, CONTENT_BYTES_MAX + 4).to_owned(), None)
+            }
+        }
+    } else {
+        (Kind::Binary, hex_dump(value), None)
+    };
+    let cut = content.len() > CONTENT_BYTES_MAX;
+    content.truncate(head(&content, CONTENT_BYTES_MAX).len());
+    let source = text.filter(|text| text.len() <= CONTENT_BYTES_MAX).map(str::to_owned);
+    Readable { kind, content, cut, source, kubernetes }
+}
+
+/// The bytes as text, if they are UTF-8 with no other control characters than logs have.
+fn as_text(bytes: &[u8]) -> Option<&str> {
+    let is_text = |byte: &u8| *byte >= b' ' || matches!(byte, b'\t' | b'\n' | b'\r' | 0x1b);
+    str::from_utf8(bytes).ok().filter(|_| bytes.iter().all(is_text))
+}
+
+/// The longest start of `text` that has at most `bytes` bytes.
+fn head(text: &str, bytes: usize) -> &str {
+    (0..=bytes.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
+}
+
+/// Whether a text is a mapping or a sequence in YAML. Without a line break, `error: no space` is taken for prose.
+fn is_yaml(text: &str) -> bool {
+    let start = head(text, YAML_BYTES_MAX);
+    let Some(last_break) = start.rfind('\n') else { return false };
+    let lines = if start.len() < text.len() { &start[..last_break] } else { text };
+    let mut options = Options::default();
+    options.flow_nesting_limit = YAML_DEPTH_MAX;
+    options.block_nesting_limit = YAML_DEPTH_MAX;
+    let mut parser = Parser::new_from_str_with_options(lines, options);
+    let mut has_collection = false;
+    loop {
+        match parser.next_event() {
+            Some(Ok((Event::MappingStart(..) | Event::SequenceStart(..), _))) => {
+                has_collection = true
+            }
+            Some(Ok((Event::StreamEnd, _))) | None => return has_collection,
+            Some(Ok(_)) => {}
+            Some(Err(_)) => return false,
+        }
+    }
+}
+
+/// Formats bytes as `hexdump -C` does.
+fn hex_dump(bytes: &[u8]) -> String {
+    let mut out = String::new();
+    for (row, bytes) in bytes.chunks(16).enumerate() {
+        if out.len() > CONTENT_BYTES_MAX {
+            break;
+        }
+        let _ = write!(out, "{:08x} ", row * 16);
+        for column in 0..16 {
+            out += if column == 8 { "  " } else { " " };
+            let _ = match bytes.get(column) {
+                Some(byte) => write!(out, "{byte:02x}"),
+                None => out.write_str("  "),
+            };
+        }
+        out += "  |";
+        out.extend(bytes.iter().map(|&it| if matches!(it, b' '..=b'~') { it.into() } else { '.' }));
+        out += "|\n";
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CONTENT_BYTES_MAX, Kind, render};
+
+    #[test]
+    fn kinds_are_told_apart() {
+        for (value, kind) in [
+            (&b""[..], Kind::Text),
+            (b"12", Kind::Text),
+            (b"error: no space", Kind::Text),
+            (b"two\nlines", Kind::Text),
+            (b"\x1b[31m<script>", Kind::Text),
+            (b"{\"a\":", Kind::Text),
+            (b" [1]\r\n", Kind::Json),
+            (b"# c\na: 1\nb:\n  - x\n", Kind::Yaml),
+            (b"\xff\xfe", Kind::Binary),
+            (b"k8s\0\xff", Kind::Binary),
+        ] {
+            assert_eq!(render(value).kind, kind, "{value:?}");
+        }
+    }
+
+    #[test]
+    fn binary_values_are_dumped() {
+        let dump = format!("00000000  00 61 ff{}  |.a.|\n", " ".repeat(40));
+        assert_eq!(render(b"\0a\xff").content, dump);
+    }
+
+    #[test]
+    fn kubernetes_json_is_recognised() {
+        let meta = render(br#"{"kind":"Widget","apiVersion":"x/v1","spec":{}}"#).kubernetes;
+        assert_eq!(meta.map(|meta| meta.api_version + &meta.kind).as_deref(), Some("x/v1Widget"));
+        assert_eq!(render(br#"["v1","Pod"]"#).kubernetes, None);
+    }
+
+    #[test]
+    fn large_and_deep_values_are_cut() {
+        let deep = "[".repeat(500_000) + &"]".repeat(500_000);
+        let string = format!("[\"{}\"]", "€".repeat(500_000));
+        let yaml = "- €€€\n".repeat(100_000);
+        for (value, kind) in [
+            (deep, Kind::Json),
+            (string, Kind::Json),
+            (yaml, Kind::Yaml),
+            ("\0".repeat(1 << 20), Kind::Binary),
+        ] {
+            let readable = render(value.as_bytes());
+            assert_eq!((readable.kind, readable.cut, readable.source), (kind, true, None));
+            assert!((CONTENT_BYTES_MAX - 3..=CONTENT_BYTES_MAX).contains(&readable.content.len()));
+        }
+    }
+}

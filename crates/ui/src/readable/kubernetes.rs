@@ -1,0 +1,258 @@
+//! Shows Kubernetes' protobuf as YAML. A value is `k8s\0` and an envelope, which has the object's type in field 1 and
+//! the object in field 2.
+
+use std::fmt::Write as _;
+
+use data_encoding::BASE64;
+use jiff::Timestamp;
+
+use super::protobuf::{Field, Message};
+use super::schema::{self, Schema, Shape};
+use super::{CONTENT_BYTES_MAX, TypeMeta, as_text};
+
+const MAGIC: &[u8] = b"k8s\0";
+/// Messages that are nested deeper are shown as bytes.
+const DEPTH_MAX: usize = 24;
+/// The most bytes of `apiVersion` and `kind`.
+const TYPE_BYTES_MAX: usize = 512;
+
+/// Returns the object's type and text; `None` if the value is not in Kubernetes' envelope.
+pub(super) fn render(value: &[u8]) -> Option<(TypeMeta, String)> {
+    let envelope = Message::parse(value.strip_prefix(MAGIC)?)?;
+    let types = Message::parse(envelope.bytes(1).filter(|it| it.len() <= TYPE_BYTES_MAX)?)?;
+    let text = |number| as_text(types.bytes(number).unwrap_or_default()).map(str::to_owned);
+    let meta = TypeMeta { api_version: text(1)?, kind: text(2)? };
+    let (api_version, kind) = (scalar(meta.api_version.as_bytes()), scalar(meta.kind.as_bytes()));
+    let mut yaml = Yaml(format!("apiVersion: {api_version}\nkind: {kind}"));
+    let object = envelope.bytes(2).unwrap_or_default();
+    match Message::parse(object) {
+        Some(object) => yaml.fields(&object, schema::of_kind(&meta.kind), 0),
+        None => yaml.0 += &format!("\nraw: {}", scalar(object)),
+    }
+    Some((meta, yaml.0 + "\n"))
+}
+
+/// The text so far, without the end of its last line.
+struct Yaml(String);
+
+impl Yaml {
+    fn is_full(&self) -> bool {
+        self.0.len() > CONTENT_BYTES_MAX
+    }
+
+    /// Begins an entry of a mapping or a list. The first entry of a list's element shares the line of its dash.
+    fn entry(&mut self, depth: usize, label: &str) {
+        let follows_dash = self.0.ends_with(" -");
+        let _ = match follows_dash {
+            true => write!(self.0, " {label}"),
+            false => write!(self.0, "\n{:1$}{label}", "", depth * 2),
+        };
+    }
+
+    fn fields(&mut self, message: &Message<'_>, schema: Schema, depth: usize) {
+        let start = self.0.len();
+        for (number, fields) in &message.0 {
+            // Kubernetes writes every string and nested message, even if it is not set.
+            if self.is_full() || matches!(fields[..], [Field::Bytes([])]) {
+                continue;
+            }
+            let known = schema.iter().find(|(known, ..)| known == number);
+            let (label, shape) = match known {
+                Some((_, name, shape)) => (format!("{name}:"), *shape),
+                None => (format!("{number}:"), Shape::Unknown),
+            };
+            self.entry(depth, &label);
+            match (shape, &fields[..]) {
+                (Shape::Map, _) => self.map(fields, depth + 1),
+                (Shape::List(element), _) => self.list(fields, *element, depth + 1),
+                (_, [field]) => self.value(*field, shape, depth + 1),
+                _ => self.list(fields, shape, depth + 1),
+            }
+        }
+        if self.0.len() == start && depth > 0 {
+            self.0 += " {}";
+        }
+    }
+
+    fn list(&mut self, fields: &[Field<'_>], shape: Shape, depth: usize) {
+        for field in fields {
+            if self.is_full() {
+                return;
+            }
+            self.entry(depth, "-");
+            self.value(*field, shape, depth + 1);
+        }
+    }
+
+    fn map(&mut self, fields: &[Field<'_>], depth: usize) {
+        for field in fields {
+            if self.is_full() {
+                return;
+            }
+            let pair = if let Field::Bytes(bytes) = field { Message::parse(bytes) } else { None };
+            let (label, value) = match pair
+                .as_ref()
+                .and_then(|it| Some((it.bytes(1)?, it.bytes(2))))
+            {
+                Some((key, value)) => (scalar(key) + ":", Field::Bytes(value.unwrap_or_default())),
+                None => ("?:".to_owned(), *field),
+            };
+            self.entry(depth, &label);
+            self.value(value, Shape::Text, depth + 1);
+        }
+    }
+
+    fn value(&mut self, field: Field<'_>, shape: Shape, depth: usize) {
+        let bytes = match (field, shape) {
+            (Field::Number(number), Shape::Bool) => return self.0 += &format!(" {}", number != 0),
+            (Field::Number(number), _) => return self.0 += &format!(" {}", number.cast_signed()),
+            (Field::Bytes(bytes), _) => bytes,
+        };
+        // Printable bytes can also be a well-formed message, but real messages nearly always have a control byte.
+        let is_text = match shape {
+            Shape::Text => true,
+            Shape::Unknown => as_text(bytes).is_some_and(|text| !text.contains(char::is_control)),
+            _ => false,
+        };
+        let message = (!is_text && depth < DEPTH_MAX).then(|| Message::parse(bytes)).flatten();
+        match (message, shape) {
+            (Some(message), Shape::Time) if timestamp(&message).is_some() => {
+                self.0.extend(timestamp(&message).map(|time| format!(" {time}")));
+            }
+            (Some(message), Shape::Message(schema)) => self.fields(&message, schema, depth),
+            (Some(message), _) => self.fields(&message, &[], depth),
+            (None, _) => self.text(bytes, depth),
+        }
+    }
+
+    /// Writes a string: as a block if it has several lines, such as a file in a ConfigMap.
+    fn text(&mut self, bytes: &[u8], depth: usize) {
+        let is_block = |text: &&str| {
+            text.contains('\n')
+                && !text.starts_with([' ', '\n'])
+                && !text.contains(['\r', '\x1b'])
+                && !text.ends_with("\n\n")
+                && !text.trim_end().ends_with('-')
+        };
+        let Some(text) = as_text(bytes).filter(is_block) else {
+            return self.0 += &format!(" {}", scalar(bytes));
+        };
+        self.0 += if text.ends_with('\n') { " |" } else { " |-" };
+        for line in text.lines() {
+            if self.is_full() {
+                return;
+            }
+            let _ = write!(self.0, "\n{:1$}{line}", "", depth * 2);
+        }
+    }
+}
+
+/// A `Time` or `MicroTime`: seconds in field 1, and nanoseconds in field 2.
+fn timestamp(message: &Message<'_>) -> Option<Timestamp> {
+    let nanoseconds = i32::try_from(message.number(2).unwrap_or(0)).ok()?;
+    Timestamp::new(message.number(1)?.cast_signed(), nanoseconds).ok()
+}
+
+/// A string on one line, in quotes unless YAML reads it as a string anyway.
+fn scalar(bytes: &[u8]) -> String {
+    const KEYWORDS: [&str; 7] = ["true", "false", "null", "yes", "no", "on", "off"];
+    let Some(text) = as_text(bytes) else { return format!("!!binary {}", BASE64.encode(bytes)) };
+    let is_plain = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@".contains(c))
+        && !text.ends_with(':')
+        && !KEYWORDS.iter().any(|word| text.eq_ignore_ascii_case(word));
+    if is_plain { text.to_owned() } else { gotext::quote(bytes) }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::encoding::{bytes, uint64};
+
+    use super::{MAGIC, render};
+
+    fn field(number: u32, content: impl AsRef<[u8]>) -> Vec<u8> {
+        let mut out = Vec::new();
+        bytes::encode(number, &content.as_ref().to_vec(), &mut out);
+        out
+    }
+
+    fn integer(number: u32, value: u64) -> Vec<u8> {
+        let mut out = Vec::new();
+        uint64::encode(number, &value, &mut out);
+        out
+    }
+
+    fn pair(number: u32, key: &str, value: impl AsRef<[u8]>) -> Vec<u8> {
+        field(number, [field(1, key), field(2, value)].concat())
+    }
+
+    fn envelope(kind: &str, object: &[u8]) -> Vec<u8> {
+        [MAGIC, &pair(1, "v1", kind), &field(2, object), &field(3, ""), &field(4, "")].concat()
+    }
+
+    fn config_map() -> Vec<u8> {
+        let owner = [field(1, "Pod"), integer(6, 1)].concat();
+        let metadata = [
+            field(1, "web"),
+            field(2, ""),
+            field(8, integer(1, 86_400)),
+            pair(11, "app", "true"),
+            field(13, owner),
+        ];
+        let unknown = [field(1, "x"), field(1, "y"), integer(2, u64::MAX)].concat();
+        let object = [
+            field(1, metadata.concat()),
+            pair(2, "a.conf", "one\ntwo\n"),
+            pair(3, "blob", [0xff, 0]),
+            field(9, unknown),
+        ];
+        envelope("ConfigMap", &object.concat())
+    }
+
+    #[test]
+    fn known_fields_have_names_and_others_numbers() {
+        let expected = "\
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: web
+  creationTimestamp: 1970-01-02T00:00:00Z
+  labels:
+    app: \"true\"
+  ownerReferences:
+    - kind: Pod
+      controller: true
+data:
+  a.conf: |
+    one
+    two
+binaryData:
+  blob: !!binary /wA=
+9:
+  1:
+    - x
+    - y
+  2: -1
+";
+        assert_eq!(render(&config_map()).expect("an object").1, expected);
+    }
+
+    #[test]
+    fn depth_is_bounded() {
+        let nested = (0..2000).fold(Vec::new(), |inner, _| field(2, inner));
+        let (_, text) = render(&envelope("Widget", &nested)).expect("an object");
+        assert!(text.lines().count() < 30 && text.contains("!!binary"));
+    }
+
+    #[test]
+    fn damaged_objects_do_not_panic() {
+        let (whole, mut random) = (config_map(), fastrand::Rng::with_seed(1));
+        for _ in 0..20_000 {
+            let mut value = whole.clone();
+            for _ in 0..3 {
+                value[random.usize(MAGIC.len()..whole.len())] = random.u8(..);
+            }
+            let _ = render(&value);
+        }
+    }
+}

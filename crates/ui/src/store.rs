@@ -1,0 +1,90 @@
+//! Reading the cluster's keys: the client, the ranges that its user may read, and scans over them.
+
+mod scan;
+mod span;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use client::auth::PermissionType;
+use client::{Client, GetResponse, ResponseHeader};
+use futures_util::future::try_join_all;
+use parking_lot::Mutex;
+
+use crate::error::{Code, Result};
+pub(crate) use scan::{Fields, Scan};
+pub(crate) use span::Span;
+
+/// Scans cancel their streams, and a member closes a connection that cancels more than 512 a second after a burst of
+/// 4,096. So streams are opened at most this often, after a burst of [`STREAM_BURST`] worth of them.
+const STREAM_INTERVAL: Duration = Duration::from_micros(2500);
+const STREAM_BURST: Duration = Duration::from_secs(8);
+
+/// The cluster, as the page's user sees it.
+pub(crate) struct Store {
+    pub(crate) client: Client,
+    pub(crate) timeout: Duration,
+    pub(crate) user: Option<String>,
+    /// False once a server has said that it does not implement `RangeStream`.
+    has_range_stream: AtomicBool,
+    /// The time until which the streams opened so far have used up the allowed rate.
+    streams_paid_until: Mutex<Instant>,
+}
+
+impl Store {
+    pub(crate) fn new(client: &Client, timeout: Duration, user: Option<String>) -> Self {
+        Self {
+            client: client.with_timeout(timeout),
+            timeout,
+            user,
+            has_range_stream: AtomicBool::new(true),
+            streams_paid_until: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// The cluster's id and current revision, by a read of a key that the user may read.
+    pub(crate) async fn header(&self, key: &[u8]) -> Result<ResponseHeader> {
+        Ok(self.client.get(key).count_only().await?.header.unwrap_or_default())
+    }
+
+    /// Counts the keys of a span at a revision, or now if that is 0. The member visits each of them.
+    pub(crate) async fn count(&self, span: &Span, revision: i64) -> Result<GetResponse> {
+        let get = self.client.get(span.start.clone()).range(span.range_end());
+        Ok(get.revision(revision).count_only().await?)
+    }
+
+    /// The parts of `span` that the user's roles allow to read, in order. It is an error if there are none.
+    pub(crate) async fn readable(&self, span: &Span) -> Result<Vec<Span>> {
+        let Some(user) = &self.user else {
+            return Err(Code::Denied.because(
+                "The cluster denies these keys. Search for a prefix that you may read, or start etcdctl ui with --user.",
+            ));
+        };
+        let names = self.client.user_get(user).await?.roles;
+        let roles = try_join_all(names.iter().map(|name| self.client.role_get(name))).await?;
+        let permissions = roles.into_iter().flat_map(|role| role.perm);
+        let spans = permissions
+            .filter(|permission| permission.perm_type() != PermissionType::Write)
+            .filter_map(|it| Span::of_range(it.key, it.range_end).intersection(span));
+        let spans = Span::merge(spans.collect());
+        if spans.is_empty() {
+            return Err(Code::Denied.because("No role of this user allows reading these keys."));
+        }
+        Ok(spans)
+    }
+
+    /// Whether a scan may open a stream now; if so, the stream is counted.
+    fn take_stream(&self) -> bool {
+        let (now, mut paid_until) = (Instant::now(), self.streams_paid_until.lock());
+        let may = self.has_range_stream.load(Ordering::Relaxed) && *paid_until < now + STREAM_BURST;
+        if may {
+            *paid_until = now.max(*paid_until) + STREAM_INTERVAL;
+        }
+        may
+    }
+
+    /// Makes all scans use `Range`.
+    pub(crate) fn forgo_range_stream(&self) {
+        self.has_range_stream.store(false, Ordering::Relaxed);
+    }
+}

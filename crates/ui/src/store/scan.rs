@@ -1,0 +1,156 @@
+//! Reads keys in order, at a cost that depends on the keys read rather than on those that follow.
+//!
+//! `Range` visits every key up to the range's end to count them, whatever its limit. So does `RangeStream` with a limit.
+//! Without one it counts nothing, and sends chunks that start at ten keys and double. So a scan opens a stream without
+//! a limit, and cancels it when it has enough or skips ahead.
+//!
+//! Where there is no `RangeStream`, a scan uses `Range` with a near end: the next keys probably share the prefix that
+//! the last two positions share. Each range that runs out shortens that prefix, until the real end is reached.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use client::{Client, Code as GrpcCode, Get, KeyValue, RangeStream};
+
+use super::{Span, Store};
+use crate::error::{Error, Result};
+
+/// The limit of a `Range` after a skip, and of the first one that reads values.
+const LIMIT_SMALL: i64 = 16;
+/// The limit of the first `Range` that reads only keys. It covers a page, since this range has the farthest end.
+const LIMIT_PAGE: i64 = 256;
+const LIMIT_MAX: i64 = 4096;
+/// The limit doubles while responses are smaller than this, and halves otherwise.
+const RESPONSE_BYTES: usize = 1 << 20;
+
+/// What a scan reads of each key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fields {
+    /// Neither the value nor the lease.
+    KeysOnly,
+    All,
+}
+
+/// A position in a list of spans.
+pub(crate) struct Scan<'a> {
+    store: &'a Store,
+    /// What is left to read.
+    spans: VecDeque<Span>,
+    fields: Fields,
+    /// 0 reads each chunk at the newest revision.
+    revision: i64,
+    stream: Option<RangeStream>,
+    limit: i64,
+    /// An earlier position, from which the end of the next `Range` is guessed.
+    previous: Option<Bytes>,
+    last_skip: Option<Bytes>,
+}
+
+impl<'a> Scan<'a> {
+    pub(crate) fn new(store: &'a Store, spans: Vec<Span>, fields: Fields, revision: i64) -> Self {
+        let limit = if fields == Fields::KeysOnly { LIMIT_PAGE } else { LIMIT_SMALL };
+        let spans = spans.into();
+        Self {
+            store,
+            spans,
+            fields,
+            revision,
+            stream: None,
+            limit,
+            previous: None,
+            last_skip: None,
+        }
+    }
+
+    /// The smallest key that is still to be read; `None` at the end.
+    pub(crate) fn position(&self) -> Option<&Bytes> {
+        self.spans.front().map(|span| &span.start)
+    }
+
+    /// Leaves out the keys before `key`.
+    pub(crate) fn skip_to(&mut self, key: Bytes) {
+        self.pause();
+        self.advance(&key);
+        (self.previous, self.limit) = (self.last_skip.replace(key), LIMIT_SMALL);
+    }
+
+    /// Cancels the stream, so that the member holds nothing while the caller does slow work.
+    pub(crate) fn pause(&mut self) {
+        self.stream = None;
+    }
+
+    /// Returns the next keys, possibly none; `None` at the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>> {
+        let Some(span) = self.spans.front().cloned() else { return Ok(None) };
+        if self.stream.is_some() || self.store.take_stream() {
+            let timeout = self.store.timeout;
+            match tokio::time::timeout(timeout, Box::pin(self.read_stream(&span))).await {
+                Ok(Ok(keys)) => return Ok(Some(keys)),
+                Ok(Err(error @ client::Error::DeadlineExceeded { .. })) => return Err(error.into()),
+                Ok(Err(error)) if error.code() == GrpcCode::Unimplemented => {
+                    self.store.forgo_range_stream();
+                }
+                // `Range` fails over to another member, or fails with the same error.
+                Ok(Err(_)) => {}
+                Err(_) => return Err(Error::timed_out()),
+            }
+        }
+        self.read_range(span).await.map(Some)
+    }
+
+    async fn read_stream(&mut self, span: &Span) -> client::Result<Vec<KeyValue>> {
+        let mut stream = match self.stream.take() {
+            Some(stream) => stream,
+            None => self.get(span).stream().await?,
+        };
+        let chunk = stream.next().await?.unwrap_or_default();
+        match chunk.kvs.last() {
+            // Only the last chunk has a header.
+            Some(last) if chunk.header.is_none() => {
+                let next = Span::after(&last.key);
+                self.stream = span.ends_after(&next).then_some(stream);
+                self.advance(&next);
+            }
+            _ => {
+                stream.next().await?;
+                self.spans.pop_front();
+            }
+        }
+        Ok(chunk.kvs)
+    }
+
+    async fn read_range(&mut self, span: Span) -> Result<Vec<KeyValue>> {
+        let previous = self.previous.as_deref().unwrap_or_default();
+        let shared = previous.iter().zip(&span.start).take_while(|(a, b)| a == b).count();
+        let near = span.intersection(&Span::of_prefix(&span.start.slice(..shared))).unwrap_or(span);
+        let response = self.get(&near).limit(self.limit).await?;
+        match (response.kvs.last().filter(|_| response.more), &near.end) {
+            (Some(last), _) => {
+                self.advance(&Span::after(&last.key));
+                let bytes: usize =
+                    response.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
+                let limit = if bytes < RESPONSE_BYTES { self.limit * 2 } else { self.limit / 2 };
+                self.limit = limit.clamp(1, LIMIT_MAX);
+            }
+            (None, Some(end)) => self.advance(end),
+            (None, None) => self.spans.clear(),
+        }
+        self.previous = Some(response.kvs.first().map_or(near.start, |first| first.key.clone()));
+        Ok(response.kvs)
+    }
+
+    fn get(&self, span: &Span) -> Get<Client> {
+        let get = self.store.client.get(span.start.clone()).range(span.range_end());
+        let get = get.revision(self.revision);
+        if self.fields == Fields::KeysOnly { get.keys_only() } else { get }
+    }
+
+    fn advance(&mut self, to: &Bytes) {
+        while self.spans.front().is_some_and(|span| !span.ends_after(to)) {
+            self.spans.pop_front();
+        }
+        if let Some(span) = self.spans.front_mut().filter(|span| span.start < to) {
+            span.start = to.clone();
+        }
+    }
+}

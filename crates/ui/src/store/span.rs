@@ -1,0 +1,83 @@
+//! Intervals of keys.
+
+use bytes::Bytes;
+use client::prefix_end;
+
+/// The smallest key. As the end of a range, it means that the range has no end.
+const ZERO: Bytes = Bytes::from_static(b"\0");
+
+/// The keys from `start` up to `end`, which is excluded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Span {
+    pub(crate) start: Bytes,
+    /// `None` if the span has no upper bound.
+    pub(crate) end: Option<Bytes>,
+}
+
+impl Span {
+    pub(crate) fn of_prefix(prefix: &Bytes) -> Self {
+        Self::of_range(prefix.clone(), prefix_end(prefix))
+    }
+
+    /// The span of a key and a range end in the sense of etcd's API.
+    pub(crate) fn of_range(key: Bytes, range_end: Bytes) -> Self {
+        let end = match &range_end[..] {
+            [] => Some(Self::after(&key)),
+            [0] => None,
+            _ => Some(range_end),
+        };
+        Self { start: key.max(ZERO), end }
+    }
+
+    /// The smallest key that is greater than `key`.
+    pub(crate) fn after(key: &[u8]) -> Bytes {
+        [key, &[0]].concat().into()
+    }
+
+    /// The end, as requests name it.
+    pub(crate) fn range_end(&self) -> Bytes {
+        self.end.clone().unwrap_or(ZERO)
+    }
+
+    pub(crate) fn ends_after(&self, key: &[u8]) -> bool {
+        self.end.as_ref().is_none_or(|end| key < &end[..])
+    }
+
+    /// The keys that are in both spans; `None` if there are none.
+    pub(crate) fn intersection(&self, other: &Self) -> Option<Self> {
+        let start = (&self.start).max(&other.start).clone();
+        let span = Self { start, end: self.end.iter().chain(&other.end).min().cloned() };
+        span.ends_after(&span.start).then_some(span)
+    }
+
+    /// Sorts spans, and joins those that overlap or touch.
+    pub(super) fn merge(mut spans: Vec<Self>) -> Vec<Self> {
+        spans.sort_by(|a, b| a.start.cmp(&b.start));
+        spans.dedup_by(|next, kept| {
+            let joins = kept.end.as_ref().is_none_or(|end| next.start <= end);
+            if joins {
+                kept.end = kept.end.take().zip(next.end.take()).map(|(a, b)| a.max(b));
+            }
+            joins
+        });
+        spans
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Span;
+
+    fn span(key: &'static str, range_end: &'static str) -> Span {
+        Span::of_range(key.into(), range_end.into())
+    }
+
+    #[test]
+    fn spans_merge_and_intersect() {
+        let spans =
+            vec![span("x", "\0"), span("c", "d"), span("a", "c"), span("y", ""), span("f", "")];
+        assert_eq!(Span::merge(spans), [span("a", "d"), span("f", "f\0"), span("x", "\0")]);
+        assert_eq!(span("a", "\0").intersection(&span("", "c")), Some(span("a", "c")));
+        assert_eq!(span("a", "c").intersection(&span("c", "\0")), None);
+    }
+}

@@ -1,0 +1,152 @@
+//! Members, leases, users, and what happens when members stop.
+
+use std::time::Duration;
+
+use client::auth::{KeyRange, PermissionType};
+use client::{Client, Config};
+use serde_json::json;
+
+use crate::support::{Page, b64, each, eventually, fill, options, run};
+
+#[test]
+fn the_page_survives_a_member_and_reports_a_lost_majority() {
+    run(3, async |cluster| {
+        let (page, client) = cluster.page().await;
+        let hasty =
+            Page::start(&client, ui::Options { timeout: Duration::from_secs(1), ..options() })
+                .await;
+        fill(&client, "a/", 3).await;
+        let answering = async |count: usize| {
+            let overview = page.call("cluster", json!({})).await;
+            let members = overview["members"].as_array().expect("members");
+            let up = members.iter().filter(|member| member["error"].is_null()).count();
+            (members.len() == 3 && up == count && overview["error"].is_null()).then_some(overview)
+        };
+        let overview = eventually(async || answering(3).await).await;
+        assert_eq!(overview["database"]["quota"], 2_u64 << 30);
+        let busy = page.call("busy", json!({})).await;
+        assert!(busy["members"][2]["busy"]["total"].is_object(), "{busy}");
+
+        cluster.stop_one().await;
+        eventually(async || answering(2).await).await;
+        let list = json!({ "prefix": b64("a/") });
+        for _ in 0..6 {
+            assert_eq!(
+                each(&page.call("list", list.clone()).await["entries"], "version"),
+                json!([1, 1, 1])
+            );
+        }
+
+        cluster.stop_one().await;
+        assert_eq!(hasty.call("list", list).await["error"]["code"], "unavailable");
+        eventually(async || {
+            page.call("cluster", json!({})).await["error"].is_string().then_some(())
+        })
+        .await;
+    });
+}
+
+#[test]
+fn leases_are_paged() {
+    run(1, async |cluster| {
+        let (page, client) = cluster.page().await;
+        for id in [-1, 10, 11] {
+            client.lease_grant(600).id(id).await.expect("a lease");
+        }
+        client.put("held", "").lease(-1).await.expect("a put");
+        let first = page.call("leases", json!({ "limit": 2 })).await;
+        assert_eq!(json!([first["total"], each(&first["leases"], "id")]), json!([3, ["a", "b"]]));
+        let second = page.call("leases", json!({ "cursor": first["cursor"] })).await;
+        assert_eq!(
+            json!([second["cursor"], each(&second["leases"], "granted_ttl")]),
+            json!([null, [600]])
+        );
+        let lease = page.call("lease", json!({ "id": second["leases"][0]["id"] })).await;
+        assert_eq!(each(&lease["keys"], "text"), json!(["held"]));
+        assert_eq!(page.call("lease", json!({ "id": "c" })).await["error"]["code"], "not_found");
+    });
+}
+
+#[test]
+fn a_restricted_user_sees_what_the_roles_allow() {
+    const USER: &str = "<script>";
+    run(1, async |cluster| {
+        let client = cluster.client().await;
+        for key in ["/app/a", "/app/b/c", "/one", "/one2", "/secret/a"] {
+            client.put(key, "").await.expect("a put");
+        }
+        for (user, role) in [("root", "root"), (USER, "reader")] {
+            client.user_add(user, "password").await.expect("a user");
+            client.role_add(role).await.expect("a role");
+            client.user_grant_role(user, role).await.expect("granted");
+        }
+        for (keys, access) in [
+            (KeyRange::prefix("/app/"), PermissionType::Read),
+            (KeyRange::key("/one"), PermissionType::Readwrite),
+            (KeyRange::prefix("/secret/"), PermissionType::Write),
+        ] {
+            client.role_grant_permission("reader", keys, access).await.expect("granted");
+        }
+        client.auth_enable().await.expect("enabled");
+        let login = async |user: &str| {
+            let config = Config::new(cluster.endpoints.clone()).user(user, "password");
+            let client = Client::connect(config).await.expect("a client");
+            (
+                Page::start(&client, ui::Options { user: Some(user.to_owned()), ..options() })
+                    .await,
+                client,
+            )
+        };
+        let ((page, _), (root_page, root)) = (login(USER).await, login("root").await);
+
+        for (prefix, names, restricted) in [
+            ("", json!(["/"]), true),
+            ("/", json!(["app/", "one"]), true),
+            ("/app/", json!(["a", "b/"]), false),
+        ] {
+            let listing = page.call("list", json!({ "prefix": b64(prefix) })).await;
+            assert_eq!(
+                json!([each(&listing["entries"], "name"), listing["restricted"]]),
+                json!([names, restricted])
+            );
+        }
+        for route in ["list", "export", "count"] {
+            assert_eq!(
+                page.call(route, json!({ "prefix": b64("/secret/") })).await["error"]["code"],
+                "denied"
+            );
+        }
+        let mut events = page.open("events", json!({})).await;
+        assert_eq!(events.next().await.expect("a line")["type"], "status");
+        root.put("/secret/b", "").await.expect("a put");
+        root.put("/one", "").await.expect("a put");
+        assert_eq!(
+            each(&events.find(|line| line["type"] == "changes").await["changes"], "text"),
+            json!(["/one"])
+        );
+
+        let outcome = page.apply(&page.preview("delete", "/app/", "").await, "stop").await;
+        assert_eq!(
+            json!([outcome["state"], outcome["done"], outcome["uncertain"]]),
+            json!(["failed", 0, 0])
+        );
+
+        let own = page.call("auth", json!({})).await;
+        assert_eq!(json!([own["restricted"], each(&own["users"], "name")]), json!([true, [USER]]));
+        assert_eq!(
+            each(&own["roles"][0]["permissions"], "scope"),
+            json!(["prefix", "key", "prefix"])
+        );
+        let all = root_page.call("auth", json!({})).await;
+        assert_eq!(
+            json!([all["enabled"], each(&all["users"], "name")]),
+            json!([true, [USER, "root"]])
+        );
+
+        let anonymous = Page::start(&client, options()).await;
+        assert_eq!(
+            anonymous.call("list", json!({ "prefix": "" })).await["error"]["code"],
+            "denied"
+        );
+    });
+}

@@ -1,0 +1,152 @@
+//! Copying, renaming and deleting folders.
+
+use serde_json::json;
+
+use crate::support::{contents, each, fill, revision, run};
+
+#[test]
+fn folders_keep_their_bytes_and_leases() {
+    run(1, async |cluster| {
+        let (page, client) = cluster.page().await;
+        let lease = client.lease_grant(600).await.expect("a lease").id;
+        fill(&client, "a/", 300).await;
+        client.put(b"a/\xff\0", b"\xfe").lease(lease).await.expect("a put");
+        for number in 0..4 {
+            client.put(format!("a/large/{number}"), vec![number; 900 << 10]).await.expect("a put");
+        }
+        client.put("a0", "beside the folder").await.expect("a put");
+        let original = contents(&client, "a/").await;
+        for (operation, source, target) in
+            [("copy", "a/", "b/"), ("rename", "b/", "c/"), ("delete", "a/", "")]
+        {
+            let preview = page.preview(operation, source, target).await;
+            assert_eq!(
+                json!([preview["keys"], preview["sample"][49]["text"]]),
+                json!([305, format!("{source}00049")])
+            );
+            let outcome = page.apply(&preview, "stop").await;
+            assert_eq!(
+                json!([outcome["state"], outcome["done"]]),
+                json!(["done", 305]),
+                "{outcome}"
+            );
+            assert_eq!(page.apply(&preview, "stop").await["error"]["code"], "not_found");
+        }
+        assert!(contents(&client, "c/").await == original);
+        assert_eq!(contents(&client, "").await.len(), 306);
+    });
+}
+
+#[test]
+fn overlapping_folders_are_refused() {
+    run(1, async |cluster| {
+        let (page, _) = cluster.page().await;
+        for (operation, source, target) in [
+            ("copy", "a/", "a/"),
+            ("rename", "a/", "a/b/"),
+            ("copy", "a/b/", "a/"),
+            ("copy", "a/", ""),
+            ("delete", "", ""),
+        ] {
+            assert_eq!(page.preview(operation, source, target).await["error"]["code"], "invalid");
+        }
+    });
+}
+
+#[test]
+fn a_change_after_the_preview_stops_everything() {
+    run(1, async |cluster| {
+        let (page, client) = cluster.page().await;
+        fill(&client, "a/", 300).await;
+        for (operation, key) in [
+            ("rename", "a/00299"),
+            ("rename", "a/new"),
+            ("rename", "b/00299"),
+            ("copy", "b/00299"),
+            ("delete", "a/00299"),
+            ("delete", "a/newer"),
+        ] {
+            let preview = page.preview(operation, "a/", "b/").await;
+            client.put(key, "changed").await.expect("a put");
+            let before = revision(&client).await;
+            let outcome = page.apply(&preview, "overwrite").await;
+            assert_eq!(
+                json!([outcome["state"], each(&outcome["changed"], "text")]),
+                json!(["conflict", [key]])
+            );
+            assert_eq!(revision(&client).await, before);
+        }
+        let preview = page.preview("rename", "a/", "c/").await;
+        client.delete("a/00200").await.expect("a deletion");
+        assert_eq!(page.apply(&preview, "stop").await["state"], "conflict");
+        assert_eq!(contents(&client, "c/").await, []);
+    });
+}
+
+#[test]
+fn existing_keys_are_overwritten_only_on_request() {
+    run(1, async |cluster| {
+        let (page, client) = cluster.page().await;
+        fill(&client, "a/", 3).await;
+        client.put("b/00000", "0").await.expect("a put");
+        client.put("b/00001", "other").await.expect("a put");
+        let preview = page.preview("rename", "a/", "b/").await;
+        assert_eq!(each(&preview["sample"], "action"), json!(["same", "conflict", "create"]));
+        assert_eq!(page.apply(&preview, "stop").await["state"], "conflict");
+        assert_eq!(contents(&client, "a/").await.len(), 3);
+
+        let outcome = page.apply(&page.preview("rename", "a/", "b/").await, "skip").await;
+        assert_eq!(outcome["message"], "Renamed 2 keys. Skipped 1 key with a conflict.");
+        assert_eq!(contents(&client, "a/").await, [("00001".into(), "1".into(), 0)]);
+        assert_eq!(contents(&client, "b/").await[1].1, "other");
+
+        page.apply(&page.preview("rename", "a/", "b/").await, "overwrite").await;
+        assert_eq!(contents(&client, "b/").await[1].1, "1");
+    });
+}
+
+/// The write races with the rename. Whichever wins, it is not lost, and the outcome matches the keys.
+#[test]
+fn a_write_during_a_rename_is_never_lost() {
+    run(1, async |cluster| {
+        let (page, client) = cluster.page().await;
+        for (round, key) in ["a/02999", "a/02998x", "b/02999"].into_iter().enumerate() {
+            let (source, target, key) =
+                (format!("{round}a/"), format!("{round}b/"), format!("{round}{key}"));
+            fill(&client, &source, 3000).await;
+            let preview = page.preview("rename", &source, &target).await;
+            let mut watcher = client.watch(format!("{target}00000")).await.expect("a watch");
+            let stream = page.open("apply", json!({ "plan": preview["plan"] })).await;
+            watcher.next().await.expect("an event").expect("the first transaction");
+            client.put(key.clone(), "mine").await.expect("a put");
+            let outcome = stream.last().await;
+            assert_eq!(client.get(key.clone()).await.expect("a range").kvs[0].value, "mine");
+            let moved = contents(&client, &target).await.iter().filter(|it| it.1 != "mine").count();
+            if outcome["state"] != "done" {
+                assert_eq!(each(&outcome["changed"], "text"), json!([key]));
+                assert_eq!(outcome["done"], moved);
+            }
+        }
+    });
+}
+
+#[test]
+fn a_cancelled_rename_says_how_far_it_came() {
+    run(1, async |cluster| {
+        let (page, client) = cluster.page().await;
+        fill(&client, "a/", 5000).await;
+        let plan = json!({ "plan": page.preview("rename", "a/", "b/").await["plan"] });
+        let mut watcher = client.watch("b/00000").await.expect("a watch");
+        let stream = page.open("apply", plan.clone()).await;
+        watcher.next().await.expect("an event").expect("the first transaction");
+        page.call("cancel", plan).await;
+        let outcome = stream.last().await;
+        let moved = contents(&client, "b/").await.len();
+        assert_eq!(contents(&client, "a/").await.len(), 5000 - moved);
+        let state = if moved < 5000 { "cancelled" } else { "done" };
+        assert_eq!(
+            json!([outcome["state"], outcome["done"], outcome["last_key"]["text"]]),
+            json!([state, moved, format!("a/{:05}", moved - 1)])
+        );
+    });
+}

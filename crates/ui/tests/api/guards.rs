@@ -1,0 +1,107 @@
+//! What the server refuses: foreign requests, writes without `--write`, and requests beyond its limits.
+
+use hyper::Method;
+use serde_json::json;
+
+use crate::support::{Page, b64, fill, options, revision, run};
+
+#[test]
+fn requests_need_the_token_and_the_own_host_and_origin() {
+    run(1, async |cluster| {
+        let (page, client) = cluster.page().await;
+        let other = Page::start(&client, options()).await;
+        assert_eq!(page.token.len(), 32);
+        for (name, value, status) in [
+            ("authorization", None, 401),
+            ("authorization", Some("Bearer ".to_owned()), 401),
+            ("authorization", Some(format!("Bearer {}", other.token)), 401),
+            ("authorization", Some(format!("Bearer {}", &page.token[..31])), 401),
+            ("host", None, 403),
+            ("host", Some(page.host.replace("127.0.0.1", "example.test")), 403),
+            ("origin", Some("null".to_owned()), 403),
+            ("origin", Some(format!("http://{}", other.host)), 403),
+            ("origin", None, 200),
+        ] {
+            let mut request = page.request("session", "");
+            request.headers_mut().remove(name);
+            if let Some(value) = &value {
+                request.headers_mut().insert(name, value.parse().expect("a value"));
+            }
+            assert_eq!(page.send(request).await.status(), status, "{name}: {value:?}");
+        }
+    });
+}
+
+#[test]
+fn files_need_no_token_and_carry_the_policy() {
+    run(1, async |cluster| {
+        let (page, _) = cluster.page().await;
+        for (path, status) in [("/", 200), ("/../Cargo.toml", 404), ("/api/session", 401)] {
+            let mut request = page.request("", "");
+            (*request.method_mut(), *request.uri_mut()) =
+                (Method::GET, path.parse().expect("a path"));
+            request.headers_mut().remove("authorization");
+            let response = page.send(request).await;
+            assert_eq!(response.status(), status, "{path}");
+            let policy = response.headers()["content-security-policy"].to_str().expect("text");
+            assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"));
+            assert_eq!(response.headers()["cache-control"], "no-store");
+        }
+    });
+}
+
+#[test]
+fn nothing_is_written_without_the_write_flag() {
+    run(1, async |cluster| {
+        let client = cluster.client().await;
+        let page = Page::start(&client, ui::Options { write: false, ..options() }).await;
+        fill(&client, "a/", 1).await;
+        let preview = page.preview("delete", "a/", "").await;
+        assert_eq!(preview["keys"], 1);
+        let request = json!({
+            "key": b64("a/00000"), "value": "", "revision": 2, "mod_revision": 2, "plan": preview["plan"],
+        });
+        for route in ["put", "delete", "restore", "apply"] {
+            assert_eq!(
+                page.call(route, request.clone()).await["error"]["code"],
+                "read_only",
+                "{route}"
+            );
+        }
+        assert_eq!(revision(&client).await, 2);
+    });
+}
+
+#[test]
+fn bad_and_excessive_requests_are_refused() {
+    run(1, async |cluster| {
+        let (page, _) = cluster.page().await;
+        for (route, body, code) in [
+            ("nothing", json!({}), "not_found"),
+            ("list", json!({ "prefix": "!" }), "invalid"),
+            ("value", json!({ "key": "" }), "invalid"),
+            ("value", json!({ "key": "YQ==", "revision": i64::MAX }), "invalid"),
+            ("put", json!({ "key": "YQ==", "value": "" }), "invalid"),
+            (
+                "put",
+                json!({ "key": "YQ==", "value": b64(vec![0; 1600 << 10]), "mod_revision": 0 }),
+                "too_large",
+            ),
+            (
+                "put",
+                json!({ "key": "YQ==", "value": b64(vec![0; 3 << 20]), "mod_revision": 0 }),
+                "too_large",
+            ),
+            ("lease", json!({ "id": "zz" }), "invalid"),
+            ("apply", json!({ "plan": "1" }), "not_found"),
+        ] {
+            let error = &page.call(route, body).await["error"];
+            assert_eq!(error["code"], code, "{route}: {error}");
+        }
+        let mut streams = Vec::new();
+        for _ in 0..32 {
+            streams.push(page.open("events", json!({})).await);
+        }
+        assert_eq!(page.call("events", json!({})).await["error"]["code"], "busy");
+    });
+}

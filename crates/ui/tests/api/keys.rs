@@ -1,0 +1,103 @@
+//! Values, writes, history and live changes.
+
+use serde_json::json;
+
+use crate::support::{b64, each, run};
+
+#[test]
+fn a_large_value_is_cut_and_downloaded_whole() {
+    run(1, async |cluster| {
+        let (page, client) = cluster.page().await;
+        let (key, value) = (b"<script>\xff\n", Vec::from_iter((0..=255).cycle().take(1 << 20)));
+        client.put(key, value.clone()).await.expect("a put");
+        let shown = page.call("value", json!({ "key": b64(key) })).await;
+        assert_eq!(
+            json!([shown["text"], shown["kind"], shown["cut"], shown["size"], shown["source"]]),
+            json!([r"<script>\xff\n", "binary", true, 1 << 20, null])
+        );
+        assert_eq!(page.bytes("download", json!({ "key": b64(key) })).await, value);
+    });
+}
+
+#[test]
+fn writes_check_the_revision_and_keep_the_lease() {
+    run(1, async |cluster| {
+        let (page, client) = cluster.page().await;
+        let lease = client.lease_grant(600).await.expect("a lease").id;
+        client.put("a", "first").lease(lease).await.expect("a put");
+        let at = |seen| json!({ "key": b64("a"), "value": b64("second"), "revision": 2, "mod_revision": seen });
+        assert_eq!(page.call("put", at(0)).await["error"]["code"], "conflict");
+        assert_eq!(page.call("put", at(2)).await["revision"], 3);
+        for route in ["put", "delete", "restore"] {
+            assert_eq!(page.call(route, at(2)).await["error"]["code"], "conflict", "{route}");
+        }
+        assert_eq!(page.call("restore", at(3)).await["revision"], 4);
+        let shown = page.call("value", json!({ "key": b64("a") })).await;
+        assert_eq!(
+            json!([shown["source"], shown["lease"]]),
+            json!(["first", format!("{lease:x}")])
+        );
+        assert_eq!(page.call("delete", at(4)).await["revision"], 5);
+        assert_eq!(page.call("put", at(4)).await["error"]["code"], "conflict");
+        assert_eq!(page.call("restore", at(0)).await["revision"], 6);
+    });
+}
+
+#[test]
+fn history_goes_back_to_the_creation_or_the_compaction() {
+    run(1, async |cluster| {
+        let (page, client) = cluster.page().await;
+        for _ in 0..20 {
+            client.put("a", "").await.expect("a put");
+            client.put("other", "").await.expect("a put");
+        }
+        client.delete("a").await.expect("a deletion");
+        for _ in 0..40 {
+            client.put("other", "").await.expect("a put");
+        }
+        let all = async || {
+            let (mut request, mut versions) = (json!({ "key": b64("a"), "limit": 3 }), Vec::new());
+            loop {
+                let history = page.call("history", request.clone()).await;
+                assert_eq!(history["deleted"], json!(versions.is_empty().then_some(42)));
+                versions.extend(
+                    each(&history["versions"], "version").as_array().expect("a list").clone(),
+                );
+                if history["next"].is_null() {
+                    return json!([versions, history["end"]]);
+                }
+                request["revision"] = history["next"].clone();
+            }
+        };
+        assert_eq!(all().await, json!([Vec::from_iter((1..=20).rev()), "created"]));
+        client.compact(36, false).await.expect("a compaction");
+        assert_eq!(all().await, json!([[20, 19, 18], "compacted"]));
+        assert_eq!(page.call("history", json!({ "key": b64("never") })).await["end"], "unknown");
+        let old = page.call("value", json!({ "key": b64("a"), "revision": 2 })).await;
+        assert_eq!(old["error"]["code"], "compacted");
+    });
+}
+
+#[test]
+fn events_follow_a_listing_without_a_gap() {
+    run(1, async |cluster| {
+        let (page, client) = cluster.page().await;
+        let listing = page.call("list", json!({ "prefix": b64("a/") })).await;
+        client.put("b", "").await.expect("a put");
+        client.put("a/1", "").await.expect("a put");
+        let request = json!({ "prefix": b64("a/"), "revision": listing["revision"] });
+        let mut events = page.open("events", request.clone()).await;
+        assert_eq!(events.next().await.expect("a line")["type"], "status");
+        let line = events.find(|line| line["type"] == "changes").await;
+        assert_eq!(each(&line["changes"], "text"), json!(["a/1"]));
+        client.delete("a/1").await.expect("a deletion");
+        let line = events.find(|line| line["type"] == "changes").await;
+        assert_eq!(
+            json!([each(&line["changes"], "deleted"), line["revision"]]),
+            json!([[true], 4])
+        );
+
+        client.compact(4, false).await.expect("a compaction");
+        assert_eq!(page.call("events", request).await["error"]["code"], "compacted");
+    });
+}

@@ -1,0 +1,226 @@
+//! Members in this process, the page's server in front of them, and requests to it.
+
+use std::cell::RefCell;
+use std::net::TcpListener;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::{Client, Config, Put};
+use data_encoding::BASE64;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
+use server::{Member, Url};
+use tokio::net::TcpStream;
+
+/// A test that takes longer than this hangs.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The members of a test.
+pub(crate) struct Cluster {
+    members: RefCell<Vec<Member>>,
+    pub(crate) endpoints: Vec<String>,
+}
+
+impl Cluster {
+    /// Stops the last member that is still running.
+    pub(crate) async fn stop_one(&self) {
+        let member = self.members.borrow_mut().pop().expect("a member");
+        tokio::task::spawn_blocking(move || member.stop()).await.expect("stops");
+    }
+
+    pub(crate) async fn client(&self) -> Client {
+        Client::connect(Config::new(self.endpoints.clone())).await.expect("a client")
+    }
+
+    /// A page that may write, and a client of the same cluster.
+    pub(crate) async fn page(&self) -> (Page, Client) {
+        let client = self.client().await;
+        (Page::start(&client, options()).await, client)
+    }
+}
+
+pub(crate) fn options() -> ui::Options {
+    ui::Options { port: 0, write: true, user: None, timeout: PATIENCE, report: |_| () }
+}
+
+/// Runs a test with a cluster of this size.
+pub(crate) fn run(size: usize, test: impl AsyncFnOnce(&Cluster)) {
+    let folder = tempfile::tempdir().expect("a folder");
+    let ports: Vec<_> =
+        (0..2 * size).map(|_| TcpListener::bind("127.0.0.1:0").expect("a port")).collect();
+    let mut endpoints: Vec<_> = ports
+        .into_iter()
+        .map(|port| format!("http://{}", port.local_addr().expect("an address")))
+        .collect();
+    let peers = endpoints.split_off(size);
+    let list: Vec<_> =
+        peers.iter().enumerate().map(|(number, peer)| format!("n{number}={peer}")).collect();
+    let url = |text: &str| vec![Url::parse(text).expect("a URL")];
+    let start = |number: usize| {
+        let config = server::Config {
+            name: format!("n{number}"),
+            data_dir: folder.path().join(number.to_string()),
+            listen_peer_urls: url(&peers[number]),
+            advertise_peer_urls: url(&peers[number]),
+            listen_client_urls: url(&endpoints[number]),
+            advertise_client_urls: url(&endpoints[number]),
+            initial_cluster: list.join(","),
+            unsafe_no_fsync: true,
+            front_door_threads: 1,
+            bcrypt_cost: 4,
+            ..server::Config::default()
+        };
+        std::thread::spawn(move || Member::start(&config).expect("a member"))
+    };
+    let starting: Vec<_> = (0..size).map(start).collect();
+    let members = starting.into_iter().map(|thread| thread.join().expect("starts")).collect();
+    let cluster = Cluster { members: RefCell::new(members), endpoints };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let test = async { tokio::time::timeout(PATIENCE, test(&cluster)).await.expect("hangs") };
+    runtime.expect("a runtime").block_on(Box::pin(test));
+    cluster.members.take().into_iter().for_each(Member::stop);
+}
+
+/// Repeats a question until there is an answer.
+pub(crate) async fn eventually<T>(mut ask: impl AsyncFnMut() -> Option<T>) -> T {
+    loop {
+        match ask().await {
+            Some(answer) => return answer,
+            None => tokio::time::sleep(Duration::from_millis(20)).await,
+        }
+    }
+}
+
+pub(crate) fn b64(bytes: impl AsRef<[u8]>) -> String {
+    BASE64.encode(bytes.as_ref())
+}
+
+/// One field of each element of an array.
+pub(crate) fn each(array: &Value, field: &str) -> Value {
+    array.as_array().expect("an array").iter().map(|element| element[field].clone()).collect()
+}
+
+/// Writes `count` keys with the prefix and a number of five digits, which is also the value.
+pub(crate) async fn fill(client: &Client, prefix: &str, count: usize) {
+    for numbers in Vec::from_iter(0..count).chunks(128) {
+        let puts = numbers
+            .iter()
+            .map(|number| Put::new(format!("{prefix}{number:05}"), number.to_string()));
+        puts.fold(client.txn(), client::Txn::then).await.expect("puts");
+    }
+}
+
+/// The names after the prefix, values and leases of a folder's keys.
+pub(crate) async fn contents(client: &Client, prefix: &str) -> Vec<(Bytes, Bytes, i64)> {
+    let kvs = client.get(prefix).prefix().await.expect("a range").kvs;
+    kvs.into_iter().map(|kv| (kv.key.slice(prefix.len()..), kv.value, kv.lease)).collect()
+}
+
+pub(crate) async fn revision(client: &Client) -> i64 {
+    client.get("any").await.expect("a range").header.expect("a header").revision
+}
+
+/// A running server of the page.
+pub(crate) struct Page {
+    pub(crate) host: String,
+    pub(crate) token: String,
+}
+
+impl Page {
+    pub(crate) async fn start(client: &Client, options: ui::Options) -> Self {
+        let server = ui::Server::bind(client.clone(), options).await.expect("a port");
+        let link = server.link();
+        let (host, token) =
+            link.trim_start_matches("http://").split_once("/#token=").expect("a link");
+        tokio::spawn(Box::pin(server.run(std::future::pending())));
+        Self { host: host.to_owned(), token: token.to_owned() }
+    }
+
+    /// A request as the page sends it.
+    pub(crate) fn request(&self, route: &str, body: impl Into<Bytes>) -> Request<Full<Bytes>> {
+        let request = Request::post(format!("/api/{route}"))
+            .header("host", &self.host)
+            .header("origin", format!("http://{}", self.host))
+            .header("authorization", format!("Bearer {}", self.token));
+        request.body(Full::new(body.into())).expect("a request")
+    }
+
+    pub(crate) async fn send(&self, request: Request<Full<Bytes>>) -> Response<Incoming> {
+        let socket = TokioIo::new(TcpStream::connect(&self.host).await.expect("connects"));
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(socket).await.expect("HTTP");
+        tokio::spawn(connection);
+        sender.send_request(request).await.expect("a response")
+    }
+
+    pub(crate) async fn bytes(&self, route: &str, body: Value) -> Bytes {
+        let response = self.send(self.request(route, body.to_string())).await;
+        response.into_body().collect().await.expect("a body").to_bytes()
+    }
+
+    pub(crate) async fn open(&self, route: &str, body: Value) -> Lines {
+        Lines::of(self.send(self.request(route, body.to_string())).await)
+    }
+
+    /// Returns the response, or the last line of a stream.
+    pub(crate) async fn call(&self, route: &str, body: Value) -> Value {
+        self.open(route, body).await.last().await
+    }
+
+    pub(crate) async fn preview(&self, operation: &str, source: &str, target: &str) -> Value {
+        let request =
+            json!({ "operation": operation, "source": b64(source), "target": b64(target) });
+        self.call("preview", request).await
+    }
+
+    pub(crate) async fn apply(&self, preview: &Value, on_conflict: &str) -> Value {
+        self.call("apply", json!({ "plan": preview["plan"], "on_conflict": on_conflict })).await
+    }
+}
+
+/// The JSON values of a response, as they arrive.
+pub(crate) struct Lines {
+    body: Incoming,
+    buffer: Vec<u8>,
+}
+
+impl Lines {
+    pub(crate) fn of(response: Response<Incoming>) -> Self {
+        Self { body: response.into_body(), buffer: Vec::new() }
+    }
+
+    pub(crate) async fn next(&mut self) -> Option<Value> {
+        while !self.buffer.contains(&b'\n') {
+            let Some(frame) = self.body.frame().await else { break };
+            self.buffer.extend(frame.expect("a frame").into_data().expect("data"));
+        }
+        let end = self
+            .buffer
+            .iter()
+            .position(|byte| *byte == b'\n')
+            .map_or(self.buffer.len(), |at| at + 1);
+        let line: Vec<u8> = self.buffer.drain(..end).collect();
+        (end > 0).then(|| serde_json::from_slice(&line).expect("JSON"))
+    }
+
+    /// The next line for which `is_wanted` is true.
+    pub(crate) async fn find(&mut self, is_wanted: impl Fn(&Value) -> bool) -> Value {
+        loop {
+            let line = self.next().await.expect("the line");
+            if is_wanted(&line) {
+                return line;
+            }
+        }
+    }
+
+    pub(crate) async fn last(mut self) -> Value {
+        let mut last = Value::Null;
+        while let Some(line) = self.next().await {
+            last = line;
+        }
+        last
+    }
+}
