@@ -7,7 +7,7 @@
 //! `etcd-client`, `zoo` others in Python, JavaScript and Java. `patroni` uses the server to choose the
 //! leader among PostgreSQL servers, `files` passes data directories between the servers, `mixed` makes
 //! them members of one cluster, `bad` sends bad input, and `http2` runs test suites for the protocol.
-//! `backup` restores points in time from the backups of both.
+//! `backup` restores points in time from the backups of both. `ui` tests the page of `etcdctl ui` in a browser.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -27,6 +27,7 @@ mod normalise;
 mod patroni;
 mod raftexample;
 mod rust;
+mod ui;
 mod utl;
 mod zoo;
 
@@ -62,7 +63,7 @@ type Part = (&'static str, fn(&Setup<'_>, &mut Outcome) -> Result<(), String>);
 
 /// This part runs only if it is named, because `patroni` covers almost all of it.
 const PLAIN_PATRONI: &str = "patroni-plain";
-const PARTS: [Part; 19] = [
+const PARTS: [Part; 21] = [
     ("cli", cli::run),
     ("ctl", ctl::run),
     ("utl", utl::run),
@@ -82,11 +83,13 @@ const PARTS: [Part; 19] = [
     ("http2", http2::run),
     ("raftexample", raftexample::run),
     ("metrics", metrics::run),
+    ("ui", ui::run),
+    (ui::MILLION, ui::run),
 ];
 /// These parts take long. Without named parts, a run includes only one of the groups, which depends
 /// on the commit.
 const TURNS: [&[&str]; 2] = [&["zoo"], &["rust", "patroni"]];
-const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [tools|cli|ctl|utl|backup|backup-long|gateway|auth|tls|client|rust|zoo|patroni|patroni-plain|files|mixed|bad|http2|raftexample|metrics ...]";
+const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [tools|cli|ctl|utl|backup|backup-long|gateway|auth|tls|client|rust|zoo|patroni|patroni-plain|files|mixed|bad|http2|raftexample|metrics|ui|ui-million ...]";
 
 fn main() -> ExitCode {
     harness::main(USAGE, parse, run)
@@ -124,8 +127,8 @@ fn chosen(named: &[String], all: bool) -> Vec<Part> {
             later.join(" and ")
         );
     }
-    let is_due =
-        |(part, _): &Part| ![PLAIN_PATRONI, backup::LONG].contains(part) && !later.contains(part);
+    let only_named = [PLAIN_PATRONI, backup::LONG, ui::MILLION];
+    let is_due = |(part, _): &Part| !only_named.contains(part) && !later.contains(part);
     PARTS.into_iter().filter(is_due).collect()
 }
 

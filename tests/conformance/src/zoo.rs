@@ -169,6 +169,17 @@ pub(super) fn python_modules(source: PathBuf, cache: PathBuf) -> Result<PathBuf,
     Ok(modules)
 }
 
+/// Installs the libraries listed in `package-lock.json` in `source` into `cache`, and returns their folder.
+///
+/// # Errors
+/// What is missing on this machine.
+pub(super) fn node_modules(source: PathBuf, cache: PathBuf) -> Result<PathBuf, String> {
+    let modules = cache.join("node_modules");
+    let [_, _, node, _] = &LANGUAGES;
+    prepare(node, &Place { source, cache, proto: PathBuf::new() })?;
+    Ok(modules)
+}
+
 /// Checks that the language is available, and installs its libraries if necessary.
 ///
 /// # Errors
@@ -229,7 +240,7 @@ fn compare(
 
 /// Runs the same check with the real server and with ours, both at the same time, since it waits a lot. Both must
 /// run the same cases.
-fn judge_both(
+pub(super) fn judge_both(
     title: &str,
     check_theirs: impl FnOnce() -> Result<Output, String> + Send,
     check_ours: impl FnOnce() -> Result<Output, String>,

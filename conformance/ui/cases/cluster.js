@@ -1,0 +1,76 @@
+// The screens of the cluster, hot spots, leases and users.
+'use strict';
+
+const assert = require('node:assert/strict');
+const { eventually } = require('../servers');
+
+module.exports = {
+  async 'members, the database with its forecast, and alarms'({ etcd, tab, link }) {
+    await tab.load(link);
+    await tab.screen('Cluster');
+    const main = tab.page.getByRole('main');
+    await tab.reads(tab.role('table', 'Members'), new RegExp(`m1.*Leader${etcd.url}3\\.7`));
+    await tab.reads(main, /Healthy.* of 2\.0 GiB.*Forecast(No growth|Grew by)/);
+    const alarm = { memberID: (await etcd.call('maintenance/status')).header.member_id, alarm: 'NOSPACE' };
+    await etcd.call('maintenance/alarm', { ...alarm, action: 'ACTIVATE' });
+    await tab.reads(main, 'Alarm NOSPACE on m1').finally(() => etcd.call('maintenance/alarm', { ...alarm, action: 'DEACTIVATE' }));
+  },
+
+  async 'hot spots and slow requests, or a note on a server without them'({ tab, cluster, ui }) {
+    const [etcd] = await cluster(1);
+    const key = '/hot/<script>alert(1)</script>';
+    for (let count = 0; count < 30; count += 1) await etcd.put(key, 'v');
+    await etcd.put('/big/a', Buffer.alloc(200_000));
+    await tab.load((await ui([etcd])).link);
+    await tab.screen('Hot spots');
+    if ((await fetch(`${etcd.url}/debug/busy`)).status === 404) {
+      await tab.reads(tab.page.getByRole('main'), 'This cluster does not report hot spots');
+      return;
+    }
+    const first = (name) => tab.role('table', name).getByRole('cell').first();
+    await tab.reads(first('Busiest keys'), key);
+    await tab.reads(first('Busiest prefixes'), '/hot/');
+    await tab.reads(first('Busiest clients'), '127.0.0.1');
+    await tab.reads(tab.role('table', 'Slowest requests'), 'KV/Put');
+    await tab.role('radio', 'Bytes').check();
+    await tab.reads(first('Busiest keys'), '/big/a');
+  },
+
+  async 'a lease counts down, names its keys, and goes'({ etcd, tab, link }) {
+    await etcd.call('lease/grant', { ID: 0xabc, TTL: 3000 });
+    await etcd.put('/leased/a', 'held', 0xabc);
+    await tab.load(link);
+    await tab.screen('Leases');
+    const row = tab.page.getByRole('row', { name: /abc/ });
+    const left = async () => (await row.getByRole('cell').nth(1).textContent()).match(/\d+/g).reduce((sum, part, index) => sum + part * (index === 0 ? 60 : 1), 0);
+    const before = await left();
+    await eventually(async () => assert.ok(await left() < before));
+    await row.getByRole('button').click();
+    await tab.role('link', '/leased/a').click();
+    await tab.reads(tab.detail, /Lease0*abc.*held/);
+    await etcd.call('lease/revoke', { ID: 0xabc });
+    await tab.screen('Leases');
+    await tab.reads(tab.page.getByRole('main'), 'No leases');
+  },
+
+  async 'root sees all users and roles, and another user only what it may'({ tab, cluster, ui }) {
+    const [etcd] = await cluster(1);
+    await etcd.putAll([['/ann/a', 'hers'], ['/bob/a', 'his']]);
+    await etcd.grant('root', 'root');
+    await etcd.grant('ann', 'reader', '/ann/', 'READ');
+    await etcd.call('auth/enable');
+    const main = tab.page.getByRole('main');
+    await tab.load((await ui([etcd], ['--user=root:secret'])).link);
+    await tab.screen('Users and roles');
+    await tab.reads(main, /Authentication is on.*annreader.*rootroot.*readerReadprefix \/ann\//);
+    await tab.load((await ui([etcd], ['--user=ann:secret', '--write'])).link);
+    await tab.lists(tab.page.getByRole('treeitem'), ['/', 'ann/']);
+    await tab.show('/ann/a');
+    await tab.press('Edit');
+    await tab.press('Save');
+    await tab.reads(tab.dialog.getByRole('alert'), /permission|may not|denie/i);
+    await tab.confirm('Cancel');
+    await tab.screen('Users and roles');
+    await tab.reads(main, 'These are your own');
+  },
+};

@@ -1,0 +1,95 @@
+// Copy, rename, delete, export and import.
+'use strict';
+
+const assert = require('node:assert/strict');
+
+async function begin(tab, link, folder, action, target) {
+  await tab.load(link);
+  await tab.show(folder);
+  await tab.press(action);
+  if (!target) return;
+  await tab.dialog.getByLabel('To folder').fill(target);
+  await tab.press('Preview');
+}
+
+async function finish(tab, action) {
+  await tab.press(action);
+  await tab.confirm('Close');
+}
+
+module.exports = {
+  async 'a copy shows its preview and its progress'({ etcd, tab, link }) {
+    await etcd.putAll(Array.from({ length: 300 }, (_, index) => [`/copy/from/${index}`, `v${index}`]));
+    await begin(tab, link, '/copy/from/', 'Copy', '/copy/to');
+    await tab.reads(tab.dialog, /New: 300.*\/copy\/from\/0\/copy\/to\/0.*and 250 more/);
+    assert.equal(await etcd.count('/copy/to/'), 0);
+    // The request is held back, so that the progress is seen however fast the copy is.
+    const held = new Promise((resolve) => { tab.page.route('**/api/apply', (route) => resolve(route), { times: 1 }); });
+    await tab.press('Copy 300 keys');
+    await tab.role('progressbar', 'Progress').waitFor();
+    await tab.role('button', 'Stop').waitFor();
+    await (await held).continue();
+    await tab.confirm('Close');
+    assert.deepEqual(await etcd.below('/copy/to/'), await etcd.below('/copy/from/'));
+    await tab.role('heading', 'to/').waitFor();
+  },
+
+  async 'a rename asks about conflicts'({ etcd, tab, link }) {
+    await etcd.putAll([['/move/from/a', '1'], ['/move/from/b', '2'], ['/move/to/b', 'other']]);
+    await begin(tab, link, '/move/from/', 'Rename', '/move/from/inside/');
+    await tab.dialog.getByRole('alert').waitFor();
+    await tab.dialog.getByLabel('To folder').fill('/move/to/');
+    await tab.press('Preview');
+    await tab.reads(tab.role('table', 'Conflicts'), '/move/to/b');
+    assert.ok(await tab.role('button', 'Rename 2 keys').isDisabled());
+    await tab.role('radio', 'Overwrite them').check();
+    await finish(tab, 'Rename 2 keys');
+    assert.deepEqual(await etcd.below('/move/'), { 'to/a': '1', 'to/b': '2' });
+  },
+
+  async 'a deletion stops if a key has changed since the preview'({ etcd, tab, link }) {
+    await etcd.putAll([['/drop/it/a', '1'], ['/drop/it/b', '2'], ['/drop/item', 'stays']]);
+    await begin(tab, link, '/drop/it/', 'Delete');
+    await tab.reads(tab.dialog, 'Delete: 2');
+    await etcd.put('/drop/it/b', 'new');
+    await tab.press('Delete 2 keys');
+    await tab.reads(tab.role('table', 'Changed keys'), '/drop/it/b');
+    assert.equal(await etcd.count('/drop/it/'), 2);
+    await tab.press('Preview again');
+    await finish(tab, 'Delete 2 keys');
+    assert.deepEqual(await etcd.below('/drop/'), { item: 'stays' });
+  },
+
+  async 'an export is imported into another folder'({ etcd, tab, link }) {
+    await etcd.putAll([['/out/text', 'é\n'], ['/out/empty', ''], [Buffer.from('/out/\xff\0', 'latin1'), Buffer.from([0, 200, 255])]]);
+    await begin(tab, link, '/out/', 'Export');
+    const file = await tab.download('Export 3 keys');
+    await tab.reads(tab.page.getByRole('status'), 'Exported 3 keys');
+    await tab.show('/in/');
+    await tab.press('Import');
+    await tab.upload('Exported file', 'not an export');
+    await tab.press('Preview');
+    await tab.dialog.getByRole('alert').waitFor();
+    await tab.upload('Exported file', file);
+    await tab.press('Preview');
+    await finish(tab, 'Import 3 keys');
+    assert.deepEqual(await etcd.below('/in/'), await etcd.below('/out/'));
+  },
+
+  async 'an import after another client has written keeps that write'({ etcd, tab, link }) {
+    await etcd.putAll([['/again/changed', 'old'], ['/again/lost', 'old'], ['/again/same', 'old']]);
+    await begin(tab, link, '/again/', 'Export');
+    const file = await tab.download('Export 3 keys');
+    await tab.page.locator('dialog').waitFor({ state: 'detached' });
+    await etcd.put('/again/changed', 'theirs');
+    await etcd.delete('/again/lost');
+    await tab.press('Import');
+    await tab.upload('Exported file', file);
+    await tab.press('Preview');
+    await tab.lists(tab.role('table', 'Conflicts').getByRole('cell'), ['/again/changed']);
+    assert.ok(await tab.role('button', 'Import 3 keys').isDisabled());
+    await tab.role('radio', 'Keep their current values').check();
+    await finish(tab, 'Import 2 keys');
+    assert.deepEqual(await etcd.below('/again/'), { changed: 'theirs', lost: 'old', same: 'old' });
+  },
+};

@@ -1,0 +1,151 @@
+// The tree, the search, values, editing and live updates.
+'use strict';
+
+const assert = require('node:assert/strict');
+
+const numbered = (prefix, count) => Array.from({ length: count }, (_, index) => [prefix + String(index).padStart(3, '0'), 'v']);
+// A protobuf field of bytes that is shorter than 128.
+const field = (number, ...parts) => {
+  const bytes = Buffer.concat(parts.map((part) => Buffer.from(part)));
+  return Buffer.concat([Buffer.from([number << 3 | 2, bytes.length]), bytes]);
+};
+
+module.exports = {
+  async 'the tree loads one level and one page at a time'({ etcd, tab, link }) {
+    await etcd.putAll([...numbered('/paged/many/k', 250), ['/paged/other/deep', 'v']]);
+    const asked = new Set();
+    const note = (request) => request.url().endsWith('/api/list') && asked.add(atob(request.postDataJSON().prefix));
+    tab.page.on('request', note);
+    await tab.load(link);
+    await tab.node('paged/').click();
+    await tab.node('other/').waitFor();
+    tab.page.off('request', note);
+    assert.deepEqual([...asked].sort(), ['', '/', '/paged/']);
+    await tab.node('many/').click();
+    await tab.node('k199').waitFor();
+    assert.equal(await tab.node('k200').count(), 0);
+    await tab.node('Show more').click();
+    await tab.hasFocus(tab.node('k200'));
+    assert.equal(await tab.node('k249').getAttribute('aria-setsize'), '250');
+    assert.equal(await tab.node('Show more').count(), 0);
+    await tab.press('Count all keys');
+    await tab.reads(tab.detail, '250 keys at revision');
+  },
+
+  async 'the search finds keys by prefix'({ etcd, tab, link }) {
+    await etcd.putAll([['/find/apple', '1'], ['/find/apricot/stone', 'hard'], ['/find/banana', '3']]);
+    await tab.load(link);
+    const search = tab.page.getByRole('searchbox');
+    await search.fill('/find/ap');
+    await tab.lists(tab.page.getByRole('treeitem'), ['/find/apple', '/find/apricot/stone']);
+    await tab.node('/find/apricot/stone').click();
+    await tab.reads(tab.role('region', 'Value'), 'hard');
+    await search.fill('/find/z');
+    await tab.reads(tab.page.getByRole('main'), 'No key has this prefix');
+    await search.fill('');
+    await tab.node('stone').waitFor();
+  },
+
+  async 'the keyboard alone finds, opens and edits a key'({ etcd, tab, link }) {
+    await etcd.putAll([['/typed/alpha', '1'], ['/typed/beta/x', '2'], ['/typed/gamma', '3']]);
+    await tab.load(link);
+    await tab.node('typed/').waitFor();
+    await tab.type('/');
+    await tab.hasFocus(tab.page.getByRole('searchbox'));
+    await tab.type('ArrowDown', 'End');
+    await tab.hasFocus(tab.page.getByRole('treeitem').last());
+    await tab.type('Home', 't', 'ArrowRight');
+    await tab.node('gamma').waitFor();
+    await tab.type('ArrowRight', 'ArrowDown', 'ArrowRight');
+    await tab.node('x').waitFor();
+    await tab.type('ArrowDown', 'ArrowLeft', 'ArrowLeft');
+    await tab.node('x').waitFor({ state: 'detached' });
+    await tab.hasFocus(tab.node('beta/'));
+    await tab.type('ArrowUp', 'Enter');
+    await tab.reads(tab.role('region', 'Value'), '1');
+    assert.equal(await tab.node('alpha').evaluate((node) => getComputedStyle(node).outlineStyle), 'solid');
+    // Three links to the folders above come first, then Download.
+    await tab.type('Tab', 'Tab', 'Tab', 'Tab', 'Tab', 'Enter');
+    await tab.hasFocus(tab.role('textbox', 'Value'));
+    await tab.type('Escape');
+    await tab.page.locator('dialog').waitFor({ state: 'detached' });
+    await tab.hasFocus(tab.role('button', 'Edit'));
+    await tab.type('Enter', 'End', '7', 'Tab', 'Tab', 'Tab', 'Enter');
+    await tab.reads(tab.role('region', 'Value'), '17');
+    await tab.hasFocus(tab.role('button', 'Edit'));
+    await tab.type('Tab', 'Tab', 'ArrowRight');
+    await tab.role('table', 'Versions').waitFor();
+  },
+
+  async 'JSON, YAML and the protobuf of Kubernetes are readable'({ etcd, tab, link }) {
+    const pod = Buffer.concat([Buffer.from('k8s\0'), field(1, field(1, 'v1'), field(2, 'Pod')), field(2, field(1, field(1, 'web-0'), field(3, 'shop')))]);
+    await etcd.putAll([['/values/json', '{"id":12345678901234567890,"on":"yes"}'], ['/values/yaml', '# note\nname: web\nports:\n  - 80\n'], ['/values/pod', pod], ['/values/empty', '']]);
+    await tab.load(link);
+    const value = tab.role('region', 'Value');
+    await tab.show('/values/json');
+    await tab.lists(value.locator('code'), ['{', '  "id": 12345678901234567890,', '  "on": "yes"', '}']);
+    await tab.lists(value.locator('.token-name'), ['"id"', '"on"']);
+    await tab.show('/values/yaml');
+    await tab.lists(value.locator('[class^=token]'), ['# note', 'name', 'ports', '80']);
+    await tab.show('/values/pod');
+    await tab.reads(tab.detail, /Kubernetes protobuf.*v1 Pod.*name: "?web-0/);
+    assert.deepEqual(await tab.download('Download'), pod);
+    await tab.show('/values/empty');
+    await tab.reads(tab.detail, 'The value is empty');
+  },
+
+  async 'a key is created, edited with its line endings, and deleted'({ etcd, tab, link }) {
+    await etcd.put('/edit/windows', 'a\r\nb\r\n');
+    await tab.load(link);
+    await tab.show('/edit/');
+    await tab.press('New key');
+    await tab.role('textbox', 'Key').fill('/edit/windows');
+    await tab.press('Create');
+    await tab.reads(tab.dialog, 'exists already');
+    await tab.role('textbox', 'Key').fill('/edit/größe');
+    await tab.role('textbox', 'Value').fill('süß');
+    await tab.confirm('Create');
+    await tab.reads(tab.role('region', 'Value'), 'süß');
+    await tab.press('Delete');
+    await tab.confirm('Delete');
+    await tab.reads(tab.detail, 'This key does not exist');
+    await tab.show('/edit/windows');
+    await tab.press('Edit');
+    await tab.role('textbox', 'Value').fill('a\nc\n');
+    await tab.confirm('Save');
+    assert.deepEqual(await etcd.below('/edit/'), { windows: 'a\r\nc\r\n' });
+  },
+
+  async 'an edit does not overwrite the write of another client unasked'({ etcd, tab, link }) {
+    await etcd.put('/race/a', 'first');
+    await tab.load(link);
+    await tab.show('/race/a');
+    await tab.press('Edit');
+    await tab.role('textbox', 'Value').fill('mine');
+    const revision = await etcd.put('/race/a', 'theirs');
+    // The live update must not move the revision that the editor checks.
+    await tab.reads(tab.page.locator('.detail'), 'theirs');
+    await tab.press('Save');
+    await tab.reads(tab.dialog, `Another client wrote this key at revision ${revision}`);
+    await tab.lists(tab.dialog.locator('del, ins'), ['theirs', 'mine']);
+    assert.deepEqual(await etcd.below('/race/'), { a: 'theirs' });
+    await tab.confirm('Save anyway');
+    assert.deepEqual(await etcd.below('/race/'), { a: 'mine' });
+  },
+
+  async 'the tree follows other clients and keeps the focus'({ etcd, tab, link }) {
+    await etcd.putAll([['/live/b', '1'], ['/live/gone/x', '1']]);
+    await tab.load(link);
+    await tab.node('live/').click();
+    await tab.node('b').focus();
+    const children = tab.page.getByRole('treeitem', { level: 3 });
+    await etcd.put('/live/a/new', '1');
+    await etcd.delete('/live/gone/x');
+    await tab.lists(children, ['a/', 'b']);
+    await tab.hasFocus(tab.node('b'));
+    await tab.reads(tab.role('table', 'Recent changes'), /\/live\/gone\/xDeleted.*\/live\/a\/newCreated/);
+    // So many changes at once are more than the server reports one by one.
+    await etcd.putAll([...numbered('/live/c/', 900), ['/live/d', '1']]);
+    await tab.lists(children, ['a/', 'b', 'c/', 'd']);
+  },
+};

@@ -1,0 +1,58 @@
+//! Part `ui`: tests the page of our `etcdctl ui` in Chromium, once with the real server behind it and once with
+//! ours. Part `ui-million` measures the page with a million keys in each.
+//!
+//! The scripts are in `conformance/ui`. Their libraries are installed like those of the part `zoo`.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use harness::Outcome;
+use harness::process::{self, Output};
+use harness::server::free_port;
+
+use super::{Setup, zoo};
+
+/// This part runs only if it is named, because it is a measurement and needs a quiet machine.
+pub(super) const MILLION: &str = "ui-million";
+const LIMIT: Duration = Duration::from_secs(1200);
+/// Two ports for the member that all cases share, and six for a case's own cluster.
+const PORTS: usize = 8;
+
+pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
+    let Setup { tools, part, ours, work, .. } = *setup;
+    let source = tools.source.join("ui");
+    let modules = match prepare(&source) {
+        Ok(modules) => modules,
+        Err(why) => {
+            outcome.skipped.push(format!("{part}: {why}"));
+            return Ok(());
+        }
+    };
+    let (real, etcdctl) = (tools.bin("etcd"), setup.our_tool("etcdctl")?);
+    let script = |script: &str, server: &Path, name: &str| -> Result<Output, String> {
+        let ports: Vec<String> = (0..PORTS).map(|_| free_port().to_string()).collect();
+        let mut node = Command::new("node");
+        node.env("NODE_PATH", &modules).arg(source.join(script)).arg(server).arg(&etcdctl);
+        process::run(node.arg(work.join(name)).arg(ports.join(",")).arg(&tools.only), b"", LIMIT)
+    };
+    if part != MILLION {
+        let theirs = || script("check.js", &real, "real");
+        return zoo::judge_both(part, theirs, || script("check.js", ours, "ours"), outcome);
+    }
+    for (server, name) in [(real.as_path(), "real"), (ours, "ours")] {
+        let report = script("million.js", server, name)?.success("million.js");
+        let printed = report.map(|report| println!("{part}, {name}:\n{report}"));
+        outcome.case(&format!("{part}, {name}"), printed);
+    }
+    Ok(())
+}
+
+/// Checks that Chromium is there, installs the libraries, and returns their folder.
+///
+/// # Errors
+/// What is missing on this machine.
+fn prepare(source: &Path) -> Result<PathBuf, String> {
+    process::succeed(Command::new("chromium").arg("--version"), Duration::from_secs(60))?;
+    zoo::node_modules(source.to_owned(), harness::root().join("target/conformance/ui"))
+}
