@@ -43,16 +43,16 @@ export function previewView(preview, onchoose) {
     ['Action', (item) => badge(...ACTIONS[item.action]), 'tight'],
   ];
   const totals = Object.entries(counts).filter(([, count]) => count > 0).map(([action, count]) => badge(`${ACTIONS[action][0]}: ${number(count)}`, ACTIONS[action][1]));
-  const why = preview.operation === 'import' ? 'written after the export, or not from it' : 'already in the target, with other values';
+  const why = preview.operation === 'import' ? 'was written after the export, or does not stem from it' : 'exists with another value';
   return [
     h('div.row', { role: 'status' }, h('h3', null, `${plural(keys, 'key')} at revision ${revision}`), h('div.row.push', null, totals)),
-    sample('Preview', columns, preview.sample, keys),
-    preview.notes.map((text) => note('plain', text)),
     counts.conflict > 0 && [
-      note('warn', h('strong', null, `${plural(counts.conflict, 'conflict')}: `), `keys that were ${why}. Choose what happens to them.`),
+      note('warn', h('strong', null, `${plural(counts.conflict, 'conflict')}: `), `the target key ${why}.`),
       sample('Conflicts', [['Conflicting key', (item) => mono((item.target ?? item).text)]], preview.conflicts, counts.conflict),
-      h('div', null, choice('What happens to conflicts', { skip: 'Keep their current values', overwrite: 'Overwrite them' }, null, onchoose)),
+      choice('What happens to conflicts', { skip: 'Keep their current values', overwrite: 'Overwrite them' }, null, onchoose, 'options'),
     ],
+    preview.notes.map((text) => note('plain', text)),
+    sample('Preview', columns, preview.sample, keys),
   ];
 }
 

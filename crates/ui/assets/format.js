@@ -16,7 +16,7 @@ export function bytes(count) {
 // The duration of a request, or the sum of several.
 export function latency(seconds) {
   if (seconds >= 1) return `${seconds.toFixed(2)} s`;
-  if (seconds >= 0.001) return `${(seconds * 1e3).toFixed(1)} ms`;
+  if (seconds >= 0.001) return `${(seconds * 1e3).toFixed(seconds < 0.1 ? 1 : 0)} ms`;
   return `${Math.round(seconds * 1e6)} µs`;
 }
 
@@ -26,7 +26,7 @@ export function duration(seconds) {
   const parts = [[Math.floor(whole / 86400), 'd'], [Math.floor(whole / 3600) % 24, 'h'], [Math.floor(whole / 60) % 60, 'min'], [whole % 60, 's']];
   const first = parts.findIndex(([count]) => count > 0);
   if (first < 0) return '0 s';
-  return parts.slice(first, first + 2).map(([count, unit]) => `${number(count)} ${unit}`).join(' ');
+  return parts.slice(first, first + 2).filter(([count]) => count > 0).map(([count, unit]) => `${number(count)} ${unit}`).join(' ');
 }
 
 // Spells out control characters and the marks that reorder text, which would otherwise hide or disguise a part of it.

@@ -43,13 +43,13 @@ export function bar(tone, ...shares) {
   return h(`span.bar.${tone}`, { 'aria-hidden': true }, parts);
 }
 
-// Radio buttons that look like one switch.
-export function choice(label, options, chosen, onchoose) {
+// Radio buttons. With the style `choice` they look like one switch, and with `options` like boxes side by side.
+export function choice(label, options, chosen, onchoose, style = 'choice') {
   const option = ([value, text]) => {
     const input = h('input', { type: 'radio', name: label, value, checked: value === chosen, onchange: () => onchoose(value) });
     return h('label', null, input, h('span', null, text));
   };
-  return h('div.choice', { role: 'radiogroup', 'aria-label': label }, Object.entries(options).map(option));
+  return h(`div.${style}`, { role: 'radiogroup', 'aria-label': label }, Object.entries(options).map(option));
 }
 
 // Tabs over one panel. `onselect` gets the tab's name and fills the panel.
