@@ -37,6 +37,13 @@ class Tab {
     await this.page.goto('about:blank');
     await this.page.goto(link);
     await this.page.getByRole('banner').getByText('Live', { exact: true }).waitFor();
+    this.link = link;
+  }
+
+  // Like `load`, but keeps the page if the last case has left it open, which saves time.
+  async use(link) {
+    if (this.link !== link || await this.dialog.count() > 0) await this.load(link);
+    else await this.show('');
   }
 
   // Goes to a key, or to a folder if the name ends with a slash.

@@ -15,7 +15,7 @@ const GROUPS = ['shell', 'keys', 'history', 'folders', 'cluster', 'bad-input', '
 async function main([server, etcdctl, folder, portList, only = '']) {
   const ports = portList.split(',').map(Number);
   const [[etcd], browser] = await Promise.all([startCluster(server, folder, ports.slice(0, 2)), launch()]);
-  const [ui, tab] = await Promise.all([startUi(etcdctl, [etcd], ['--write']), Tab.open(browser)]);
+  const [ui, tab] = await Promise.all([startUi(etcdctl, [etcd], ['--write', `--max-request-bytes=${8 << 20}`]), Tab.open(browser)]);
   const cases = GROUPS.flatMap((group) => Object.entries(require(`./cases/${group}`)).map(([name, run]) => [`${group}, ${name}`, run]));
   const totals = { passed: 0, failed: 0 };
   for (const [index, [name, run]] of cases.entries()) {
@@ -37,6 +37,7 @@ async function main([server, etcdctl, folder, portList, only = '']) {
       const place = /cases\/[\w-]+\.js:\d+/.exec(error.stack) ?? '';
       console.log(`FAIL ${name}: ${place} ${[...tab.problems, error.message].join(' ').replace(/\s+/g, ' ').slice(0, 1500)}`);
       totals.failed += 1;
+      tab.link = null;
       await tab.page.screenshot({ path: path.join(folder, `failure-${index}.png`) });
     }
     tab.problems.length = 0;

@@ -19,7 +19,7 @@ module.exports = {
   async 'keys, folders and their dialogs'({ etcd, tab, link }) {
     await etcd.putAll([['/audit/a/json', '{"name":"a","size":1}'], ['/audit/a/new', '1'], ['/audit/b/json', 'other']]);
     await etcd.put('/audit/a/json', '{"name":"a","size":2}');
-    await tab.load(link);
+    await tab.use(link);
     await tab.page.evaluate(axe.source);
     await tab.show('/audit/a/json');
     await tab.role('region', 'Value').waitFor();
@@ -43,7 +43,7 @@ module.exports = {
   async 'the screens of the cluster'({ etcd, tab, link }) {
     await etcd.call('lease/grant', { TTL: 3000 });
     await etcd.grant('auditor', 'audit', '/audit/', 'WRITE');
-    await tab.load(link);
+    await tab.use(link);
     await tab.page.evaluate(axe.source);
     for (const title of ['Cluster', 'Hot spots', 'Leases', 'Users and roles']) {
       await tab.screen(title);

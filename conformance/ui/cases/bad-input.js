@@ -28,7 +28,7 @@ module.exports = {
     const lines = Buffer.from(Array.from({ length: 300_000 }, (_, index) => `line ${index}\n`).join(''));
     await etcd.put('/large/a', 'x'.repeat(5 << 20));
     await etcd.put('/large/a', lines);
-    await tab.load(link);
+    await tab.use(link);
     await tab.show('/large/a');
     await tab.reads(tab.detail, 'Only the beginning of 3.3 MiB is shown');
     const shown = tab.role('region', 'Value').locator('code');
@@ -53,7 +53,7 @@ module.exports = {
     await etcd.put(key, MARKUP);
     await etcd.put(key, JSON.stringify({ [MARKUP]: MARKUP }));
     await etcd.grant(MARKUP, MARKUP, key, 'READWRITE');
-    await tab.load(link);
+    await tab.use(link);
     await tab.show(key);
     await isText(tab.role('region', 'Value'));
     await tab.role('tab', 'History').click();

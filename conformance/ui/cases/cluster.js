@@ -6,7 +6,7 @@ const { eventually } = require('../servers');
 
 module.exports = {
   async 'members, the database with its forecast, and alarms'({ etcd, tab, link }) {
-    await tab.load(link);
+    await tab.use(link);
     await tab.screen('Cluster');
     const main = tab.page.getByRole('main');
     await tab.reads(tab.role('table', 'Members'), new RegExp(`m1.*Leader${etcd.url}3\\.7`));
@@ -39,7 +39,7 @@ module.exports = {
   async 'a lease counts down, names its keys, and goes'({ etcd, tab, link }) {
     await etcd.call('lease/grant', { ID: 0xabc, TTL: 3000 });
     await etcd.put('/leased/a', 'held', 0xabc);
-    await tab.load(link);
+    await tab.use(link);
     await tab.screen('Leases');
     const row = tab.page.getByRole('row', { name: /abc/ });
     const left = async () => (await row.getByRole('cell').nth(1).textContent()).match(/\d+/g).reduce((sum, part, index) => sum + part * (index === 0 ? 60 : 1), 0);

@@ -4,7 +4,7 @@
 const assert = require('node:assert/strict');
 
 async function begin(tab, link, folder, action, target) {
-  await tab.load(link);
+  await tab.use(link);
   await tab.show(folder);
   await tab.press(action);
   if (!target) return;

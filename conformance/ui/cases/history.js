@@ -4,7 +4,7 @@
 const assert = require('node:assert/strict');
 
 async function openHistory(tab, link, key) {
-  await tab.load(link);
+  await tab.use(link);
   await tab.show(key);
   await tab.role('tab', 'History').click();
 }
@@ -53,7 +53,7 @@ module.exports = {
   },
 
   async 'the comparison of random texts is exact and shortest'({ tab, link }) {
-    await tab.load(link);
+    await tab.use(link);
     const wrong = await tab.page.evaluate(async () => {
       const { diffLines } = await import('./diff.js');
       let seed = 1;

@@ -80,7 +80,7 @@ module.exports = {
   async 'JSON, YAML and the protobuf of Kubernetes are readable'({ etcd, tab, link }) {
     const pod = Buffer.concat([Buffer.from('k8s\0'), field(1, field(1, 'v1'), field(2, 'Pod')), field(2, field(1, field(1, 'web-0'), field(3, 'shop')))]);
     await etcd.putAll([['/values/json', '{"id":12345678901234567890,"on":"yes"}'], ['/values/yaml', '# note\nname: web\nports:\n  - 80\n'], ['/values/pod', pod], ['/values/empty', '']]);
-    await tab.load(link);
+    await tab.use(link);
     const value = tab.role('region', 'Value');
     await tab.show('/values/json');
     await tab.lists(value.locator('code'), ['{', '  "id": 12345678901234567890,', '  "on": "yes"', '}']);
@@ -96,7 +96,7 @@ module.exports = {
 
   async 'a key is created, edited with its line endings, and deleted'({ etcd, tab, link }) {
     await etcd.put('/edit/windows', 'a\r\nb\r\n');
-    await tab.load(link);
+    await tab.use(link);
     await tab.show('/edit/');
     await tab.press('New key');
     await tab.role('textbox', 'Key').fill('/edit/windows');
@@ -118,7 +118,7 @@ module.exports = {
 
   async 'an edit does not overwrite the write of another client unasked'({ etcd, tab, link }) {
     await etcd.put('/race/a', 'first');
-    await tab.load(link);
+    await tab.use(link);
     await tab.show('/race/a');
     await tab.press('Edit');
     await tab.role('textbox', 'Value').fill('mine');
