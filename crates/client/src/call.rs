@@ -185,6 +185,11 @@ impl Caller {
         self.security.connector(Scheme::of(endpoint)).is_ok_and(|tls| tls.is_some())
     }
 
+    /// The TLS settings of the client.
+    pub(crate) fn security(&self) -> &Security {
+        &self.security
+    }
+
     /// Makes a call with one request and one response.
     pub(crate) async fn unary<Q: RequestMessage, A: ResponseMessage>(
         &self,

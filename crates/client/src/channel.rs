@@ -32,11 +32,11 @@ use crate::endpoint::Target;
 use crate::message::{RequestMessage, ResponseMessage};
 use fields::Fields;
 
-pub(crate) use fields::Metadata;
+pub(crate) use fields::{Metadata, USER_AGENT};
 pub(crate) use socket::{ConnectError, Socket};
 
 /// How long it may take to connect, until the server's HTTP/2 SETTINGS have arrived (grpc-go's minimum).
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The settings of a connection.
 #[derive(Clone, Copy, Debug)]

@@ -37,7 +37,8 @@ pub enum Error {
         connection: Option<String>,
     },
     /// The client has reached no endpoint within
-    /// [`Config::first_connection_timeout`](crate::Config::first_connection_timeout). Nothing was sent.
+    /// [`Config::first_connection_timeout`](crate::Config::first_connection_timeout), or
+    /// [`Client::http`](crate::Client::http) could not connect. Nothing was sent.
     #[error("no endpoint can be reached: {reason}")]
     Unreachable {
         /// Why the last attempt to connect failed, and what to check.
@@ -92,6 +93,9 @@ pub enum Error {
     /// The received snapshot is incomplete or damaged.
     #[error("{0}")]
     Snapshot(String),
+    /// A request of [`Client::http`](crate::Client::http) was sent, but the response is missing, invalid or too large.
+    #[error("no valid HTTP response: {0}")]
+    Http(String),
     /// Another session holds the lock.
     #[error("mutex: Locked by another session")]
     Locked,
@@ -139,7 +143,7 @@ impl Error {
             | Self::TooManyClients => Code::FailedPrecondition,
             Self::SessionExpired | Self::ElectionNoLeader => Code::NotFound,
             Self::NoGreaterRevision | Self::Unreachable { .. } => Code::Unavailable,
-            Self::KeepAliveHalted | Self::Io { .. } => Code::Unknown,
+            Self::KeepAliveHalted | Self::Io { .. } | Self::Http(_) => Code::Unknown,
             Self::Snapshot(_) => Code::DataLoss,
             Self::Unexpected(_) => Code::Internal,
         }
@@ -203,7 +207,7 @@ impl Error {
             Self::DeadlineExceeded { connection } => {
                 connection.as_deref().is_none_or(|reason| reason.ends_with(IS_OPEN))
             }
-            Self::Unexpected(_) | Self::KeepAliveHalted => true,
+            Self::Unexpected(_) | Self::KeepAliveHalted | Self::Http(_) => true,
             _ => false,
         }
     }

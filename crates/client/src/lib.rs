@@ -63,6 +63,7 @@
 //! | read the same keys very often | [`leasing`], a cache that is never out of date |
 //! | copy keys to another place | [`mirror`] |
 //! | manage users, members and databases | [`auth`], [`cluster`], [`maintenance`], [`Client::snapshot_save`] |
+//! | read a member's HTTP pages, such as `/metrics` | [`Client::http`] |
 //! | encrypt connections, and log in | [`Tls`], [`Config::user`] |
 //!
 //! # Failures
@@ -95,6 +96,7 @@ pub mod concurrency;
 mod config;
 mod endpoint;
 mod error;
+mod http;
 mod jitter;
 mod kv;
 pub mod lease;
@@ -126,6 +128,7 @@ pub use api::etcdserverpb::response_op;
 pub use client::Client;
 pub use config::{Config, RECEIVE_BYTES_MAX, SEND_BYTES_MAX};
 pub use error::{Error, Result};
+pub use http::HttpResponse;
 pub use kv::RangeStream;
 pub use lease::{LeaseGrant, LeaseKeepAlive};
 pub use op::{

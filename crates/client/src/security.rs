@@ -8,8 +8,11 @@ use tls::{Connector, Options};
 use crate::endpoint::Scheme;
 use crate::error::{Error, Result};
 
-/// The protocols that the client offers over TLS.
-const PROTOCOLS: &[&str] = &["h2"];
+/// The protocols that the client offers over TLS for gRPC calls.
+const GRPC_PROTOCOLS: &[&str] = &["h2"];
+
+/// The protocols that the client offers over TLS for HTTP pages.
+const HTTP_PROTOCOLS: &[&str] = &["http/1.1"];
 
 /// How a client uses TLS: which servers it trusts, and which certificate it presents.
 ///
@@ -68,11 +71,11 @@ impl Tls {
     /// # Errors
     /// If a file can't be used, or the settings contradict each other.
     pub fn check(&self) -> Result<()> {
-        self.connector().map(drop)
+        self.connector(GRPC_PROTOCOLS).map(drop)
     }
 
-    fn connector(&self) -> Result<Connector> {
-        Connector::new(&self.0, PROTOCOLS).map_err(|error| Error::Tls(error.to_string()))
+    fn connector(&self, protocols: &[&str]) -> Result<Connector> {
+        Connector::new(&self.0, protocols).map_err(|error| Error::Tls(error.to_string()))
     }
 }
 
@@ -86,35 +89,51 @@ impl From<Options> for Tls {
 /// The TLS connectors of a client. Clones share the files that were read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Security {
-    /// The connector with the user's settings; `None` if the user has set nothing.
-    own: Option<Connector>,
-    /// The connector with default settings, for `https://` and `unixs:` endpoints if the user has set nothing. Made
-    /// when it is first needed.
-    system: Arc<OnceLock<Connector>>,
+    /// The user's settings. Without any, `https://` and `unixs:` endpoints use the default ones.
+    settings: Option<Tls>,
+    /// The connector for gRPC calls. Made when it is first needed.
+    grpc: Arc<OnceLock<Connector>>,
+    /// The connector for HTTP pages. Made when it is first needed.
+    http: Arc<OnceLock<Connector>>,
 }
 
 impl Security {
     /// # Errors
     /// Those of [`Tls::check`].
     pub(crate) fn new(tls: Option<&Tls>) -> Result<Self> {
-        Ok(Self { own: tls.map(Tls::connector).transpose()?, system: Arc::default() })
+        let security = Self { settings: tls.cloned(), ..Self::default() };
+        // Reads the user's files now, so that a wrong one is reported even if no endpoint uses TLS yet.
+        security.connector(Scheme::Any)?;
+        Ok(security)
     }
 
-    /// Returns the connector for endpoints with this scheme; `None` if connections to them are not encrypted.
+    /// Returns the connector for gRPC calls to endpoints with this scheme; `None` if connections to them are not
+    /// encrypted.
     ///
     /// # Errors
-    /// If there are no settings of the user, and the default ones can't be used.
+    /// If the settings can't be used.
     pub(crate) fn connector(&self, scheme: Scheme) -> Result<Option<Connector>> {
-        match (scheme, &self.own) {
-            (Scheme::Plain, _) | (Scheme::Any, None) => Ok(None),
-            (_, Some(own)) => Ok(Some(own.clone())),
-            (Scheme::Tls, None) => match self.system.get() {
-                Some(system) => Ok(Some(system.clone())),
-                None => {
-                    let made = Tls::new().connector()?;
-                    Ok(Some(self.system.get_or_init(|| made).clone()))
-                }
-            },
+        self.cached(&self.grpc, GRPC_PROTOCOLS, scheme)
+    }
+
+    /// Like [`Self::connector`], for HTTP pages.
+    pub(crate) fn http_connector(&self, scheme: Scheme) -> Result<Option<Connector>> {
+        self.cached(&self.http, HTTP_PROTOCOLS, scheme)
+    }
+
+    fn cached(
+        &self,
+        cache: &OnceLock<Connector>,
+        protocols: &[&str],
+        scheme: Scheme,
+    ) -> Result<Option<Connector>> {
+        if matches!((scheme, &self.settings), (Scheme::Plain, _) | (Scheme::Any, None)) {
+            return Ok(None);
         }
+        if let Some(connector) = cache.get() {
+            return Ok(Some(connector.clone()));
+        }
+        let made = self.settings.clone().unwrap_or_default().connector(protocols)?;
+        Ok(Some(cache.get_or_init(|| made).clone()))
     }
 }

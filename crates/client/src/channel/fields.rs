@@ -7,7 +7,7 @@ use super::Failure;
 use crate::secret::Secret;
 
 /// The `user-agent` of this client.
-const USER_AGENT: &str = concat!("quorate/", env!("CARGO_PKG_VERSION"));
+pub(crate) const USER_AGENT: &str = concat!("quorate/", env!("CARGO_PKG_VERSION"));
 
 /// The settings of a call that are sent as header fields.
 #[derive(Clone, Debug, Default)]

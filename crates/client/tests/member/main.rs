@@ -8,6 +8,7 @@ mod examples;
 mod failover;
 mod gate;
 mod given_up;
+mod http;
 mod kv;
 mod layers;
 mod lease;

@@ -1,0 +1,162 @@
+//! Requests to a member's HTTP pages, such as `/metrics`. Each request has an HTTP/1.1 connection of its own.
+
+use std::error::Error as StdError;
+use std::pin::pin;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, HeaderValue, USER_AGENT};
+use hyper::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio::time::timeout;
+
+use crate::channel::{self, CONNECT_TIMEOUT, Socket};
+use crate::client::Client;
+use crate::endpoint::{Scheme, Target};
+use crate::error::{Error, Result};
+use crate::secret::Secret;
+
+/// The largest accepted body. The largest page of a member, `/metrics`, has a few hundred kilobytes.
+const BODY_BYTES_MAX: usize = 16 << 20;
+
+/// The response to [`Client::http`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HttpResponse {
+    /// The HTTP status code, such as 200.
+    pub status: u16,
+    /// The whole body.
+    pub body: Bytes,
+}
+
+impl Client {
+    /// Requests an HTTP page of the member at `endpoint`, which need not be one of the client's endpoints. The method
+    /// is GET, or POST if there is a `json_body`. The request uses the client's TLS settings, timeout and token.
+    ///
+    /// A response with any status is a success, and redirects are not followed. After a 401, a client with a password
+    /// logs in again and repeats the request once. Nothing else is retried.
+    ///
+    /// If the future is dropped, the connection is closed. A POST may have taken effect.
+    ///
+    /// ```
+    /// # async fn example(client: client::Client) -> client::Result<()> {
+    /// let response = client.http("http://10.0.0.1:2379", "/version", None).await?;
+    /// assert_eq!(response.status, 200);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`] if there is no connection, [`Error::Http`] if the response is invalid or its body is
+    /// larger than 16 MiB, and the errors of a timeout or a login.
+    pub async fn http(
+        &self,
+        endpoint: &str,
+        path: &str,
+        json_body: Option<&str>,
+    ) -> Result<HttpResponse> {
+        // Boxed, since a TLS handshake and a login would make the future of every caller large.
+        let work = Box::pin(self.http_with_login(endpoint, path, json_body));
+        match self.options().timeout {
+            Some(limit) => timeout(limit, work).await.map_err(|_| Error::timed_out(None, true))?,
+            None => work.await,
+        }
+    }
+
+    async fn http_with_login(
+        &self,
+        endpoint: &str,
+        path: &str,
+        json_body: Option<&str>,
+    ) -> Result<HttpResponse> {
+        let (caller, target) = (self.caller(), Target::parse(endpoint)?);
+        let tls = caller.security().http_connector(Scheme::of(endpoint))?;
+        let current_token = || self.options().token.clone().or_else(|| caller.identity().token());
+        let (mut token, mut is_repeated) = (current_token(), false);
+        loop {
+            let request = request(&target, path, json_body, token.as_ref())?;
+            let socket = connect(&target, tls.as_ref()).await?;
+            let response = exchange(socket, request).await.map_err(|error| failure(&*error))?;
+            if response.status != StatusCode::UNAUTHORIZED.as_u16() || is_repeated {
+                return Ok(response);
+            }
+            caller.log_in(token.as_ref()).await?;
+            let new_token = current_token();
+            if new_token == token {
+                return Ok(response);
+            }
+            (token, is_repeated) = (new_token, true);
+        }
+    }
+}
+
+fn request(
+    target: &Target,
+    path: &str,
+    json_body: Option<&str>,
+    token: Option<&Secret>,
+) -> Result<Request<Full<Bytes>>> {
+    let invalid = |why: &str| Error::Config(format!("invalid HTTP request for {path:?}: {why}"));
+    if !path.starts_with('/') {
+        return Err(invalid("the path must begin with a slash"));
+    }
+    let mut request = match json_body {
+        Some(_) => Request::post(path).header(CONTENT_TYPE, "application/json"),
+        None => Request::get(path),
+    };
+    if let Some(token) = token {
+        let value = HeaderValue::from_str(token.reveal());
+        let mut value = value.map_err(|_| invalid("the token has control characters"))?;
+        value.set_sensitive(true);
+        request = request.header(AUTHORIZATION, value);
+    }
+    request
+        .header(HOST, target.authority())
+        .header(USER_AGENT, channel::USER_AGENT)
+        .header(CONNECTION, "close")
+        .body(Full::from(json_body.unwrap_or_default().to_owned()))
+        .map_err(|error| invalid(&error.to_string()))
+}
+
+async fn connect(target: &Target, tls: Option<&tls::Connector>) -> Result<Socket> {
+    let reason = match timeout(CONNECT_TIMEOUT, Socket::connect(target, tls)).await {
+        Ok(Ok(socket)) => return Ok(socket),
+        Ok(Err(error)) => error.reason,
+        Err(_) => "timed out".to_owned(),
+    };
+    Err(Error::unreachable(&format!("{}: {reason}", target.shown())))
+}
+
+/// Sends the request and reads the whole response.
+async fn exchange(
+    socket: Socket,
+    request: Request<Full<Bytes>>,
+) -> Result<HttpResponse, Box<dyn StdError + Send + Sync>> {
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
+    let mut response = pin!(async move {
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, BODY_BYTES_MAX).collect().await?.to_bytes();
+        Ok::<_, Box<dyn StdError + Send + Sync>>(HttpResponse {
+            status: head.status.as_u16(),
+            body,
+        })
+    });
+    // The connection is polled here and not in a task, so that it ends with this future.
+    let end = tokio::select! {
+        response = &mut response => return response,
+        end = connection => end,
+    };
+    // The response may be complete although the connection has ended badly. If not, the connection knows the cause.
+    response.await.map_err(|error| match end {
+        Ok(()) => error,
+        Err(cause) => cause.into(),
+    })
+}
+
+/// Describes a failed exchange. hyper keeps the details, such as a TLS alert, in the error's sources.
+fn failure(error: &(dyn StdError + 'static)) -> Error {
+    if error.is::<LengthLimitError>() {
+        return Error::Http(format!("the body is larger than {} MiB", BODY_BYTES_MAX >> 20));
+    }
+    let causes = std::iter::successors(Some(error), |&error| error.source());
+    Error::Http(causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))
+}
