@@ -69,13 +69,6 @@ impl Access {
         Peer { endpoint: endpoint.to_owned(), speaks_tls }
     }
 
-    /// The TLS connector for an endpoint, with these application protocols; `None` if the connection is not encrypted.
-    pub(crate) fn connector(&self, endpoint: &str, protocols: &[&str]) -> Option<Connector> {
-        let options = self.tls.clone().unwrap_or_default();
-        // The files were already checked when the client was made.
-        self.peer(endpoint).speaks_tls.then(|| Connector::new(&options, protocols).ok()).flatten()
-    }
-
     /// Checks the TLS files. etcd's tool does this before anything else, and has a separate exit code for it.
     pub(crate) fn check(&self) -> Result<(), Exit> {
         let Some(options) = &self.tls else { return Ok(()) };

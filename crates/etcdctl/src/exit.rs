@@ -8,7 +8,7 @@ pub(crate) use stdio::exit_code::{
 };
 
 /// A command's failure: the exit code, and a line for standard error unless everything was printed already.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Exit {
     pub(crate) code: u8,
     pub(crate) message: Option<String>,
@@ -26,6 +26,11 @@ impl Exit {
 
     pub(crate) fn arguments(message: impl Display) -> Self {
         Self::new(BAD_ARGUMENTS, message)
+    }
+
+    /// Escapes the message, which may quote a server.
+    pub(crate) fn printable(self) -> Self {
+        Self { message: self.message.as_deref().map(crate::printable::escape), ..self }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Log lines in the form of etcd's client library, which writes them to standard error.
 
+use std::io::{self, IsTerminal};
+
 use client::{Code, Error};
 use gotext::{log_time, quote};
 use jiff::Timestamp;
@@ -7,7 +9,7 @@ use jiff::tz::TimeZone;
 
 use crate::exit::as_in_etcd;
 use crate::gojson::Object;
-use crate::output;
+use crate::{output, printable};
 
 /// The location in etcd's source that a log line names; scripts may depend on it.
 const RETRY: &str = "v3@v3.7.4/retry_interceptor.go:68";
@@ -21,8 +23,11 @@ pub(crate) fn record(level: &str, logger: &str, caller: &str, message: &str) -> 
     record.plain("caller", caller).plain("msg", message)
 }
 
+/// Writes a log line. It may quote a server, so a terminal gets it with more escapes than JSON requires.
 pub(crate) fn write(record: Object) {
-    output::stderr(&(record.end() + "\n"));
+    let line = record.end();
+    let line = if io::stderr().is_terminal() { printable::escape_json(&line) } else { line };
+    output::stderr(&(line + "\n"));
 }
 
 /// The server to which a call was sent.

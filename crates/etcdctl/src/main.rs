@@ -12,12 +12,14 @@
 mod access;
 mod answer;
 mod command;
+mod debug_page;
 mod discovery;
 mod exit;
 mod gojson;
 mod hint;
 mod log;
 mod metrics;
+mod printable;
 mod printer;
 mod session;
 mod table;

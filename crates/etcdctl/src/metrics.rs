@@ -1,18 +1,10 @@
 //! Reads a member's metrics from `/metrics`, in the text format of Prometheus.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::time::Duration;
 
-use tls::Connector;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use client::Client;
 
-use crate::log;
-
-/// The largest accepted page. A member's page has a few hundred kilobytes.
-const PAGE_BYTES_MAX: u64 = 16 << 20;
+use crate::exit::as_in_etcd;
 
 /// Values by metric name. Those that differ only in their labels are added up.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -28,52 +20,19 @@ struct Bucket {
     count: f64,
 }
 
-/// The address of a member's metrics page.
-#[derive(Clone, Debug)]
-pub(crate) struct Page {
-    pub(crate) endpoint: String,
-    /// `None` for a plain connection. DIFF(etcd): etcd's tool ignores the user's CAs here.
-    pub(crate) tls: Option<Connector>,
-}
-
-impl Page {
-    /// Requests the page; returns the response with its headers.
-    async fn read(&self) -> io::Result<Vec<u8>> {
-        let address = log::authority(&self.endpoint);
-        let stream = TcpStream::connect(address).await?;
-        let Some(tls) = &self.tls else { return exchange(stream, address).await };
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        exchange(tls.connect(host, stream).await?, address).await
-    }
-}
-
-async fn exchange<S>(mut stream: S, address: &str) -> io::Result<Vec<u8>>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    // With HTTP/1.0, the response is not chunked and ends with the connection.
-    let request = format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    stream.flush().await?;
-    let mut bytes = Vec::new();
-    stream.take(PAGE_BYTES_MAX).read_to_end(&mut bytes).await?;
-    Ok(bytes)
-}
-
 impl Metrics {
     /// Requests and parses a member's page.
     ///
     /// # Errors
     /// The text to print if there is no valid response.
-    pub(crate) async fn fetch(page: &Page, limit: Duration) -> Result<Self, String> {
-        let bytes = match timeout(limit, page.read()).await {
-            Ok(read) => read.map_err(|error| error.to_string())?,
-            Err(_) => return Err("context deadline exceeded".to_owned()),
-        };
-        let text = String::from_utf8_lossy(&bytes);
-        let (head, body) = text.split_once("\r\n\r\n").ok_or("no HTTP answer")?;
-        let status = head.split(' ').nth(1).unwrap_or_default();
-        if status == "200" { Ok(Self::parse(body)) } else { Err(format!("HTTP status {status}")) }
+    pub(crate) async fn fetch(client: &Client, endpoint: &str) -> Result<Self, String> {
+        // DIFF(etcd): etcd's tool ignores the user's CAs here.
+        let response = client.http(endpoint, "/metrics", None).await;
+        let response = response.map_err(|error| as_in_etcd(error).to_string())?;
+        match response.status {
+            200 => Ok(Self::parse(&String::from_utf8_lossy(&response.body))),
+            status => Err(format!("HTTP status {status}")),
+        }
     }
 
     /// Parses a page; lines of another form are skipped.

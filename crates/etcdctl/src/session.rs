@@ -14,7 +14,6 @@ use crate::access::{Access, Credentials, Target};
 use crate::answer::Answer;
 use crate::exit::{BAD_CONNECTION, ERROR, Exit, as_in_etcd};
 use crate::log::Peer;
-use crate::metrics::Page;
 use crate::printer::{Format, Printer};
 use crate::{discovery, log, output, terminal};
 
@@ -197,6 +196,12 @@ impl Session {
         Ok(self.connect(&[endpoint.to_owned()])?.with_timeout(self.timeout()))
     }
 
+    /// Like [`Self::client_at`], without a login or a token.
+    pub(crate) fn anonymous_client_at(&self, endpoint: &str) -> Result<Client, Exit> {
+        let access = Access { credentials: Credentials::Anonymous, ..self.access.clone() };
+        Ok(self.connect_as(&[endpoint.to_owned()], &access)?.with_timeout(self.timeout()))
+    }
+
     /// Connects only to these endpoints, with the configured options.
     pub(crate) fn connect(&self, endpoints: &[String]) -> Result<Client, Exit> {
         self.connect_as(endpoints, &self.access)
@@ -208,12 +213,6 @@ impl Session {
         let entry = self.entry(endpoints, access);
         self.wait(entry.client(CLIENT_LOG))
             .map_err(|error| Exit::new(BAD_CONNECTION, self.without_reason(error)))
-    }
-
-    /// The metrics page of the member at an endpoint.
-    pub(crate) fn page(&self, endpoint: &str) -> Page {
-        let tls = self.access.connector(endpoint, &["http/1.1"]);
-        Page { endpoint: endpoint.to_owned(), tls }
     }
 
     /// The configuration for connecting to one endpoint.

@@ -4,7 +4,7 @@ use cobra::{Command, Flag, Kind, Program};
 
 use crate::command::{
     alarm, auth, check, cluster, completion, concurrency, downgrade, endpoint, kv, lease, mirror,
-    permission, snapshot, top, txn, user, watch,
+    permission, settings, snapshot, top, txn, ui, user, watch,
 };
 use crate::session::Action;
 
@@ -129,6 +129,10 @@ const COMMANDS: &[Command<Action>] = &[
     ]).long("Downgrade related commands").group(CLUSTER),
     command("top", "Shows the members' activity, refreshed periodically", top::run)
         .long(TOP_LONG).flags(top::FLAGS).persistent(ALL_MEMBERS).extra(),
+    command("ui", "Serves a web page for the cluster's keys and state on this machine", ui::run)
+        .long(UI_LONG).flags(ui::FLAGS).extra(),
+    Command::parent("settings <subcommand>", "Lists and changes the settings of running members", SETTINGS)
+        .long(SETTINGS_LONG).persistent(ALL_MEMBERS).extra(),
     command("options", "Show the global command-line flags", completion::options).group(UTILITY),
 ];
 
@@ -143,6 +147,15 @@ const ENDPOINT: &[Command<Action>] = &[
          The items in the lists are endpoint, ID, version, db size, is leader, is learner, raft term, raft index, raft applied index, errors.\n"),
     command("hashkv", "Prints the KV history hash for each endpoint in --endpoints", endpoint::hashkv)
         .persistent(&[number("rev", "maximum revision to hash (default: latest revision)")]),
+];
+
+#[rustfmt::skip]
+const SETTINGS: &[Command<Action>] = &[
+    command("list", "Lists the settings that can change at run time, with their values", settings::list)
+        .flags(settings::LIST_FLAGS),
+    command("set <name=value>...", "Changes settings until the member restarts", settings::set)
+        .example("  etcdctl settings set --cluster log-level=debug\n  etcdctl settings set -- --log-level=debug"),
+    command("reload", "Makes the members read their --config-file again", settings::reload),
 ];
 
 #[rustfmt::skip]
@@ -302,8 +315,16 @@ const SNAPSHOT_EXAMPLE: &str = "  # Save snapshot to a given file
 
 const TOP_LONG: &str = "Periodically shows the members at --endpoints: the leader, and each member's progress, stored data,\n\
 operations per second, and median and 99th percentile latencies.\n\n\
-At a terminal it fills the screen until q is typed. Otherwise it prints one table per interval; -w json writes an array\n\
-with an object for each member. etcd's etcdctl does not have this command.";
+Other screens show the busiest keys, prefixes and clients of the last minute, the slowest requests of the last hour,\n\
+and watchers and leases by prefix. Go's etcd does not report these; with authentication on, they need the role root.\n\n\
+At a terminal it fills the screen until q is typed, and its last lines name the keys that switch screens. Otherwise it\n\
+prints the screen of --screen once per interval, or a line of JSON with -w json. etcd's etcdctl does not have this command.";
+
+const UI_LONG: &str = "Serves a web page on 127.0.0.1 that shows the keys, their history and the state of the cluster at --endpoints,\n\
+and prints its link. The page is read-only without --write. etcd's etcdctl does not have this command.";
+
+const SETTINGS_LONG: &str = "Lists and changes the settings of the members at --endpoints without a restart. A setting has the name of\n\
+its flag. With authentication on, this needs the role root. Go's etcd and its etcdctl do not have this feature.";
 
 const COMPLETION_LONG: &str = r#"To load completions:
 

@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 
 use crate::exit::{Exit, GIVEN_UP};
 use crate::output;
+use crate::printable::char_width;
 
 /// Disables colours if it is set to any non-empty value.
 const NO_COLOR: &str = "NO_COLOR";
@@ -100,14 +101,27 @@ pub(crate) fn spinner(what: String) -> ProgressBar {
     spinner
 }
 
+/// The usable columns of standard output; `None` unless it is a terminal.
+pub(crate) fn columns() -> Option<usize> {
+    io::stdout().is_terminal().then(|| size().0)
+}
+
+/// The usable columns and lines of the terminal. The last column is not used: after a full line, erasing the rest of
+/// the line erases its last character.
+fn size() -> (usize, usize) {
+    let size = tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0);
+    let (columns, lines) = size.map_or((80, 24), |size| (size.ws_col, size.ws_row));
+    (usize::from(columns) - 1, usize::from(lines))
+}
+
 /// A full-screen display, which restores the terminal's previous state when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Screen {
+pub(crate) struct FullScreen {
     before: Termios,
     keys: mpsc::UnboundedReceiver<u8>,
 }
 
-impl Screen {
+impl FullScreen {
     /// Opens the display; `None` unless standard input and standard output are terminals.
     pub(crate) fn open() -> Option<Self> {
         if !io::stdout().is_terminal() {
@@ -127,17 +141,19 @@ impl Screen {
         &mut self.keys
     }
 
-    /// Replaces the displayed text, cut to the size of the terminal.
-    pub(crate) fn show(&self, text: &str) {
-        let size = tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0);
-        let (columns, lines) =
-            size.map_or((80, 24), |size| (usize::from(size.ws_col), usize::from(size.ws_row)));
-        let cut: Vec<String> = text.lines().take(lines).map(|line| cut(line, columns)).collect();
-        output::stdout(format!("\x1b[H{}\x1b[K\x1b[J", cut.join("\x1b[K\r\n")).as_bytes());
+    /// Replaces the displayed text, cut to the size of the terminal. The footer follows it, and is always shown.
+    pub(crate) fn show(&self, text: &str, footer: &str) {
+        let (columns, lines) = size();
+        let room = lines.saturating_sub(footer.lines().count() + 1);
+        let shown = text.lines().take(room).chain([""]).chain(footer.lines()).take(lines);
+        let cut: Vec<String> = shown.map(|line| cut(line, columns)).collect();
+        // Wrapping is off meanwhile, so that a character that is wider than expected does not scroll the screen.
+        let cut = cut.join("\x1b[K\r\n");
+        output::stdout(format!("\x1b[?7l\x1b[H{cut}\x1b[K\x1b[J\x1b[?7h").as_bytes());
     }
 }
 
-impl Drop for Screen {
+impl Drop for FullScreen {
     fn drop(&mut self) {
         output::stdout(b"\x1b[?25h\x1b[?1049l");
         // If this fails, the terminal is gone and need not be restored.
@@ -145,7 +161,7 @@ impl Drop for Screen {
     }
 }
 
-/// Cuts a line to a number of characters, not counting escape sequences.
+/// Cuts a line to a number of columns, not counting escape sequences.
 fn cut(line: &str, columns: usize) -> String {
     let (mut out, mut room, mut in_escape) = (String::new(), columns, false);
     for c in line.chars() {
@@ -153,9 +169,11 @@ fn cut(line: &str, columns: usize) -> String {
         in_escape = is_escape && c != 'm';
         if is_escape {
             out.push(c);
-        } else if room > 0 {
+        } else if let Some(left) = room.checked_sub(char_width(c)) {
             out.push(c);
-            room -= 1;
+            room = left;
+        } else {
+            room = 0;
         }
     }
     out
@@ -185,6 +203,7 @@ mod tests {
         assert_eq!(bad, "\x1b[31mfour\x1b[0m");
         assert_eq!(cut(&format!("a{bad}b"), 3), "a\x1b[31mfo\x1b[0m");
         assert_eq!(cut(&bad, 9), bad);
+        assert_eq!(cut("a鍵鍵b", 4), "a鍵");
         assert_eq!(Paint::NONE.on(Style::Bad, "four"), "four");
     }
 }

@@ -113,6 +113,10 @@ fn at_a_terminal(
         ("a hint", check(&run(nobody, "", "")?, 1, &["Hint: nothing listens at 127.0.0.1:1"], &[])),
         ("top", check(&run("top", "", "q")?, 0, &[begin, "leader", "q quits", end], &[])),
         (
+            "top follows keys",
+            check(&run("top", "", "kbq")?, 0, &["busiest keys by bytes, from 1 of 1 members"], &[]),
+        ),
+        (
             "top in a pipe",
             check(&run(once, "", "")?, 0, &["MEMBER", "PUTS/S", "FSYNC P50"], &["\x1b"]),
         ),

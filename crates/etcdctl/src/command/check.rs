@@ -9,7 +9,7 @@ use client::Client;
 use tokio::task::LocalSet;
 
 use crate::exit::{BAD_FEATURE, ERROR, Exit, INVALID_INPUT};
-use crate::metrics::{Metrics, Page};
+use crate::metrics::Metrics;
 use crate::output;
 use crate::session::Session;
 use crate::terminal::{self, Unit};
@@ -262,9 +262,8 @@ pub(crate) fn datascale(session: &mut Session) -> Result<(), Exit> {
     let load = load_of(session, DATASCALE)?;
     let clients = clients(session, load)?;
     check_empty(session, &clients[0], "etcdctl del --prefix *")?;
-    let page = session.page(&session.endpoints()[0]);
     let memory = |when: &str| {
-        session.wait(resident_bytes(&page)).map_err(|why| {
+        session.wait(resident_bytes(&clients[0], &session.endpoints()[0])).map_err(|why| {
             output::line(&why);
             output::line(&format!(
                 "FAIL: Could not read process_resident_memory_bytes {when} the put operations."
@@ -300,9 +299,9 @@ pub(crate) fn datascale(session: &mut Session) -> Result<(), Exit> {
 }
 
 /// Reads the server's memory usage from its metrics. The error is a line for the output.
-async fn resident_bytes(page: &Page) -> Result<f64, String> {
+async fn resident_bytes(client: &Client, endpoint: &str) -> Result<f64, String> {
     const NAME: &str = "process_resident_memory_bytes";
-    let metrics = Metrics::fetch(page, FETCH_TIMEOUT).await;
+    let metrics = Metrics::fetch(&client.with_timeout(FETCH_TIMEOUT), endpoint).await;
     let metrics = metrics.map_err(|error| format!("fetch error: {error}"))?;
     metrics.value(NAME).ok_or_else(|| format!("could not find: {NAME}"))
 }

@@ -1,61 +1,59 @@
-//! The command `top`: a continuously updated overview of the members, with the leader, their progress, rates and
-//! latencies.
+//! The command `top`: a continuously updated display of the members and of their hot spots.
 //!
-//! etcd's tool does not have this command. The state comes from the call `Status`; rates and latencies are computed
-//! from two samples of `/metrics`.
+//! etcd's tool does not have this command. The screen [`overview`] has each member's state, rates and latencies. The
+//! other screens show what [`busy`] reads from the members' page `/debug/busy`.
 
-mod view;
+mod busy;
+mod choice;
+mod feed;
+mod layout;
+mod overview;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::etcdserverpb::StatusResponse;
 use client::Client;
 use cobra::{Flag, Kind};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use jiff::tz::TimeZone;
+use tokio::signal::unix::{SignalKind, signal};
 
+use self::busy::Report;
+use self::choice::{Choice, Screen, Sort};
+use self::feed::Feed;
+use self::layout::Canvas;
+use self::overview::Picture;
 use super::concurrency::Stop;
 use super::endpoint::endpoints;
-use crate::exit::{BAD_FEATURE, Exit};
-use crate::metrics::{Metrics, Page};
-use crate::output;
+use crate::exit::{BAD_FEATURE, ERROR, Exit};
 use crate::printer::Format;
 use crate::session::Session;
-use crate::terminal::{Paint, Screen};
+use crate::terminal::{self, FullScreen, Paint};
+use crate::{output, printable};
 
+#[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
-    Flag::new(
-        "interval",
-        Kind::Duration,
-        "2s",
-        "time between two samples, over which rates and latencies are computed",
-    ),
+    Flag::new("interval", Kind::Duration, "2s", "time between two samples, over which rates and latencies are computed"),
     Flag::switch("once", "print the figures of one interval and exit"),
+    Flag::new("screen", Kind::Text, "overview", "what to show: overview, keys, prefixes, clients, slowest, watchers or leases")
+        .choices(Screen::NAMES),
+    Flag::new("sort", Kind::Text, "requests", "the order of keys, prefixes and clients: requests, bytes or time")
+        .choices(Sort::NAMES),
 ];
 
 /// A member to sample.
+#[derive(Clone)]
 struct Member {
-    page: Page,
-    client: Result<Client, String>,
-}
-
-/// A sample of a member's state.
-#[derive(Clone, Debug)]
-struct Look {
     endpoint: String,
-    at: Instant,
-    status: Result<StatusResponse, String>,
-    /// `None` if the endpoint does not serve metrics.
-    metrics: Option<Metrics>,
+    client: Result<Client, Exit>,
+    /// The client for `/metrics`. That page needs no login, so it is read even if the login has failed.
+    metrics_client: Option<Client>,
 }
 
-/// The data to show: the last two samples of each member, and the members' names.
-#[derive(Clone, Debug, Default)]
-struct Picture {
-    before: Vec<Look>,
-    now: Vec<Look>,
-    names: BTreeMap<u64, String>,
+impl Member {
+    fn connect(session: &Session, endpoint: String) -> Self {
+        let client = session.client_at(&endpoint);
+        let metrics_client = client.clone().or_else(|_| session.anonymous_client_at(&endpoint));
+        Self { endpoint, client, metrics_client: metrics_client.ok() }
+    }
 }
 
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
@@ -64,122 +62,121 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     if pause == 0 {
         return Err(Exit::arguments("--interval must be greater than 0"));
     }
+    let choice = Choice::read(&session.input)?;
     session.configure(&[])?;
     let format = session.printer.format;
     if matches!(format, Format::Fields | Format::Protobuf) {
         let what = "only simple, table and json are supported as output formats";
         return Err(Exit::new(BAD_FEATURE, what));
     }
-    let connect = |endpoint: String| {
-        let client = session.client_at(&endpoint);
-        let page = session.page(&endpoint);
-        Member { page, client: client.map_err(|exit| exit.message.unwrap_or_default()) }
-    };
-    let members: Vec<Member> = endpoints(session)?.into_iter().map(connect).collect();
-    let once = session.input.bool("once");
-    let screen = (!once && format != Format::Json).then(Screen::open).flatten();
-    let top = Top { members, limit: session.timeout(), format, once, screen };
-    session.wait(top.run(Duration::from_nanos(pause)))
+    let endpoints = endpoints(session).map_err(Exit::printable)?;
+    let members = endpoints.into_iter().map(|at| Member::connect(session, at)).collect();
+    let top = Top { members, pause: Duration::from_nanos(pause), zone: TimeZone::system() };
+    let (once, is_json) = (session.input.bool("once"), format == Format::Json);
+    session.wait(async {
+        let mut stop = Stop::new()?;
+        let work = async {
+            match (!once && !is_json).then(FullScreen::open).flatten() {
+                Some(display) => top.interact(display, choice).await,
+                None => top.print(choice, is_json, once).await,
+            }
+        };
+        tokio::select! {
+            () = stop.wait() => Ok(()),
+            result = work => result,
+        }
+    })
 }
 
 /// The running command.
 struct Top {
     members: Vec<Member>,
-    limit: Duration,
-    format: Format,
-    once: bool,
-    /// The terminal screen, which is redrawn each time. Without one, the tables are printed one after the other.
-    screen: Option<Screen>,
+    pause: Duration,
+    zone: TimeZone,
+}
+
+/// The data of a screen.
+enum Sample {
+    Overview(Picture),
+    Busy(Report),
 }
 
 impl Top {
-    async fn run(mut self, pause: Duration) -> Result<(), Exit> {
-        let mut stop = Stop::new()?;
-        let mut ticks = interval(pause);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut picture = Picture::default();
+    /// Prints one screen after each interval.
+    async fn print(&self, choice: Choice, is_json: bool, once: bool) -> Result<(), Exit> {
+        let mut feed = match choice.screen {
+            Screen::Overview => Feed::overview(&self.members, self.pause),
+            _ => Feed::busy(&self.members, self.pause),
+        };
         loop {
-            // Keys are read only once the first sample is shown.
-            let shows = !picture.now.is_empty();
-            let mut keys = self.screen.as_mut().filter(|_| shows).map(Screen::keys);
-            let quit = async {
-                match &mut keys {
-                    Some(keys) => while !matches!(keys.recv().await, Some(b'q' | b'Q') | None) {},
-                    None => std::future::pending().await,
-                }
-            };
-            tokio::select! {
-                () = stop.wait() => return Ok(()),
-                () = quit => return Ok(()),
-                () = async {
-                    ticks.tick().await;
-                    look(&self.members, self.limit, &mut picture).await;
-                } => {}
-            }
-            // Rates need two samples. On a terminal, the first one is shown at once with the values that are already
-            // known.
-            if self.screen.is_none() && picture.before.is_empty() {
+            let sample = feed.next().await;
+            if matches!(&sample, Sample::Overview(picture) if !picture.has_rates()) {
                 continue;
             }
-            self.show(&picture, pause);
-            if self.once {
+            if is_json {
+                output::line(&printable::escape_json(&match &sample {
+                    Sample::Overview(picture) => overview::view::json(picture),
+                    Sample::Busy(report) => busy::view::json(report, choice),
+                }));
+            } else {
+                output::stdout(self.text(&sample, choice).as_bytes());
+            }
+            match sample {
+                _ if !once => {}
+                Sample::Busy(report) if report.answered == 0 => return Err(Exit::silent(ERROR)),
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    /// Fills the terminal until the user quits. The members are sampled in tasks, so that a key acts at once even while
+    /// a member does not answer.
+    async fn interact(&self, mut display: FullScreen, mut choice: Choice) -> Result<(), Exit> {
+        let mut resized =
+            signal(SignalKind::window_change()).map_err(|error| Exit::new(ERROR, error))?;
+        // The overview is always sampled, since its rates need two samples. Hot spots are read only while they are
+        // shown, since a member counts its watchers and leases for each request.
+        let (mut overview, mut busy) = (Feed::overview(&self.members, self.pause), Feed::idle());
+        let (mut picture, mut report) = (None, None);
+        let (mut has_shown, mut quits) = (false, false);
+        loop {
+            let is_overview = choice.screen == Screen::Overview;
+            if is_overview {
+                (busy, report) = (Feed::idle(), None);
+            } else if busy.is_idle() {
+                busy = Feed::busy(&self.members, self.pause);
+            }
+            let sample = if is_overview { picture.as_ref() } else { report.as_ref() };
+            has_shown |= sample.is_some();
+            let text = match sample {
+                Some(sample) => self.text(sample, choice),
+                None => "asking the members…".to_owned(),
+            };
+            display.show(&text, &choice.help(Paint::stdout()));
+            // Input that is typed ahead, as by a script, still gets the first sample.
+            if quits && has_shown {
                 return Ok(());
             }
-        }
-    }
-
-    fn show(&mut self, picture: &Picture, pause: Duration) {
-        match (&mut self.screen, self.format) {
-            (Some(screen), _) => {
-                let mut text = view::text(picture, pause, Paint::stdout());
-                text += "\nq quits\n";
-                screen.show(&text);
+            tokio::select! {
+                sample = overview.next() => picture = Some(sample),
+                sample = busy.next() => report = Some(sample),
+                _ = resized.recv() => {}
+                key = display.keys().recv(), if !quits => match key {
+                    Some(b'q' | b'Q') | None => quits = true,
+                    Some(key) => choice.press(key),
+                },
             }
-            (None, Format::Json) => output::line(&view::json(picture)),
-            (None, _) => output::stdout(view::text(picture, pause, Paint::stdout()).as_bytes()),
         }
     }
-}
 
-/// Samples all members concurrently. The current samples become the previous ones.
-async fn look(members: &[Member], limit: Duration, picture: &mut Picture) {
-    let mut looks = JoinSet::new();
-    for (number, member) in members.iter().enumerate() {
-        let (page, client) = (member.page.clone(), member.client.clone());
-        looks.spawn(async move { (number, look_at(page, client, limit).await) });
-    }
-    let mut found = looks.join_all().await;
-    found.sort_unstable_by_key(|(number, _)| *number);
-    let now: Vec<Look> = found.into_iter().map(|(_, look)| look).collect();
-    picture.before = std::mem::replace(&mut picture.now, now);
-    let known = |look: &Look| look.id().is_none_or(|id| picture.names.contains_key(&id));
-    if picture.now.iter().all(known) {
-        return;
-    }
-    let clients = members.iter().zip(&picture.now).filter(|(_, look)| look.status.is_ok());
-    for client in clients.filter_map(|(member, _)| member.client.as_ref().ok()) {
-        if let Ok(answer) = client.member_list_serializable().await {
-            picture.names = answer.members.into_iter().map(|m| (m.id, m.name)).collect();
-            return;
+    fn text(&self, sample: &Sample, choice: Choice) -> String {
+        let paint = Paint::stdout();
+        match sample {
+            Sample::Overview(picture) => overview::view::text(picture, self.pause, paint),
+            Sample::Busy(report) => {
+                let canvas = Canvas { columns: terminal::columns(), paint };
+                busy::view::text(report, choice, canvas, &self.zone)
+            }
         }
-    }
-}
-
-async fn look_at(page: Page, client: Result<Client, String>, limit: Duration) -> Look {
-    let status = async {
-        match client {
-            Ok(client) => client.status(&page.endpoint).await.map_err(|error| error.to_string()),
-            Err(why) => Err(why),
-        }
-    };
-    let (status, metrics) = tokio::join!(status, Metrics::fetch(&page, limit));
-    Look { at: Instant::now(), status, metrics: metrics.ok(), endpoint: page.endpoint }
-}
-
-impl Look {
-    /// The id of the member that answered.
-    fn id(&self) -> Option<u64> {
-        let status = self.status.as_ref().ok()?;
-        status.header.as_ref().map(|header| header.member_id)
     }
 }

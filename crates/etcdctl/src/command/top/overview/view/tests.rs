@@ -5,6 +5,7 @@ use tokio::time::Instant;
 
 use super::{Look, Picture, duration, json, short, text};
 use crate::metrics::Metrics;
+use crate::printable::tests::{HOSTILE, assert_harmless};
 use crate::terminal::Paint;
 
 fn status(id: u64, index: u64) -> StatusResponse {
@@ -94,6 +95,19 @@ fn json_output_has_an_object_per_member() {
     ] {
         assert!(found.contains(part), "{part} is not in {found}");
     }
+}
+
+#[test]
+fn the_overview_passes_on_no_control_characters() {
+    let mut picture = picture();
+    picture.names.insert(1, HOSTILE.to_owned());
+    let (version, errors) = (HOSTILE.to_owned(), vec![HOSTILE.to_owned()]);
+    picture.now[1].status = Ok(StatusResponse { version, errors, ..status(2, 90) });
+    picture.now[2].status = Err(HOSTILE.to_owned());
+    picture.now[2].endpoint = HOSTILE.to_owned();
+    let found = text(&picture, Duration::from_secs(2), Paint::NONE);
+    assert_harmless(&found);
+    assert_eq!(found.lines().count(), 18, "no line is added: {found}");
 }
 
 #[test]

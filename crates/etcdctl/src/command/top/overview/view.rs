@@ -1,4 +1,4 @@
-//! The output of `top` for two samples: tables for people, or a JSON object per member for programs.
+//! The overview for two samples: tables for people, or a JSON object per member for programs.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use api::etcdserverpb::StatusResponse;
 use gotext::size;
 
 use super::{Look, Picture};
+use crate::command::top::layout::{Cell, UNKNOWN, duration, lay_out};
 use crate::gojson::{self, Object, array};
+use crate::printable::escape;
 use crate::terminal::{Paint, Style};
-
-const UNKNOWN: &str = "-";
 
 /// Counters that are shown as rates: the column's title, the JSON field and the metric.
 const RATES: [(&str, &str, &str); 5] = [
@@ -33,28 +33,6 @@ const LATENCIES: [(&str, &str, &str); 3] = [
     ("FSYNC", "wal_fsync", "etcd_disk_wal_fsync_duration_seconds"),
     ("COMMIT", "backend_commit", "etcd_disk_backend_commit_duration_seconds"),
 ];
-
-#[derive(Clone, Debug)]
-struct Cell {
-    text: String,
-    style: Style,
-    /// Numbers are aligned to the right.
-    is_number: bool,
-}
-
-impl Cell {
-    fn word(text: impl Into<String>) -> Self {
-        Self { text: text.into(), style: Style::Plain, is_number: false }
-    }
-
-    fn number(text: impl Into<String>) -> Self {
-        Self { is_number: true, ..Self::word(text) }
-    }
-
-    fn styled(self, style: Style) -> Self {
-        Self { style, ..self }
-    }
-}
 
 /// The metrics of one member over the interval.
 struct Rates<'p> {
@@ -88,7 +66,7 @@ impl<'p> Rates<'p> {
 }
 
 /// Three tables, which fit the usual width of a terminal, below a summary line.
-pub(super) fn text(picture: &Picture, pause: Duration, paint: Paint) -> String {
+pub(crate) fn text(picture: &Picture, pause: Duration, paint: Paint) -> String {
     let mut state = vec![titles(
         &["MEMBER", "ENDPOINT", "VERSION", "ROLE"],
         &["TERM", "INDEX", "BEHIND", "DB SIZE", "IN USE", "QUOTA"],
@@ -105,7 +83,7 @@ pub(super) fn text(picture: &Picture, pause: Duration, paint: Paint) -> String {
         load.push(load_row(picture, look));
         latency.push(latency_row(picture, look));
         for trouble in trouble_of(look) {
-            let line = format!("{}: {trouble}", look.endpoint);
+            let line = escape(&format!("{}: {trouble}", look.endpoint));
             troubles += &format!("{}\n", paint.on(Style::Bad, &line));
         }
     }
@@ -133,7 +111,7 @@ fn summary(picture: &Picture, pause: Duration, paint: Paint) -> String {
     let newest = statuses().max_by_key(|status| status.raft_term);
     let leader = newest.map(|status| status.leader).filter(|leader| *leader != 0);
     let leader = match leader {
-        Some(id) => paint.on(Style::Good, &name(picture, id)),
+        Some(id) => paint.on(Style::Good, &escape(&name(picture, id))),
         None => paint.on(Style::Bad, "none"),
     };
     let term = newest.map_or(UNKNOWN.to_owned(), |status| status.raft_term.to_string());
@@ -225,47 +203,8 @@ fn short(value: f64) -> String {
     }
 }
 
-fn duration(seconds: f64) -> String {
-    let (value, unit) = match seconds {
-        ..0.001 => return format!("{:.0}µs", seconds * 1e6),
-        ..1.0 => (seconds * 1e3, "ms"),
-        _ => (seconds, "s"),
-    };
-    if value < 10.0 { format!("{value:.1}{unit}") } else { format!("{value:.0}{unit}") }
-}
-
-/// Aligns the cells. Columns are as wide as their widest cell, and separated by two spaces.
-fn lay_out(rows: &[Vec<Cell>], paint: Paint) -> String {
-    let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
-    let width = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column));
-        cells.map(|cell| cell.text.chars().count()).max().unwrap_or_default()
-    };
-    let widths: Vec<usize> = (0..columns).map(width).collect();
-    let mut out = String::new();
-    for row in rows {
-        let mut line = String::new();
-        let last = row.len().saturating_sub(1);
-        for (column, (cell, width)) in row.iter().zip(&widths).enumerate() {
-            let blanks = " ".repeat(width.saturating_sub(cell.text.chars().count()));
-            let text = paint.on(cell.style, &cell.text);
-            line += &match (cell.is_number, column == last) {
-                (true, _) => format!("{blanks}{text}"),
-                (false, true) => text,
-                (false, false) => format!("{text}{blanks}"),
-            };
-            if column != last {
-                line += "  ";
-            }
-        }
-        out += &line;
-        out.push('\n');
-    }
-    out
-}
-
 /// An array with an object for each member. Unknown values are null.
-pub(super) fn json(picture: &Picture) -> String {
+pub(crate) fn json(picture: &Picture) -> String {
     array(&picture.now, |look| member_json(picture, look))
 }
 

@@ -1,0 +1,229 @@
+//! Reads the members' hot spots from `/debug/busy`, and merges them into one report.
+//!
+//! Each member counts the requests and watchers that it serves, so those are added up. Every member has all leases, so
+//! those are not. A member lists only its busiest names, so a sum lacks the members at which the name is not listed.
+
+pub(super) mod view;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::Member;
+use super::choice::Sort;
+use super::feed::ask_all;
+use crate::debug_page::{self, DebugPage};
+
+const PAGE: DebugPage = DebugPage {
+    path: "/debug/busy",
+    bytes_max: 4 << 20,
+    alternative: "only the overview works with it",
+};
+
+/// The length of a member's rankings. Below that rank, a merged ranking would have gaps.
+const RANKS: usize = 20;
+
+/// The most rows in the report's other lists.
+const ROWS_MAX: usize = 1000;
+
+/// Sums over a member's window of time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize)]
+struct Load {
+    requests: u64,
+    bytes: u64,
+    seconds: f64,
+}
+
+impl Load {
+    fn add(&mut self, other: Self) {
+        self.requests = self.requests.saturating_add(other.requests);
+        self.bytes = self.bytes.saturating_add(other.bytes);
+        self.seconds += other.seconds;
+    }
+
+    fn by(self, sort: Sort) -> f64 {
+        match sort {
+            Sort::Requests => self.requests as f64,
+            Sort::Bytes => self.bytes as f64,
+            Sort::Time => self.seconds,
+        }
+    }
+}
+
+/// A key, a prefix or a client, with its load.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+struct Entry {
+    name: String,
+    #[serde(flatten)]
+    load: Load,
+}
+
+/// A member's busiest names in each order.
+#[derive(Debug, Deserialize)]
+struct Rankings {
+    by_requests: Vec<Entry>,
+    by_bytes: Vec<Entry>,
+    by_time: Vec<Entry>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+struct SlowRequest {
+    /// The member that served the request. Its page does not have this field.
+    #[serde(skip_deserializing)]
+    endpoint: String,
+    time: String,
+    seconds: f64,
+    method: String,
+    key: String,
+    range_end: String,
+    client: String,
+    user: String,
+    result: String,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+struct Watchers {
+    prefix: String,
+    watchers: u64,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+struct Leases {
+    prefix: String,
+    leases: u64,
+    keys: u64,
+}
+
+/// The page of one member.
+#[derive(Debug, Deserialize)]
+struct Page {
+    member_id: String,
+    window_seconds: f64,
+    total: Load,
+    keys: Rankings,
+    prefixes: Rankings,
+    clients: Rankings,
+    slowest: Vec<SlowRequest>,
+    watchers: Vec<Watchers>,
+    leases: Vec<Leases>,
+}
+
+/// An endpoint without figures, and why.
+#[derive(Debug, Serialize)]
+struct Failure {
+    endpoint: String,
+    error: String,
+}
+
+/// The load of each name, over all members.
+#[derive(Debug, Default)]
+struct Loads(BTreeMap<String, Load>);
+
+impl Loads {
+    fn add(&mut self, Rankings { by_requests, by_bytes, by_time }: Rankings) {
+        // An entry may be in several rankings. The figures are compared too, since two long keys may have been cut to
+        // the same name.
+        let mut seen = BTreeSet::new();
+        for Entry { name, load } in by_requests.into_iter().chain(by_bytes).chain(by_time) {
+            if seen.insert((name.clone(), load.requests, load.bytes)) {
+                self.0.entry(name).or_default().add(load);
+            }
+        }
+    }
+
+    /// The busiest names, largest first.
+    fn ranking(&self, sort: Sort) -> Vec<Entry> {
+        let mut loads: Vec<(&String, &Load)> = self.0.iter().collect();
+        loads.sort_by(|(_, a), (_, b)| b.by(sort).total_cmp(&a.by(sort)));
+        let entry = |(name, load): (&String, &Load)| Entry { name: name.clone(), load: *load };
+        loads.into_iter().take(RANKS).map(entry).collect()
+    }
+}
+
+/// The hot spots of all members. Its lists begin with the largest.
+#[derive(Debug, Default)]
+pub(super) struct Report {
+    /// The number of members whose figures are included.
+    pub(super) answered: usize,
+    failures: Vec<Failure>,
+    /// The longest window of a member.
+    window_seconds: f64,
+    total: Load,
+    keys: Loads,
+    prefixes: Loads,
+    clients: Loads,
+    slowest: Vec<SlowRequest>,
+    watchers: Vec<Watchers>,
+    leases: Vec<Leases>,
+}
+
+/// Asks all members.
+pub(super) async fn fetch(members: &[Member]) -> Report {
+    Report::merge(ask_all(members, ask).await)
+}
+
+async fn ask(Member { endpoint, client, .. }: Member) -> (String, Result<Page, String>) {
+    let page = match client {
+        Ok(client) => PAGE.ask(&client, &endpoint, None).await,
+        Err(exit) => Err(debug_page::without_client(&exit)),
+    };
+    (endpoint, page)
+}
+
+impl Report {
+    fn merge(pages: Vec<(String, Result<Page, String>)>) -> Self {
+        let (mut report, mut members) = (Self::default(), BTreeSet::new());
+        let mut watchers: BTreeMap<String, u64> = BTreeMap::new();
+        let mut leases: BTreeMap<String, (u64, u64)> = BTreeMap::new();
+        for (endpoint, page) in pages {
+            let page = match page {
+                Ok(page) => page,
+                Err(error) => {
+                    report.failures.push(Failure { endpoint, error });
+                    continue;
+                }
+            };
+            // A member with several client URLs counts once.
+            if !members.insert(page.member_id) {
+                continue;
+            }
+            report.window_seconds = report.window_seconds.max(page.window_seconds);
+            report.total.add(page.total);
+            report.keys.add(page.keys);
+            report.prefixes.add(page.prefixes);
+            report.clients.add(page.clients);
+            for request in page.slowest.into_iter().take(ROWS_MAX) {
+                report.slowest.push(SlowRequest { endpoint: endpoint.clone(), ..request });
+            }
+            for row in page.watchers {
+                let sum = watchers.entry(row.prefix).or_default();
+                *sum = sum.saturating_add(row.watchers);
+            }
+            for row in page.leases {
+                // The members' counts differ only while one of them lags behind.
+                let most = leases.entry(row.prefix).or_default();
+                *most = (*most).max((row.leases, row.keys));
+            }
+        }
+        report.answered = members.len();
+        report.slowest.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
+        report.slowest.truncate(ROWS_MAX);
+        report.watchers =
+            largest(watchers).map(|(prefix, watchers)| Watchers { prefix, watchers }).collect();
+        report.leases = largest(leases)
+            .map(|(prefix, (leases, keys))| Leases { prefix, leases, keys })
+            .collect();
+        report
+    }
+}
+
+/// The prefixes with the largest counts, largest first.
+fn largest<C: Copy + Ord>(counts: BTreeMap<String, C>) -> impl Iterator<Item = (String, C)> {
+    let mut counts: Vec<(String, C)> = counts.into_iter().collect();
+    counts.sort_by_key(|(_, count)| Reverse(*count));
+    counts.into_iter().take(ROWS_MAX)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,88 @@
+//! Samples the members periodically, in a task.
+
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Interval, MissedTickBehavior, interval};
+
+use super::overview::Picture;
+use super::{Member, Sample, busy};
+
+/// A source of samples. The first one is taken at once.
+pub(super) struct Feed {
+    samples: mpsc::Receiver<Sample>,
+    /// Holds the task, and ends it when the feed is dropped.
+    task: JoinSet<()>,
+}
+
+impl Feed {
+    /// A feed that never has a sample.
+    pub(super) fn idle() -> Self {
+        Self { samples: mpsc::channel(1).1, task: JoinSet::new() }
+    }
+
+    pub(super) fn overview(members: &[Member], pause: Duration) -> Self {
+        let (members, mut ticks) = (members.to_vec(), ticks(pause));
+        Self::start(|samples| async move {
+            let mut picture = Picture::default();
+            while let Ok(slot) = samples.reserve().await {
+                ticks.tick().await;
+                picture.update(&members).await;
+                slot.send(Sample::Overview(picture.clone()));
+            }
+        })
+    }
+
+    pub(super) fn busy(members: &[Member], pause: Duration) -> Self {
+        let (members, mut ticks) = (members.to_vec(), ticks(pause));
+        Self::start(|samples| async move {
+            while let Ok(slot) = samples.reserve().await {
+                ticks.tick().await;
+                slot.send(Sample::Busy(busy::fetch(&members).await));
+            }
+        })
+    }
+
+    fn start<F>(work: impl FnOnce(mpsc::Sender<Sample>) -> F) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let ((sender, samples), mut task) = (mpsc::channel(1), JoinSet::new());
+        task.spawn(work(sender));
+        Self { samples, task }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.task.is_empty()
+    }
+
+    /// Waits for the next sample. If the future is dropped, none is lost.
+    pub(super) async fn next(&mut self) -> Sample {
+        match self.samples.recv().await {
+            Some(sample) => sample,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+fn ticks(pause: Duration) -> Interval {
+    let mut ticks = interval(pause);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+/// Asks all members concurrently, and returns the answers in the order of the members.
+pub(super) async fn ask_all<F>(members: &[Member], ask: impl Fn(Member) -> F) -> Vec<F::Output>
+where
+    F: Future<Output: Send + 'static> + Send + 'static,
+{
+    let mut asked = JoinSet::new();
+    for (number, member) in members.iter().enumerate() {
+        let answer = ask(member.clone());
+        asked.spawn(async move { (number, answer.await) });
+    }
+    let mut answers = asked.join_all().await;
+    answers.sort_unstable_by_key(|(number, _)| *number);
+    answers.into_iter().map(|(_, answer)| answer).collect()
+}

@@ -1,0 +1,76 @@
+//! The data of the overview. A member's state comes from the call `Status`; rates and latencies are computed from two
+//! samples of `/metrics`.
+
+pub(super) mod view;
+
+use std::collections::BTreeMap;
+
+use api::etcdserverpb::StatusResponse;
+use tokio::time::Instant;
+
+use super::Member;
+use super::feed::ask_all;
+use crate::metrics::Metrics;
+
+/// A sample of a member's state.
+#[derive(Clone, Debug)]
+struct Look {
+    endpoint: String,
+    at: Instant,
+    status: Result<StatusResponse, String>,
+    /// `None` if the endpoint does not serve metrics.
+    metrics: Option<Metrics>,
+}
+
+/// The data to show: the last two samples of each member, and the members' names.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Picture {
+    before: Vec<Look>,
+    now: Vec<Look>,
+    names: BTreeMap<u64, String>,
+}
+
+impl Picture {
+    /// Whether there are the two samples that rates need.
+    pub(super) fn has_rates(&self) -> bool {
+        !self.before.is_empty()
+    }
+
+    /// Samples all members. The current samples become the previous ones.
+    pub(super) async fn update(&mut self, members: &[Member]) {
+        let now = ask_all(members, Look::take).await;
+        self.before = std::mem::replace(&mut self.now, now);
+        let known = |look: &Look| look.id().is_none_or(|id| self.names.contains_key(&id));
+        if self.now.iter().all(known) {
+            return;
+        }
+        for (member, look) in members.iter().zip(&self.now) {
+            if let (Ok(client), Ok(_)) = (&member.client, &look.status)
+                && let Ok(answer) = client.member_list_serializable().await
+            {
+                self.names = answer.members.into_iter().map(|m| (m.id, m.name)).collect();
+                return;
+            }
+        }
+    }
+}
+
+impl Look {
+    async fn take(Member { endpoint, client, metrics_client }: Member) -> Self {
+        let status = async {
+            match client {
+                Ok(client) => client.status(&endpoint).await.map_err(|error| error.to_string()),
+                Err(exit) => Err(exit.message.unwrap_or_default()),
+            }
+        };
+        let metrics = async { Metrics::fetch(metrics_client.as_ref()?, &endpoint).await.ok() };
+        let (status, metrics) = tokio::join!(status, metrics);
+        Self { endpoint, at: Instant::now(), status, metrics }
+    }
+
+    /// The id of the member that answered.
+    fn id(&self) -> Option<u64> {
+        let status = self.status.as_ref().ok()?;
+        status.header.as_ref().map(|header| header.member_id)
+    }
+}

@@ -1,0 +1,98 @@
+//! Requests a member's JSON pages under `/debug`, and explains each failure in one line that says what to do.
+
+use client::{Client, Error, HttpResponse};
+use serde::de::DeserializeOwned;
+
+use crate::exit::Exit;
+use crate::log::authority;
+use crate::printable::{escape, shorten};
+
+/// The most columns of an explanation, which may quote a server.
+const EXPLANATION_COLUMNS_MAX: usize = 600;
+
+/// A page that Go's etcd does not have.
+#[derive(Debug)]
+pub(crate) struct DebugPage {
+    pub(crate) path: &'static str,
+    /// The largest accepted body.
+    pub(crate) bytes_max: usize,
+    /// What the user can do if a member lacks the page.
+    pub(crate) alternative: &'static str,
+}
+
+impl DebugPage {
+    /// Requests the page, with POST if there is a `json_body`.
+    ///
+    /// # Errors
+    /// A printable line, without the endpoint.
+    pub(crate) async fn ask<T: DeserializeOwned>(
+        &self,
+        client: &Client,
+        endpoint: &str,
+        json_body: Option<&str>,
+    ) -> Result<T, String> {
+        let answer = match client.http(endpoint, self.path, json_body).await {
+            Ok(response) => self.read(&response),
+            Err(error) if json_body.is_some() && error.may_have_taken_effect() => {
+                Err(format!("{}; the change may have taken effect", explain(&error, endpoint)))
+            }
+            Err(error) => Err(explain(&error, endpoint)),
+        };
+        answer.map_err(|why| one_line(&why))
+    }
+
+    fn read<T: DeserializeOwned>(&self, response: &HttpResponse) -> Result<T, String> {
+        let Self { path, bytes_max, alternative } = self;
+        let text = || String::from_utf8_lossy(&response.body).trim().to_owned();
+        let invalid = |why: String| {
+            format!("{path} is not valid ({why}): use the etcdctl of this member's release")
+        };
+        Err(match response.status {
+            200 if response.body.len() > *bytes_max => {
+                invalid(format!("larger than {bytes_max} bytes"))
+            }
+            200 => {
+                let page = serde_json::from_slice(&response.body);
+                return page.map_err(|error| invalid(error.to_string()));
+            }
+            // Go's answer to plain text on a TLS port.
+            400 if text().contains("HTTPS server") => {
+                "speaks TLS: use https:// in its endpoint, and --cacert".to_owned()
+            }
+            400 => format!("refused: {}", text()),
+            401 => "wants a login (401): give --user root, or root's --cert and --key".to_owned(),
+            403 => format!("denies access (403: {}): log in as a user with the role root", text()),
+            404 => format!("has no {path} (404), like Go's etcd: {alternative}"),
+            status => format!("answers {status} ({}): see the member's log", text()),
+        })
+    }
+}
+
+/// Explains why there is no client for a member.
+pub(crate) fn without_client(exit: &Exit) -> String {
+    let why = exit.message.as_deref().unwrap_or_default();
+    one_line(&format!(
+        "cannot connect or log in ({why}): check that the member runs, --user and the TLS flags"
+    ))
+}
+
+fn explain(error: &Error, endpoint: &str) -> String {
+    match error {
+        // The reason begins with the address and ends with advice.
+        Error::Unreachable { reason } => {
+            let address = format!("{}: ", authority(endpoint));
+            format!("cannot be reached: {}", reason.strip_prefix(&address).unwrap_or(reason))
+        }
+        Error::DeadlineExceeded { .. } => {
+            "does not answer in time: check that the member runs, or raise --command-timeout"
+                .to_owned()
+        }
+        Error::Http(_) => format!("{error}: check that this is a client port, and the TLS flags"),
+        Error::Etcd(_) => format!("the login failed ({error}): check --user"),
+        error => error.to_string(),
+    }
+}
+
+fn one_line(text: &str) -> String {
+    shorten(&escape(text), EXPLANATION_COLUMNS_MAX)
+}

@@ -1,0 +1,105 @@
+//! The screens of `top` that show `/debug/busy`.
+
+use serde_json::{Value, json};
+
+use crate::mock::{HOSTILE, Mock, at, down};
+
+/// A member at which this name has made ten requests.
+fn member(id: &str, name: &str) -> Mock {
+    let entry = json!({"name": name, "requests": 10, "bytes": 3400, "seconds": 0.5});
+    let ranks = json!({"by_requests": [entry], "by_bytes": [entry], "by_time": [entry]});
+    let page = json!({
+        "member_id": id, "window_seconds": 60.0, "total": entry,
+        "keys": ranks, "prefixes": ranks, "clients": ranks,
+        "slowest": [{
+            "time": "2020-12-31T11:35:07Z", "seconds": 0.5, "method": "KV/Range", "key": name,
+            "range_end": "", "client": "10.0.0.9:5555", "user": name, "result": "OK",
+        }],
+        "watchers": [{"prefix": name, "watchers": 3}],
+        "leases": [{"prefix": name, "leases": 2, "keys": 9}],
+    });
+    Mock::new(200, page)
+}
+
+#[test]
+fn flags_choose_the_screen_and_members_are_added_up() {
+    let (one, two) = (member("1", "/a"), member("2", "/a"));
+    let both = [&one.endpoint, &two.endpoint];
+    let run = at(&both, "top --once --screen prefixes --sort bytes");
+    let expected = "\
+busiest prefixes by bytes, from 2 of 2 members
+total of the last 60s: 20 requests, 6.8 kB, 1.0s
+
+REQUESTS   BYTES  TIME  SHARE  PREFIX
+      20  6.8 kB  1.0s   100%  /a
+";
+    assert_eq!((run.code, run.stdout.as_str(), run.stderr.as_str()), (0, expected, ""));
+    assert_eq!(one.requests(), ["GET /debug/busy"]);
+    let run = at(&both, "top --once --screen leases -w json");
+    assert_eq!(
+        run.stdout,
+        "{\"members\":2,\"leases\":[{\"prefix\":\"/a\",\"leases\":2,\"keys\":9}],\"errors\":[]}\n"
+    );
+}
+
+#[test]
+fn a_member_without_figures_gets_one_line_with_advice() {
+    let good = member("1", "/a");
+    let bad = [
+        (Mock::new(404, "404 page not found\n"), "like Go's etcd: only the overview"),
+        (Mock::new(401, "user name is empty\n"), "give --user root"),
+        (Mock::new(403, "permission denied\n"), "a user with the role root"),
+        (Mock::new(500, "two\nlines"), "see the member's log"),
+        (Mock::new(200, "<html>"), "/debug/busy is not valid"),
+        (Mock::new(200, " ".repeat(5 << 20)), "larger than"),
+        (Mock::dying(), "check that this is a client port"),
+    ];
+    let mut cases: Vec<_> = bad.iter().map(|(mock, text)| (mock.endpoint.clone(), *text)).collect();
+    cases.push((down(), "Is the server running"));
+    for (endpoint, advice) in cases {
+        let run = at(&[&good.endpoint, &endpoint], "top --once --screen watchers");
+        let lines: Vec<&str> = run.stdout.lines().collect();
+        assert_eq!((run.code, lines.len()), (0, 5), "{run:?}");
+        assert_eq!(lines[0], "watchers by prefix, from 1 of 2 members");
+        assert!(lines[1].starts_with(&endpoint) && lines[1].contains(advice), "{run:?}");
+        assert_eq!(at(&[&endpoint], "top --once --screen keys").code, 1, "no member has figures");
+    }
+}
+
+#[test]
+fn hostile_names_and_errors_are_escaped_in_every_format() {
+    let (one, refusing) = (member("1", HOSTILE), Mock::new(403, HOSTILE));
+    for screen in ["keys", "prefixes", "clients", "slowest", "watchers", "leases"] {
+        for format in ["simple", "json"] {
+            let line = format!("top --once --screen {screen} -w {format}");
+            at(&[&one.endpoint], &line).assert_harmless();
+            at(&[&refusing.endpoint], &line).assert_harmless();
+        }
+    }
+    let run = at(&[&one.endpoint], "top --once --screen keys -w json");
+    let page: Value = serde_json::from_str(&run.stdout).expect("JSON");
+    assert_eq!(page["keys"][0]["name"], HOSTILE);
+}
+
+#[test]
+fn the_overview_reads_metrics_even_if_the_login_fails() {
+    let member = Mock::new(200, "etcd_server_proposals_pending 7\n");
+    let run =
+        at(&[&member.endpoint], "top --once --interval 1ms -w json --user a:b --dial-timeout 10ms");
+    let page: Value = serde_json::from_str(&run.stdout).expect("JSON");
+    assert!(page[0]["error"].is_string(), "{run:?}");
+    assert_eq!(page[0]["proposals_pending"], 7, "{run:?}");
+    assert!(member.requests().iter().all(|request| request == "GET /metrics"));
+}
+
+#[test]
+fn wrong_choices_are_refused() {
+    for (flags, text) in [
+        ("--screen hot", "must be one of overview, keys,"),
+        ("--screen keys --sort size", "must be one of requests, bytes, time"),
+        ("--sort bytes", "--sort needs --screen keys"),
+    ] {
+        let run = at(&[&down()], &format!("top --once {flags}"));
+        assert!(run.code == 128 && run.stderr.contains(text), "{run:?}");
+    }
+}
