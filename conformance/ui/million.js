@@ -72,6 +72,7 @@ function steps(round) {
   return [
     ['open the flat folder', node(2, 'flat/'), node(3, 'key-000000')],
     ['show its next page', ['.node-more', ''], ['.node[aria-posinset="201"]', '']],
+    ['count its keys', button('Count'), ['.detail [role=status]', 'keys at']],
     ['open a key', node(3, `key-00000${round}`), ['.listing', '']],
     ['open the editor', button('Edit'), ['dialog textarea', '']],
     [null, ['dialog textarea', '', `round ${round} at ${Date.now()}`], ['dialog', '']],

@@ -81,5 +81,5 @@ function membersTable({ members, leader }) {
     ['Database', status(({ db_size: size }) => bytes(size)), 'number'],
     ['Applied index', status(({ raft_applied_index: index }) => number(index)), 'number'],
     ['Answers in', status(({ latency_ms: time }) => latency(time / 1000)), 'number'],
-  ], members);
+  ], members.toSorted((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true })));
 }

@@ -43,15 +43,13 @@ export function previewView(preview, onchoose) {
     ['Action', (item) => badge(...ACTIONS[item.action]), 'tight'],
   ];
   const totals = Object.entries(counts).filter(([, count]) => count > 0).map(([action, count]) => badge(`${ACTIONS[action][0]}: ${number(count)}`, ACTIONS[action][1]));
-  const why = preview.operation === 'import' ? 'was written after the export, or does not stem from it' : 'exists with another value';
   return [
     h('div.row', { role: 'status' }, h('h3', null, `${plural(keys, 'key')} at revision ${revision}`), h('div.row.push', null, totals)),
+    preview.notes.map((text) => note(counts.conflict > 0 ? 'warn' : 'plain', text)),
     counts.conflict > 0 && [
-      note('warn', h('strong', null, `${plural(counts.conflict, 'conflict')}: `), `the target key ${why}.`),
       sample('Conflicts', [['Conflicting key', (item) => mono((item.target ?? item).text)]], preview.conflicts, counts.conflict),
       choice('What happens to conflicts', { skip: 'Keep their current values', overwrite: 'Overwrite them' }, null, onchoose, 'options'),
     ],
-    preview.notes.map((text) => note('plain', text)),
     sample('Preview', columns, preview.sample, keys),
   ];
 }

@@ -18,7 +18,7 @@ export function folderView(app, prefix, signal) {
 
   const load = serial(async () => {
     try {
-      refill(contents, contentsView(await app.api.call('list', { prefix: btoa(prefix), limit: ROWS }, signal), prefix));
+      refill(contents, contentsView(await firstEntries(app.api, prefix, signal), prefix));
     } catch (error) {
       if (!signal.aborted) refill(contents, failure(error, load));
     }
@@ -58,6 +58,15 @@ export function folderView(app, prefix, signal) {
     h('h2', null, 'Recent changes'),
     changes,
   ];
+}
+
+// If all keys are in one folder, as they usually are in `/`, the root shows the entries of that folder.
+async function firstEntries(api, prefix, signal) {
+  const page = await api.call('list', { prefix: btoa(prefix), limit: ROWS }, signal);
+  const [only, second] = page.entries;
+  if (prefix !== '' || !only?.folder || second || page.cursor) return page;
+  const inner = await api.call('list', { prefix: only.key, limit: ROWS }, signal);
+  return { ...inner, entries: inner.entries.map((entry) => ({ ...entry, name: entry.text })) };
 }
 
 function entryLink(kind, key, text) {

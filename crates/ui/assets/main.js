@@ -76,7 +76,7 @@ async function start() {
   takeToken();
   window.addEventListener('hashchange', () => takeToken() && location.reload());
   const api = new Api(sessionStorage.getItem('token') ?? '');
-  const [nav, about, state] = [h('nav', { 'aria-label': 'Screens' }), h('div.row'), h('span')];
+  const [nav, about, state] = [h('nav', { 'aria-label': 'Screens' }), h('div.row'), h('span.row')];
   const [banner, main, toast] = [h('div.banner', { role: 'alert' }), h('main', { tabindex: -1 }), toasts()];
   const skip = button('Skip to the content', () => main.focus(), 'skip');
   const top = h('div.top', null, skip, h('span.brand', null, icon('logo'), 'etcd'), nav, h('div.row.push', null, about, themeSwitch()));
@@ -89,11 +89,11 @@ async function start() {
     fill(main, h('h1.unseen', null, 'No access'), empty('This page cannot reach the cluster', hint));
     return;
   }
-  const endpoints = session.endpoints.join(', ');
+  const [endpoint, ...others] = session.endpoints;
   fill(
     about,
-    h('span.endpoint', { title: endpoints }, session.user && `${visible(session.user)} @ `, endpoints),
-    session.write ? badge('Writable', 'accent') : h('span', { title: 'Start etcdctl ui with --write to change keys.' }, badge('Read-only')),
+    h('span.endpoint', { title: session.endpoints.join('\n') }, session.user && `${visible(session.user)} @ `, endpoint, others.length > 0 && ` +${others.length}`),
+    session.write ? badge('Writable', 'accent') : h('span.row', { title: 'Start etcdctl ui with --write to change keys.' }, badge('Read-only')),
     state,
   );
   const live = new Live(api);
