@@ -1,5 +1,6 @@
 //! Reading the cluster's keys: the client, the ranges that its user may read, and scans over them.
 
+mod ends;
 mod scan;
 mod span;
 

@@ -8,7 +8,7 @@ use serde::Serialize;
 const SAMPLE_SECONDS: i64 = 6;
 const SAMPLES_MAX: usize = 600;
 /// The least time that a forecast is based on.
-const OBSERVED_SECONDS_MIN: i64 = 15;
+const OBSERVED_SECONDS_MIN: i64 = 18;
 
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Sample {

@@ -4,19 +4,26 @@
 //! Without one it counts nothing, and sends chunks that start at ten keys and double. So a scan opens a stream without
 //! a limit, and cancels it when it has enough or skips ahead.
 //!
-//! Where there is no `RangeStream`, a scan uses `Range` with a near end: the next keys probably share the prefix that
-//! the last two positions share. Each range that runs out shortens that prefix, until the real end is reached.
+//! A member keeps sending until the cancellation reaches it, which costs it thousands of keys. So after a skip, a scan
+//! first tries `Range` with a near end: the next key probably differs from the position at the byte at which the last
+//! skips differed. Each range that runs out moves the end further away. Where there is no `RangeStream`, that goes on
+//! until the real end is reached.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use client::{Client, Code as GrpcCode, Get, KeyValue, RangeStream};
 
+use super::ends::Ends;
 use super::{Span, Store};
 use crate::error::{Error, Result};
 
-/// The limit of a `Range` after a skip, and of the first one that reads values.
-const LIMIT_SMALL: i64 = 16;
+/// The ranges with a near end that are tried after a skip, before a stream is opened.
+const NEAR_RANGES: u8 = 3;
+/// The limit of a `Range` after a skip.
+const LIMIT_SKIP: i64 = 64;
+/// The limit of the first `Range` that reads values.
+const LIMIT_VALUES: i64 = 16;
 /// The limit of the first `Range` that reads only keys. It covers a page, since this range has the farthest end.
 const LIMIT_PAGE: i64 = 256;
 const LIMIT_MAX: i64 = 4096;
@@ -41,25 +48,16 @@ pub(crate) struct Scan<'a> {
     revision: i64,
     stream: Option<RangeStream>,
     limit: i64,
-    /// An earlier position, from which the end of the next `Range` is guessed.
-    previous: Option<Bytes>,
-    last_skip: Option<Bytes>,
+    near_ranges_left: u8,
+    ends: Ends,
 }
 
 impl<'a> Scan<'a> {
     pub(crate) fn new(store: &'a Store, spans: Vec<Span>, fields: Fields, revision: i64) -> Self {
-        let limit = if fields == Fields::KeysOnly { LIMIT_PAGE } else { LIMIT_SMALL };
+        let limit = if fields == Fields::KeysOnly { LIMIT_PAGE } else { LIMIT_VALUES };
         let spans = spans.into();
-        Self {
-            store,
-            spans,
-            fields,
-            revision,
-            stream: None,
-            limit,
-            previous: None,
-            last_skip: None,
-        }
+        let ends = Ends::default();
+        Self { store, spans, fields, revision, stream: None, limit, near_ranges_left: 0, ends }
     }
 
     /// The smallest key that is still to be read; `None` at the end.
@@ -71,7 +69,8 @@ impl<'a> Scan<'a> {
     pub(crate) fn skip_to(&mut self, key: Bytes) {
         self.pause();
         self.advance(&key);
-        (self.previous, self.limit) = (self.last_skip.replace(key), LIMIT_SMALL);
+        self.ends.skipped_to(key);
+        (self.limit, self.near_ranges_left) = (LIMIT_SKIP, NEAR_RANGES);
     }
 
     /// Cancels the stream, so that the member holds nothing while the caller does slow work.
@@ -82,7 +81,10 @@ impl<'a> Scan<'a> {
     /// Returns the next keys, possibly none; `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>> {
         let Some(span) = self.spans.front().cloned() else { return Ok(None) };
-        if self.stream.is_some() || self.store.take_stream() {
+        let near = self.ends.narrow(&span);
+        let tries_near = self.near_ranges_left > 0 && near != span;
+        if self.stream.is_some() || (!tries_near && self.store.take_stream()) {
+            self.near_ranges_left = 0;
             let timeout = self.store.timeout;
             match tokio::time::timeout(timeout, Box::pin(self.read_stream(&span))).await {
                 Ok(Ok(keys)) => return Ok(Some(keys)),
@@ -95,7 +97,7 @@ impl<'a> Scan<'a> {
                 Err(_) => return Err(Error::timed_out()),
             }
         }
-        self.read_range(span).await.map(Some)
+        self.read_range(near).await.map(Some)
     }
 
     async fn read_stream(&mut self, span: &Span) -> client::Result<Vec<KeyValue>> {
@@ -119,10 +121,7 @@ impl<'a> Scan<'a> {
         Ok(chunk.kvs)
     }
 
-    async fn read_range(&mut self, span: Span) -> Result<Vec<KeyValue>> {
-        let previous = self.previous.as_deref().unwrap_or_default();
-        let shared = previous.iter().zip(&span.start).take_while(|(a, b)| a == b).count();
-        let near = span.intersection(&Span::of_prefix(&span.start.slice(..shared))).unwrap_or(span);
+    async fn read_range(&mut self, near: Span) -> Result<Vec<KeyValue>> {
         let response = self.get(&near).limit(self.limit).await?;
         match (response.kvs.last().filter(|_| response.more), &near.end) {
             (Some(last), _) => {
@@ -135,7 +134,10 @@ impl<'a> Scan<'a> {
             (None, Some(end)) => self.advance(end),
             (None, None) => self.spans.clear(),
         }
-        self.previous = Some(response.kvs.first().map_or(near.start, |first| first.key.clone()));
+        self.near_ranges_left =
+            if response.more { 0 } else { self.near_ranges_left.saturating_sub(1) };
+        let first = response.kvs.first().map_or(near.start, |first| first.key.clone());
+        self.ends.read_from(first, near.end.filter(|_| !response.more));
         Ok(response.kvs)
     }
 

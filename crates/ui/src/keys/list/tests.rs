@@ -16,7 +16,7 @@ fn keys() -> BTreeSet<Vec<u8>> {
     let mut random = fastrand::Rng::with_seed(7);
     let mut key = || (0..random.usize(1..7)).map(|_| b"\0./0a/\xff"[random.usize(..7)]).collect();
     let mut keys: BTreeSet<Vec<u8>> = std::iter::repeat_with(&mut key).take(600).collect();
-    for folder in [&b"a/big/"[..], b"a/big0/", b"\xff\xff/"] {
+    for folder in [&b"a/big/"[..], b"a/big0/", b"a/big1/", b"a/big9/", b"a/c/", b"\xff\xff/"] {
         keys.extend((0..300).map(|number| [folder, number.to_string().as_bytes()].concat()));
     }
     keys

@@ -1,0 +1,70 @@
+//! Guesses a near end for a scan's next `Range`. A bad guess costs time, but never loses a key.
+//!
+//! After the folders `d08/` and `d09/`, the ends are `d0;` (the next name in the series), `d1` (the rest of `d0`), `d2`
+//! (the start of the next series), and then the end of `d`.
+
+use bytes::Bytes;
+use client::prefix_end;
+
+use super::Span;
+
+#[derive(Debug, Default)]
+pub(super) struct Ends {
+    /// The end to try next. Without one, it is the end of the prefix that the position shares with `previous`.
+    guess: Option<Bytes>,
+    previous: Bytes,
+    /// The target of the last skip, and the number of bytes that it shared with the one before.
+    last_skip: Option<(Bytes, usize)>,
+}
+
+impl Ends {
+    /// The first part of `span`, or all of it if nothing is known.
+    pub(super) fn narrow(&self, span: &Span) -> Span {
+        let shared = shared_len(&self.previous, &span.start);
+        let end = self.guess.clone().unwrap_or_else(|| prefix_end(&span.start[..shared]));
+        span.intersection(&Span::of_range(Bytes::new(), end)).unwrap_or_else(|| span.clone())
+    }
+
+    /// Notes a skip to the end of a folder.
+    pub(super) fn skipped_to(&mut self, key: Bytes) {
+        // The last byte stands for the folder's slash.
+        let last_of_name = key.len().saturating_sub(2);
+        let (shared, before) = match &self.last_skip {
+            Some((last, before)) => (shared_len(last, &key), *before),
+            None => (last_of_name, 0),
+        };
+        let varying = shared.max(before).min(last_of_name);
+        let next_name = key.get(..=varying).map(prefix_end);
+        self.guess = next_name.map(|name| prefix_end(&name));
+        self.last_skip = Some((key, shared));
+    }
+
+    /// Notes a range that began at `first`, and its end if it ran out.
+    pub(super) fn read_from(&mut self, first: Bytes, reached: Option<Bytes>) {
+        let was_guessed = self.guess.is_some();
+        self.guess = reached.filter(|_| !was_guessed).map(|end| prefix_end(&end));
+        self.previous = first;
+    }
+}
+
+fn shared_len(a: &[u8], b: &[u8]) -> usize {
+    a.iter().zip(b).take_while(|(a, b)| a == b).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Ends, Span};
+
+    #[test]
+    fn ends_move_away_while_ranges_run_out() {
+        let mut ends = Ends::default();
+        ends.skipped_to("d080".into());
+        ends.skipped_to("d090".into());
+        let (mut span, mut tried) = (Span::of_range("d090".into(), "\0".into()), Vec::new());
+        while let Some(end) = ends.narrow(&span).end {
+            ends.read_from(std::mem::replace(&mut span.start, end.clone()), Some(end.clone()));
+            tried.push(end);
+        }
+        assert_eq!(tried, ["d0;", "d1", "d2", "e", "f"]);
+    }
+}
