@@ -83,7 +83,12 @@ impl<H: Half> Connection<H> {
         if self.inbound.block.len() + payload.len() > block_max {
             return Err(Error::new(ErrorCode::ENHANCE_YOUR_CALM, "header block too long"));
         }
-        self.inbound.block.extend_from_slice(payload);
+        let block = &mut self.inbound.block;
+        if block.len() > block_max / 8 {
+            // A buffer that grows exists twice while it is copied, so a large one grows once more and then never again.
+            block.reserve_exact(block_max - block.len());
+        }
+        block.extend_from_slice(payload);
         if !header.has(flag::END_HEADERS) {
             return Ok(None);
         }
