@@ -1,0 +1,39 @@
+//! The names under which requests are counted.
+
+/// Names are told apart by this many bytes, and by whether they are longer.
+pub const NAME_BYTES_MAX: usize = 256;
+
+/// Cuts a name after one byte more than [`NAME_BYTES_MAX`], so that a reader can tell that it was longer.
+pub(crate) fn cut(name: &[u8]) -> &[u8] {
+    name.get(..=NAME_BYTES_MAX).unwrap_or(name)
+}
+
+/// The first two folders of a key, such as `/registry/pods/`. It is empty if the key has no slash.
+#[must_use]
+pub fn prefix(key: &[u8]) -> &[u8] {
+    let key = cut(key);
+    let slashes = (1..).zip(key).filter(|(_, byte)| **byte == b'/');
+    let count = if key.starts_with(b"/") { 3 } else { 2 };
+    &key[..slashes.take(count).last().map_or(0, |(end, _)| end)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_has_at_most_two_folders() {
+        for (key, expected) in [
+            ("/registry/pods/default/web", "/registry/pods/"),
+            ("/registry/pods/", "/registry/pods/"),
+            ("service/db/leader/x", "service/db/"),
+            ("/service/leader", "/service/"),
+            ("/key", "/"),
+            ("key", ""),
+            ("", ""),
+        ] {
+            assert_eq!(prefix(key.as_bytes()), expected.as_bytes(), "{key}");
+        }
+        assert_eq!(prefix(format!("a/{}/", "b".repeat(1000)).as_bytes()), b"a/");
+    }
+}

@@ -1,0 +1,117 @@
+//! The load of the last minute, in slices of time.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::{Load, Sketch, prefix};
+
+const SLICE_SECONDS: u64 = 5;
+/// The slices of a window, including the one that is being filled.
+const SLICES: u64 = 12;
+
+/// The load of some time, in total and by name.
+#[derive(Clone, Debug, Default)]
+pub struct Summary {
+    /// The load of all requests.
+    pub total: Load,
+    /// The load by key.
+    pub keys: Sketch,
+    /// The load by [`prefix`].
+    pub prefixes: Sketch,
+    /// The load by client.
+    pub clients: Sketch,
+}
+
+/// The load of the last 55 to 60 seconds. A clone is cheap, because it shares the finished slices.
+#[derive(Clone, Debug, Default)]
+pub struct Window {
+    /// With their numbers, the oldest first.
+    finished: VecDeque<(u64, Arc<Summary>)>,
+    current: Summary,
+    current_number: u64,
+}
+
+impl Window {
+    /// Counts the load of a request. `key` is empty if the request is not about keys.
+    pub fn add(&mut self, now: Duration, key: &[u8], client: &[u8], load: Load) {
+        if slice_at(now) > self.current_number {
+            self.begin_slice(now);
+        }
+        self.current.total += load;
+        self.current.clients.add(client, load);
+        if !key.is_empty() {
+            self.current.keys.add(key, load);
+            self.current.prefixes.add(prefix(key), load);
+        }
+    }
+
+    fn begin_slice(&mut self, now: Duration) {
+        let mut slice = std::mem::take(&mut self.current);
+        for sketch in [&mut slice.keys, &mut slice.prefixes, &mut slice.clients] {
+            sketch.shrink();
+        }
+        self.finished.push_back((self.current_number, Arc::new(slice)));
+        self.finished.retain(|(number, _)| *number >= oldest_slice(now));
+        self.current_number = slice_at(now);
+    }
+
+    /// How much time a window covers at `now`.
+    #[must_use]
+    pub fn length(now: Duration) -> Duration {
+        now - Duration::from_secs(oldest_slice(now) * SLICE_SECONDS)
+    }
+}
+
+fn slice_at(now: Duration) -> u64 {
+    now.as_secs() / SLICE_SECONDS
+}
+
+fn oldest_slice(now: Duration) -> u64 {
+    slice_at(now).saturating_sub(SLICES - 1)
+}
+
+impl Summary {
+    /// Adds up what these windows cover at `now`.
+    #[must_use]
+    pub fn of(windows: &[Window], now: Duration) -> Self {
+        let mut sum = Self::default();
+        for window in windows {
+            let finished = window.finished.iter().map(|(number, slice)| (*number, &**slice));
+            let slices = finished.chain([(window.current_number, &window.current)]);
+            for (_, slice) in slices.filter(|(number, _)| *number >= oldest_slice(now)) {
+                sum.total += slice.total;
+                sum.keys.merge(&slice.keys);
+                sum.prefixes.merge(&slice.prefixes);
+                sum.clients.merge(&slice.clients);
+            }
+        }
+        sum
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Measure;
+
+    #[test]
+    fn a_summary_has_the_last_minute_of_all_windows() {
+        let at = Duration::from_secs;
+        let mut windows = [Window::default(), Window::default()];
+        for second in 0..=199 {
+            windows[0].add(at(second), b"/a/b/c", b"ann", Load::of_sample(10, 1, 1));
+            windows[1].add(at(second), b"", b"bob", Load::of_sample(1, 1, 2));
+        }
+        assert!(windows[0].finished.len() < SLICES as usize);
+        assert_eq!(Window::length(at(199)), at(59));
+        let summary = Summary::of(&windows, at(199));
+        let (ann, bob) = (Load::of_sample(10, 1, 60), Load::of_sample(1, 1, 120));
+        assert_eq!(summary.total.requests, 180);
+        assert_eq!(summary.prefixes.ranking(Measure::Time), [(&b"/a/b/"[..], ann)]);
+        assert_eq!(summary.clients.ranking(Measure::Bytes), [(&b"ann"[..], ann), (b"bob", bob)]);
+        assert_eq!(summary.clients.ranking(Measure::Requests)[0].0, b"bob");
+        assert_eq!(Summary::of(&windows, at(254)).total.requests, 15);
+        assert_eq!(Summary::of(&windows, at(255)).total, Load::default());
+    }
+}
