@@ -51,7 +51,8 @@ pub async fn begins_handshake(socket: &impl Socket) -> bool {
 /// Accepts TLS connections from clients. Clones share the files' contents.
 #[derive(Clone)]
 pub struct Acceptor {
-    shared: Arc<Shared>,
+    /// A handshake keeps the value with which it has begun.
+    shared: Arc<Mutex<Arc<Shared>>>,
     timeout: Duration,
     checks_origin: bool,
 }
@@ -111,7 +112,7 @@ impl Refused {
 
 impl std::fmt::Debug for Acceptor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Acceptor").field("options", &self.shared.options).finish_non_exhaustive()
+        f.debug_struct("Acceptor").field("options", &self.shared().options).finish_non_exhaustive()
     }
 }
 
@@ -159,14 +160,26 @@ impl Acceptor {
             revoked,
             current: Mutex::new(Current { authorities: trusted, config }),
         };
-        Ok(Self { shared: Arc::new(shared), timeout: HANDSHAKE_TIMEOUT, checks_origin: false })
+        let shared = Arc::new(Mutex::new(Arc::new(shared)));
+        Ok(Self { shared, timeout: HANDSHAKE_TIMEOUT, checks_origin: false })
+    }
+
+    /// Makes this acceptor and its clones use the files and options of `other` from the next handshake on. Earlier sessions
+    /// cannot be resumed.
+    pub fn replace(&self, other: &Self) {
+        let shared = other.shared();
+        *self.shared.lock() = shared;
+    }
+
+    fn shared(&self) -> Arc<Shared> {
+        Arc::clone(&self.shared.lock())
     }
 
     /// Refuses clients that connect from an address for which their certificate is not valid, as etcd's members do,
     /// unless the options turn this off.
     #[must_use]
     pub fn checking_origin(self) -> Self {
-        Self { checks_origin: !self.shared.options.skip_client_san_verification, ..self }
+        Self { checks_origin: !self.shared().options.skip_client_san_verification, ..self }
     }
 
     /// Changes the time limit for the handshake.
@@ -204,8 +217,8 @@ impl Acceptor {
         socket: S,
         deadline: Instant,
     ) -> Result<Stream<S>, Refused> {
-        let mut server_name = String::new();
-        let handshake = Box::pin(self.shake_hands(socket, &mut server_name));
+        let (shared, mut server_name) = (self.shared(), String::new());
+        let handshake = Box::pin(Self::shake_hands(&shared, socket, &mut server_name));
         let result = match tokio::time::timeout_at(deadline, turns::run(handshake)).await {
             Ok(result) => result.map_err(translate),
             Err(_) => Err(timed_out()),
@@ -223,11 +236,11 @@ impl Acceptor {
             }
         };
         let from = stream.get_ref().0.address();
-        match self.check(chain, &certificate, from).await {
+        match self.check(&shared, chain, &certificate, from).await {
             Ok(()) => Ok(Stream::new(stream.into(), Some(certificate.common_name))),
             Err(text) => {
                 if stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed) {
-                    self.shared.forget_sessions();
+                    shared.forget_sessions();
                 }
                 let names = Some((certificate.addresses, certificate.dns_names));
                 Err(Refused { server_name, names, error: io::Error::other(text) })
@@ -236,7 +249,7 @@ impl Acceptor {
     }
 
     async fn shake_hands<S: Socket>(
-        &self,
+        shared: &Shared,
         socket: S,
         server_name: &mut String,
     ) -> io::Result<tokio_rustls::server::TlsStream<S>> {
@@ -244,13 +257,14 @@ impl Acceptor {
         if let Some(name) = hello.client_hello().server_name() {
             name.clone_into(server_name);
         }
-        hello.into_stream(self.shared.config().map_err(io::Error::other)?).await
+        hello.into_stream(shared.config().map_err(io::Error::other)?).await
     }
 
     /// Checks a client's certificate on every connection. This includes resumed sessions, for which rustls does not
     /// verify the certificate again.
     async fn check(
         &self,
+        shared: &Shared,
         chain: &[CertificateDer<'_>],
         certificate: &Certificate,
         from: Option<IpAddr>,
@@ -261,7 +275,7 @@ impl Acceptor {
         {
             origin::check(certificate, from.to_canonical(), &origin::System).await?;
         }
-        match &self.shared.revoked {
+        match &shared.revoked {
             Some(revoked) => match &*revoked.get() {
                 Ok(revoked) => revoked.check(chain),
                 Err(missing) => Err(missing.clone()),

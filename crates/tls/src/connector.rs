@@ -21,7 +21,7 @@ use crate::{Error, Options, Stream, system};
 
 /// Makes TLS connections to servers. Clones share the files' contents and the sessions that can be resumed.
 #[derive(Clone)]
-pub struct Connector(Arc<Inner>);
+pub struct Connector(Arc<Mutex<Arc<Inner>>>);
 
 struct Inner {
     options: Options,
@@ -67,7 +67,7 @@ impl Trust {
 
 impl std::fmt::Debug for Connector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Connector").field("options", &self.0.options).finish_non_exhaustive()
+        f.debug_struct("Connector").field("options", &self.inner().options).finish_non_exhaustive()
     }
 }
 
@@ -88,13 +88,19 @@ impl Connector {
             protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         // Reports unusable versions and cipher suites now, rather than with the first connection.
         client_config(options, &protocols, identity.clone(), None)?;
-        Ok(Self(Arc::new(Inner {
-            options: options.clone(),
-            protocols,
-            identity,
-            trust,
-            config: Mutex::new(None),
-        })))
+        let (options, config) = (options.clone(), Mutex::new(None));
+        let inner = Inner { options, protocols, identity, trust, config };
+        Ok(Self(Arc::new(Mutex::new(Arc::new(inner)))))
+    }
+
+    /// Makes this connector and its clones use the files and options of `other` from the next connection on.
+    pub fn replace(&self, other: &Self) {
+        let inner = other.inner();
+        *self.0.lock() = inner;
+    }
+
+    fn inner(&self) -> Arc<Inner> {
+        Arc::clone(&self.0.lock())
     }
 
     /// Performs the handshake over `io`, an open connection to `host`, which is a name or an address without a port. It
@@ -107,10 +113,11 @@ impl Connector {
         IO: AsyncRead + AsyncWrite + Unpin,
     {
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-        let name = self.0.options.server_name.as_deref().unwrap_or(bare);
+        let inner = self.inner();
+        let name = inner.options.server_name.as_deref().unwrap_or(bare);
         let name = ServerName::try_from(name.to_owned())
             .map_err(|_| io::Error::other(format!("tls: {name:?} is not a valid host name")))?;
-        let config = self.0.config().map_err(io::Error::other)?;
+        let config = inner.config().map_err(io::Error::other)?;
         let stream = TlsConnector::from(config).connect(name, io).await.map_err(translate)?;
         Ok(Stream::new(stream.into(), None))
     }

@@ -106,6 +106,15 @@ impl Tls {
         Ok(Self { acceptor, connector: Connector::new(options, &[])?, source: None })
     }
 
+    /// Makes this value and its clones use the files of `other` for new connections. Open connections stay. A side without
+    /// a certificate still accepts no connections.
+    pub fn replace(&self, other: &Self) {
+        if let (Some(acceptor), Some(other)) = (&self.acceptor, &other.acceptor) {
+            acceptor.replace(other);
+        }
+        self.connector.replace(&other.connector);
+    }
+
     /// Opens TCP connections from this local address, also those without TLS. Peers compare it with the addresses in
     /// this member's certificate. With `None`, the system chooses.
     #[must_use]
