@@ -84,6 +84,12 @@ impl<'a> Reader<'a> {
         Self { rest: message }
     }
 
+    /// How many bytes follow the last field that was read.
+    #[must_use]
+    pub const fn remaining(&self) -> usize {
+        self.rest.len()
+    }
+
     /// The next field; `None` at the end of the message.
     ///
     /// # Errors

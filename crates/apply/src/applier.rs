@@ -63,6 +63,23 @@ pub struct Options {
     pub watch: mvcc::watch::Options,
 }
 
+/// The settings that can change while a member runs. [`Options`] describes those that it has, too.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// See [`Options::quota`].
+    pub quota: Option<u64>,
+    /// See [`Options::compaction_batch_limit`].
+    pub compaction_batch_limit: usize,
+    /// See [`Options::compaction_sleep_interval`].
+    pub compaction_sleep_interval: Duration,
+    /// See [`Options::auto_compaction`].
+    pub auto_compaction: Option<AutoCompaction>,
+    /// See [`Options::auto_defrag_ratio`].
+    pub auto_defrag_ratio: DefragRatio,
+    /// The applier's owner, which has the clock, logs an entry that takes longer.
+    pub warning_duration: Duration,
+}
+
 impl Default for Options {
     /// etcd's defaults, for a member with the id 1 that has no name yet.
     fn default() -> Self {
@@ -224,9 +241,28 @@ impl Applier {
             }
             Input::Installed(backend) => return self.handle_installed(backend, now, out),
             Input::SendSnapshot(message) => self.commits.wait_for_send(message),
+            Input::Reconfigure(settings) => self.reconfigure(&settings, now),
             Input::Stop => {}
         }
         self.settle(now, out);
+    }
+
+    fn reconfigure(&mut self, settings: &Settings, now: Duration) {
+        let options = &mut self.options;
+        if options.auto_compaction != settings.auto_compaction {
+            // The samples of the former schedule say nothing about the new period.
+            self.compactor = Compactor::new(settings.auto_compaction);
+            self.compactor.restart(now);
+        }
+        options.quota = settings.quota;
+        options.compaction_batch_limit = settings.compaction_batch_limit;
+        options.compaction_sleep_interval = settings.compaction_sleep_interval;
+        options.auto_compaction = settings.auto_compaction;
+        options.auto_defrag_ratio = settings.auto_defrag_ratio;
+        self.auto_defrag.ratio = settings.auto_defrag_ratio;
+        // A compaction must not sit out a long pause that was just shortened.
+        self.compaction_batch_at =
+            self.compaction_batch_at.min(now + settings.compaction_sleep_interval);
     }
 
     /// Does what is due: revokes expired leases, checkpoints leases, continues compactions, and

@@ -36,7 +36,7 @@ impl FromStr for DefragRatio {
 /// The schedule of automatic defragmentations.
 #[derive(Debug)]
 pub(crate) struct AutoDefrag {
-    ratio: DefragRatio,
+    pub(crate) ratio: DefragRatio,
     not_before: Duration,
 }
 

@@ -28,7 +28,7 @@ mod response;
 mod stats;
 mod txn;
 
-pub use applier::{Applier, Options, RestoreError};
+pub use applier::{Applier, Options, RestoreError, Settings};
 pub use auto_defrag::DefragRatio;
 pub use compactor::AutoCompaction;
 pub use entries::Observer;

@@ -34,6 +34,8 @@ pub enum Input {
     Installed(backend::Backend),
     /// A member needs a snapshot. Answered in [`Output::snapshots`].
     SendSnapshot(raft::Message),
+    /// The member's settings have changed.
+    Reconfigure(crate::Settings),
     /// No more entries will be applied; see [`crate::Applier::close`].
     Stop,
 }
@@ -57,6 +59,8 @@ pub enum Command {
         /// The kind of access to the keys.
         access: auth::Access,
     },
+    /// Lists some keys with their leases, from the first on or after this one. Answered by [`Answer::LeasedKeys`].
+    LeasedKeys(Option<(i64, Bytes)>),
     /// Gets a committed view of the whole backend with everything applied so far, for Hash, HashKV
     /// and Snapshot. Answered by [`Answer::View`].
     View,
@@ -88,6 +92,8 @@ pub enum Answer {
         /// The ids of the leases, the next to expire first.
         ids: Vec<i64>,
     },
+    /// Leases with their keys, in the order of the leases; empty after the last one.
+    LeasedKeys(Vec<(i64, Bytes)>),
     /// The result of a permission check.
     Checked(Result<(), api::Error>),
     /// This member is not the leader. Only the leader knows how much time leases have left.

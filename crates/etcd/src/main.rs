@@ -8,6 +8,7 @@
 mod commandline;
 mod file;
 mod help;
+mod live_settings;
 mod options;
 mod restart;
 mod secrets;
@@ -23,9 +24,11 @@ use std::thread;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use server::log::{Journal, List};
+use server::settings::{Requester, SettingsAction, SettingsRequest};
 use server::{Member, MemberNotice, systemd};
 use tracing::{error, info, warn};
 
+use crate::live_settings::LiveSettings;
 use crate::options::{Note, Options, Refusal, Request};
 use crate::restart::Restarter;
 use cobra::goflag::UsageError;
@@ -35,6 +38,10 @@ use cobra::goflag::UsageError;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// A freed buffer of this many KiB returns to the system at once. With mimalloc's default of 32 MiB, a buffer that grows
+/// with a client's request leaves as much again behind for seconds.
+const RETURNED_BUFFER_KIB: std::ffi::c_long = 8 << 10;
+
 /// Go's exit code for an invalid command line.
 const EXIT_USAGE: u8 = 2;
 
@@ -42,6 +49,7 @@ const EXIT_USAGE: u8 = 2;
 const EXIT_PANIC: i32 = 2;
 
 fn main() -> ExitCode {
+    mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_immediate_size, RETURNED_BUFFER_KIB);
     raise_descriptor_limit();
     #[cfg(feature = "failpoints")]
     if let Err(err) = start_failpoints() {
@@ -133,7 +141,7 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
             return ExitCode::FAILURE;
         }
     }
-    let (mut signals, immediate_exit) = match signals::catch() {
+    let (mut signals, immediate_exit) = match signals::catch(options.file.is_some()) {
         Ok(caught) => caught,
         Err(err) => {
             error!(level = "fatal", error = %err, "cannot wait for signals");
@@ -150,6 +158,8 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
     let config = options.config;
     let (ends, waiting) = mpsc::channel();
     let notices = ends.clone();
+    let (to_settings, settings_requests) = mpsc::sync_channel(live_settings::REQUESTS_MAX);
+    let reloads = to_settings.clone();
     thread::spawn(move || {
         loop {
             let signal = signals.wait();
@@ -161,15 +171,21 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
                 );
                 std::process::exit(EXIT_PANIC);
             }
+            if signal.is_reload() {
+                let (action, requester) = (SettingsAction::Reload, Requester::signal());
+                // This thread must not wait, because it would miss a signal to end.
+                let _ = reloads.try_send(SettingsRequest { action, requester, answer: None });
+                continue;
+            }
             // The main thread receives the first signal and stops the member.
             let _ = ends.send(Event::Signal(signal));
         }
     });
-    let launched = Member::launch(&config, move |notice| {
+    let notify = move |notice| {
         // If nothing receives the event, the process is about to end.
         let _ = notices.send(Event::Member(notice));
-    });
-    let member = match launched {
+    };
+    let member = match Member::launch_with_settings(&config, notify, Some(to_settings)) {
         Ok(member) => member,
         Err(err) => {
             let text = err.to_string();
@@ -180,6 +196,12 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
             return ExitCode::from(err.exit_code());
         }
     };
+    let (settings, file) = (options.settings, options.file);
+    if let Err(err) =
+        (LiveSettings { settings, file, member: member.reconfigurer() }).serve(settings_requests)
+    {
+        warn!(error = %err, "cannot start a thread; settings cannot change until a restart");
+    }
     // This thread has built the key index, and would keep the memory that it needed for that.
     mimalloc::collect(true);
     immediate_exit.disable();

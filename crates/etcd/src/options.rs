@@ -45,6 +45,10 @@ pub(crate) enum Request {
 pub(crate) struct Options {
     pub(crate) config: Config,
     pub(crate) log: LogOptions,
+    /// The settings from which both were made.
+    pub(crate) settings: Settings,
+    /// The configuration file, if the settings came from one.
+    pub(crate) file: Option<String>,
     /// Whether the log also goes to systemd's journal.
     pub(crate) uses_journal: bool,
     /// Lines to log once the log is open.
@@ -98,6 +102,7 @@ pub(crate) fn read(
         // A configuration file replaces all flags and variables.
         settings = Settings::default();
         options.notes.push(Note::File(path.clone()));
+        options.file = Some(path.clone());
         match crate::file::read(&path) {
             Ok(contents) => {
                 settings = Settings(contents.settings);
@@ -118,7 +123,13 @@ pub(crate) fn read(
     }
     options.notes.extend(without_effect(&settings));
     options.fill(&settings, errors);
+    options.settings = settings;
     Ok(Request::Run(Box::new(options)))
+}
+
+/// Checks and converts the settings of a running member.
+pub(crate) fn convert(settings: &Settings) -> Result<(Config, LogOptions), String> {
+    Ok((config::read(settings, &mut Vec::new())?, logging::read(settings)?))
 }
 
 impl Options {

@@ -3,6 +3,8 @@
 //! SIGTERM and SIGINT stop the member gracefully. While the member is still starting there is nothing to stop, so they
 //! end the process at once, and so does a second signal. Most other signals are ignored, as in Go programs; they may be
 //! sent to a whole process group, or by mistake.
+//!
+//! DIFF(etcd): with a configuration file, SIGHUP reads it again. It ends etcd.
 
 use std::io;
 use std::process::ExitCode;
@@ -10,8 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use signal_hook::consts::{
-    SIGABRT, SIGALRM, SIGINT, SIGIO, SIGPROF, SIGQUIT, SIGSYS, SIGTERM, SIGTRAP, SIGUSR1, SIGUSR2,
-    SIGVTALRM, SIGXCPU, SIGXFSZ,
+    SIGABRT, SIGALRM, SIGHUP, SIGINT, SIGIO, SIGPROF, SIGQUIT, SIGSYS, SIGTERM, SIGTRAP, SIGUSR1,
+    SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ,
 };
 use signal_hook::low_level::emulate_default_handler;
 use signal_hook::{flag, iterator};
@@ -28,7 +30,7 @@ const IGNORED_REAL_TIME: std::ops::RangeInclusive<i32> = 35..=64;
 /// Signals that end Go programs with exit code 2 and a stack trace.
 const FATAL: [i32; 5] = [SIGQUIT, SIGTRAP, SIGABRT, SIGSTKFLT, SIGSYS];
 
-/// A signal that ends the member.
+/// A signal that ends the member, or makes it read its configuration file again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Signal(i32);
 
@@ -47,8 +49,8 @@ impl ImmediateExit {
     }
 }
 
-/// Installs the handlers for all signals.
-pub(crate) fn catch() -> io::Result<(Signals, ImmediateExit)> {
+/// Installs the handlers for all signals. SIGHUP ends the process unless it `reloads` its settings.
+pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
     let is_immediate = Arc::new(AtomicBool::new(true));
     for signal in [SIGINT, SIGTERM] {
         // In this order, the first signal after the start sets the flag, and only the second one finds it set.
@@ -64,7 +66,8 @@ pub(crate) fn catch() -> io::Result<(Signals, ImmediateExit)> {
     for signal in IGNORED.into_iter().chain(IGNORED_REAL_TIME) {
         flag::register(signal, Arc::clone(&is_noticed))?;
     }
-    let signals = iterator::Signals::new([SIGINT, SIGTERM].into_iter().chain(FATAL))?;
+    let awaited = [SIGINT, SIGTERM].into_iter().chain(FATAL).chain(reloads.then_some(SIGHUP));
+    let signals = iterator::Signals::new(awaited)?;
     Ok((Signals(signals), ImmediateExit(is_immediate)))
 }
 
@@ -80,6 +83,10 @@ impl Signals {
 }
 
 impl Signal {
+    pub(crate) fn is_reload(self) -> bool {
+        self.0 == SIGHUP
+    }
+
     /// Whether the process must end without stopping the member gracefully.
     pub(crate) fn is_fatal(self) -> bool {
         FATAL.contains(&self.0)

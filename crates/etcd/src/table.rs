@@ -93,6 +93,7 @@ const LOG_LEVELS: &[&str] =
 const LOG_FORMATS: &[&str] = &["json", "console"];
 const ROTATION: &str =
     r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#;
+const ACCESS_ROTATION: &str = r#"{"maxsize": 100, "maxbackups": 10}"#;
 
 const MEMBER: &str = "Member";
 const CLUSTERING: &str = "Clustering";
@@ -204,6 +205,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     flag(AUTH,       "auth-token-ttl",                       Uint,                   "300",                           Full,             "Time (in seconds) of the auth-token-ttl."),
 
     flag(MONITORING, "enable-pprof",                         Bool,                   "false",                         NO_PROFILES,      "Enable runtime profiling data via HTTP server."),
+    flag(MONITORING, "enable-hot-spots",                     Bool,                   "true",                          Full,             "Count the busiest keys, prefixes and clients, and keep the slowest requests, for /debug/busy."),
     flag(MONITORING, "metrics",                              Text,                   "basic",                         Full,             "Set level of detail for exported metrics, specify 'extensive' to include server side grpc histogram metrics."),
     flag(MONITORING, "listen-metrics-urls",                  Urls,                   "",                              Full,             "List of URLs to listen on for the /metrics and /health endpoints."),
 
@@ -213,6 +215,9 @@ pub(crate) const FLAGS: &[Flag] = &[
     flag(LOGGING,    "log-format",                           Choice(LOG_FORMATS),    "json",                          Full,             "Configures log format. Only supports json, console."),
     flag(LOGGING,    "enable-log-rotation",                  Bool,                   "false",                         Full,             "Enable log rotation of a single log-outputs file target."),
     flag(LOGGING,    "log-rotation-config-json",             Text,                   ROTATION,                        Full,             "Configures log rotation if enabled with a JSON logger config."),
+    flag(LOGGING,    "access-log",                           Text,                   "",                              Full,             "Path of a file with one line for each write, and for each change of members, users and settings. Values are never logged."),
+    flag(LOGGING,    "access-log-reads",                     Bool,                   "false",                         Full,             "Write a line to the access log for each read, too."),
+    flag(LOGGING,    "access-log-rotation-config-json",      Text,                   ACCESS_ROTATION,                 Full,             "Configures the rotation of the access log, like --log-rotation-config-json."),
     flag(LOGGING,    "warning-unary-request-duration",       Duration,               "300ms",                         Full,             "Time duration after which a warning is generated if a unary request takes more time."),
 
     flag(TRACING,    "enable-distributed-tracing",           Bool,                   "false",                         Full,             "Enable distributed tracing."),
@@ -269,5 +274,10 @@ pub(crate) fn find(name: &str) -> Option<&'static Flag> {
 
 /// Finds the flag with this name, or the setting that exists only in the configuration file.
 pub(crate) fn find_setting(name: &str) -> Option<&'static Flag> {
-    find(name).or_else(|| FILE_ONLY.iter().find(|flag| flag.name == name))
+    settings().find(|flag| flag.name == name)
+}
+
+/// All flags, and the settings that exist only in the configuration file.
+pub(crate) fn settings() -> impl Iterator<Item = &'static Flag> {
+    FLAGS.iter().chain(FILE_ONLY)
 }

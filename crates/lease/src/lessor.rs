@@ -1,7 +1,7 @@
 //! The replicated state: the leases and their keys.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
+use std::ops::{Bound, ControlFlow};
 use std::time::Duration;
 
 use api::leasepb;
@@ -245,6 +245,13 @@ impl Lessor {
             .range(from..)
             .take_while(move |(lease, _)| *lease == id)
             .map(|(_, key)| key.as_ref())
+    }
+
+    /// All attached keys with their leases, ordered by lease and then by key. They begin after `after`, if it is given.
+    pub fn attachments(&self, after: Option<(i64, &[u8])>) -> impl Iterator<Item = (i64, &[u8])> {
+        let from = after.map_or(Bound::Unbounded, |(id, key)| Bound::Excluded((id, key.into())));
+        let attachments = self.attachments.range::<(i64, Box<[u8]>), _>((from, Bound::Unbounded));
+        attachments.map(|(id, key)| (*id, key.as_ref()))
     }
 
     /// The first key at or after `from` that is attached to a lease.

@@ -54,6 +54,8 @@ fn main() {
         limits: Arc::new(Limits::default()),
         metrics: Arc::new(Metrics::new()),
         tracer: None,
+        activity: Arc::new(rpc::Activity::new(None)),
+        settings: None,
     };
     let accepted = Arc::clone(&inbox);
     std::thread::spawn(move || {

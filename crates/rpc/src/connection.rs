@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::Port;
 use crate::call::ConnectionKey;
 use crate::core_state::CoreState;
-use crate::pages::{ClientName, Pages};
+use crate::pages::Pages;
 use crate::transport::Transport;
 pub use http2::FIELDS_TARGET;
 pub(crate) use http2::Http2;
@@ -179,10 +179,9 @@ impl Connection {
                     return NextAction::Close;
                 }
                 let (prefix, deadline) = (std::mem::take(prefix), *deadline);
-                let (remote, name) = (self.transport.remote(), ClientName::of(&self.transport));
-                let pages = self.pages.take().map(|pages| {
-                    PageStreams::new(pages, self.port, self.key, remote, name.clone())
-                });
+                let (remote, pages) = (self.transport.remote(), self.pages.take());
+                let pages =
+                    pages.map(|pages| PageStreams::new(pages, self.port, self.key, remote.clone()));
                 let local = core.link.tracer.as_ref().and_then(|_| self.transport.local());
                 let mut http2 =
                     Box::new(Http2::new(self.key, remote, local, pages, deadline, core));

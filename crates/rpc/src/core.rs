@@ -76,6 +76,7 @@ impl Core {
     pub async fn serve(self) {
         let mut event_loop = EventLoop::new(self);
         tokio::task::coop::unconstrained(std::future::poll_fn(|cx| event_loop.poll(cx))).await;
+        event_loop.abandon_all();
     }
 }
 
@@ -242,6 +243,7 @@ impl EventLoop {
         }
         if self.core.now >= self.next_long_tick {
             self.next_long_tick = self.core.now + TICK_LONG;
+            self.core.tick_recorder();
             self.internal_calls.tick(&mut self.core);
             self.for_all(Connection::tick);
         }
@@ -313,6 +315,13 @@ impl EventLoop {
         {
             cx.waker().wake_by_ref();
         }
+    }
+
+    /// Ends the calls that are still open when the core ends, so that the access log has their writes.
+    fn abandon_all(&mut self) {
+        self.for_all(|_, _| NextAction::Close);
+        self.internal_calls.abandon(&mut self.core);
+        self.core.close_recorder();
     }
 
     fn is_finished(&self) -> bool {

@@ -1,5 +1,6 @@
 //! State shared by all calls of one front-door thread: requests batched in this turn, and calls waiting for an answer.
 
+mod activity;
 mod commands;
 mod deadlines;
 mod durations;
@@ -26,13 +27,14 @@ use rustc_hash::FxHashMap;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::activity::Recorder;
 use crate::call::{CallInfo, CallKey, Next};
 use crate::grpc::Head;
 use crate::internal_calls::InternalClient;
 use crate::login::Client;
 use crate::message::Frame;
 use crate::metrics::CallCounters;
-use crate::task::{self, TaskMessage};
+use crate::task::{self, LeasedKeysSender, TaskMessage};
 use crate::trace::Traces;
 use crate::{Link, RequestIds, Token};
 pub(crate) use commands::PendingCommand;
@@ -68,6 +70,7 @@ pub(crate) struct CoreState {
     pub(crate) is_draining: bool,
     pub(crate) load: Load,
     pub(crate) users: Users,
+    recorder: Recorder,
     ids: RequestIds,
     last_token: Token,
     is_capable: bool,
@@ -88,6 +91,7 @@ pub(crate) struct CoreState {
     pending_proposals: FxHashMap<u64, PendingProposal>,
     pending_reads: FxHashMap<u64, ReadBatch>,
     pending_commands: FxHashMap<u64, PendingCommand>,
+    pending_leased_keys: FxHashMap<u64, LeasedKeysSender>,
     watch_streams: FxHashMap<u64, CallKey>,
     transfers: Vec<Transfer>,
     /// Calls that end with an error in this turn.
@@ -119,6 +123,7 @@ impl CoreState {
             is_draining: false,
             load: Load::default(),
             users: Users::new(&link.state, now),
+            recorder: Recorder::new(&link.activity, u64::from(ids.core())),
             last_token: Token::start(ids.core()),
             ids,
             is_capable: false,
@@ -134,6 +139,7 @@ impl CoreState {
             pending_proposals: FxHashMap::default(),
             pending_reads: FxHashMap::default(),
             pending_commands: FxHashMap::default(),
+            pending_leased_keys: FxHashMap::default(),
             watch_streams: FxHashMap::default(),
             transfers: Vec::new(),
             failures: Vec::new(),
@@ -271,6 +277,7 @@ impl CoreState {
                 counter.inc_by(std::mem::take(bytes));
             }
         }
+        self.recorder.hand_over();
         if !self.leaderless.is_empty() && self.link.state.has_leader() {
             self.hand_over_leaderless();
         }

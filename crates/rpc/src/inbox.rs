@@ -30,6 +30,8 @@ pub enum CoreMessage {
     },
     /// The state was replaced by a snapshot: reads go to this reader from now on.
     Restored(mvcc::Reader),
+    /// The member's settings have changed: calls get these limits from now on.
+    Limits(Arc<crate::Limits>),
     /// The leader's answer to an [`crate::AskLeader`] of this core, or why the leader gave no answer.
     Leader {
         /// The token in the question.

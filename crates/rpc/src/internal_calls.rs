@@ -10,6 +10,7 @@ use mvcc::watch::Response;
 use rustc_hash::FxHashMap;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::activity::KeptRequest;
 use crate::call::{CANCELED, CallInfo, CallKey, CallState, CallStream, ConnectionKey};
 use crate::call_owner::CallOwner;
 use crate::core_state::{CoreState, CredentialsId, PendingRead};
@@ -53,6 +54,8 @@ struct InternalCall {
     remote: Remote,
     /// Whether this is a client's call, which counts in the metrics and is logged if it is slow.
     is_counted: bool,
+    /// What is recorded when a client's call ends; `None` until the one request has arrived.
+    kept: Option<KeptRequest>,
     /// Bytes of responses that the task has not taken.
     untaken: usize,
     /// Tells the task that there is room for another request.
@@ -124,6 +127,7 @@ impl InternalCalls {
             responses,
             remote,
             is_counted,
+            kept: None,
             untaken: 0,
             room: None,
         };
@@ -143,6 +147,10 @@ impl InternalCalls {
         }
         if call.is_counted {
             core.count_received(call.info.rpc, request.len());
+            match call.state {
+                CallState::Request => call.kept = core.keep_request(&call.info, request),
+                _ => core.record_stream_request(&call.info, &call.remote, request),
+            }
         }
         let result = match &mut call.state {
             CallState::Request => Some(service::dispatch(core, &call.info, request)),
@@ -164,6 +172,10 @@ impl InternalCalls {
 
     fn forget(&mut self, key: CallKey, status: &Status, core: &mut CoreState) {
         let Some(call) = self.calls.remove(&key) else { return };
+        if let Some(request) = call.kept {
+            let was_waiting = matches!(call.state, CallState::Waiting);
+            core.record_end((&call.info, &call.remote), request, status, was_waiting);
+        }
         if call.is_counted {
             core.count_handled(&call.info, status.code);
         }
@@ -175,7 +187,7 @@ impl InternalCalls {
                 core.close_watch_stream(watch.hub_stream)
             }
             CallState::Request | CallState::Waiting | CallState::Work(_) if call.is_counted => {
-                core.log_call(&call.info, call.remote);
+                core.log_call(&call.info, &call.remote);
             }
             _ => {}
         }
@@ -220,6 +232,13 @@ impl InternalCalls {
         }
     }
 
+    /// Drops all calls, because the core ends.
+    pub(crate) fn abandon(&mut self, core: &mut CoreState) {
+        for key in self.calls.keys().copied().collect::<Vec<_>>() {
+            self.forget(key, &CANCELED, core);
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.calls.is_empty()
     }
@@ -234,6 +253,11 @@ impl CallOwner for InternalCalls {
     }
 
     fn answer(&mut self, key: CallKey, core: &mut CoreState) {
+        if let Some(call) = self.calls.get_mut(&key)
+            && let Some(request) = call.kept.take()
+        {
+            core.record_answer(&call.info, &call.remote, request);
+        }
         self.send(key, core);
         self.finish(key, Status::OK, core);
     }
@@ -245,6 +269,9 @@ impl CallOwner for InternalCalls {
         }
         let message = core.frame.take_message();
         call.untaken += message.len();
+        if let Some(request) = &mut call.kept {
+            request.bytes += message.len();
+        }
         let _ = call.responses.send(Ok(message));
     }
 

@@ -42,6 +42,7 @@
 //! are internal calls that tasks make (`internal_calls`). The core takes them in its turns, and they go to the same
 //! handlers.
 
+mod activity;
 mod call;
 mod call_owner;
 mod connection;
@@ -63,11 +64,13 @@ mod pages;
 mod port;
 mod response_writer;
 mod service;
+mod settings;
 mod state;
 mod task;
 mod trace;
 mod transport;
 
+pub use activity::{AccessLog, Activity, Lines, Requester};
 pub use connection::FIELDS_TARGET;
 pub use core::Core;
 pub use grpc::decode_timeout;
@@ -81,5 +84,6 @@ pub use metrics::Metrics;
 pub use metrics::process::Collector as ProcessCollector;
 pub use port::Port;
 pub use service::cluster::may_promote;
+pub use settings::{SettingChange, SettingValue, SettingsAction, SettingsAnswer, SettingsRequest};
 pub use state::State;
 pub use trace::Tracer;

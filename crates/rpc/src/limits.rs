@@ -38,6 +38,10 @@ pub struct Limits {
     pub warning_unary_request_duration: Duration,
     /// `--warning-apply-duration`: a slower read is logged and counted.
     pub warning_apply_duration: Duration,
+    /// `--access-log-reads`: the access log has a line for each read, too.
+    pub access_log_reads: bool,
+    /// `--enable-hot-spots`: count requests for `/debug/busy`.
+    pub enable_hot_spots: bool,
     /// The effective quota in bytes that `Status` and the metric show; 0 means no quota.
     pub quota_bytes: i64,
     /// `--watch-progress-notify-interval`: how often a watcher without events may be notified of progress.
@@ -98,6 +102,8 @@ impl Default for Limits {
             stall_timeout: Duration::from_secs(10),
             warning_unary_request_duration: Duration::from_millis(300),
             warning_apply_duration: Duration::from_millis(100),
+            access_log_reads: false,
+            enable_hot_spots: true,
             quota_bytes: 2 << 30,
             watch_progress_notify_interval: Duration::from_secs(10 * 60),
             election_timeout: Duration::from_secs(1),

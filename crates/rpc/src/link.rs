@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::{Limits, Metrics, State, Tracer};
+use crate::{Activity, Limits, Metrics, SettingsRequest, State, Tracer};
 
 /// The queues and the shared state that a core uses. Each core has its own clone.
 #[derive(Clone, Debug)]
@@ -29,6 +30,10 @@ pub struct Link {
     pub metrics: Arc<Metrics>,
     /// `None` if distributed tracing is off.
     pub tracer: Option<Tracer>,
+    /// Where calls are recorded.
+    pub activity: Arc<Activity>,
+    /// To the owner of the member's settings; `None` if it takes no requests.
+    pub settings: Option<SyncSender<SettingsRequest>>,
 }
 
 /// What the watch thread receives, in one queue.
@@ -40,6 +45,15 @@ pub enum WatchInput {
     Restored(mvcc::Reader),
     /// Requests of one turn of a core, in order. A stream's id is a [`crate::Token`], which names the core.
     Commands(Vec<mvcc::watch::Command>),
+    /// A question for the keys of some watchers; see [`mvcc::watch::Hub::watched_keys`].
+    WatchedKeys {
+        /// The position of the first watcher.
+        from: usize,
+        /// The length after which a key is cut.
+        key_bytes_max: usize,
+        /// Takes the keys, and the position of the next watchers.
+        answer: oneshot::Sender<(Vec<Vec<u8>>, Option<usize>)>,
+    },
 }
 
 /// A question for the leader if that is another member. The answer always comes back as [`crate::CoreMessage::Leader`].

@@ -3,6 +3,7 @@
 mod reader;
 
 use std::io::Write as _;
+use std::time::Duration;
 
 use api::etcdserverpb::ResponseHeader;
 use api::frame::{PREFIX_BYTES, TooLarge, prefix};
@@ -35,6 +36,8 @@ pub(crate) struct Frame {
     is_borrowed: bool,
     /// The result of the range, if this is the response to one.
     pub(crate) found: RangeCounts,
+    /// How long the core has read the store for this response, which the time of the turn does not show.
+    pub(crate) took: Duration,
 }
 
 /// Room for the frame's prefix, for the tag and the length of the header, and for the longest header.
@@ -159,6 +162,11 @@ impl Frame {
         self.bytes = packed;
     }
 
+    /// The single message in the frame, without the long rows that belong inside it.
+    pub(crate) fn message_head(&self) -> &[u8] {
+        self.bytes.get(self.start + PREFIX_BYTES..).unwrap_or_default()
+    }
+
     /// The length of the last message in the frame.
     pub(crate) fn message_len(&self) -> usize {
         self.message_len
@@ -220,6 +228,7 @@ impl Frame {
         self.message_len = 0;
         self.splices.clear();
         self.is_borrowed = false;
+        self.took = Duration::ZERO;
     }
 }
 

@@ -246,6 +246,19 @@ impl Metrics {
         }
     }
 
+    /// Adds the counter of lines that the access log has lost. A member without that log does not have the metric.
+    ///
+    /// # Panics
+    /// If it is called twice.
+    #[must_use]
+    pub fn count_dropped_access_lines(&self) -> IntCounter {
+        let help = "The total number of lines that could not be written to the access log.";
+        let counter = IntCounter::new("etcd_server_access_log_dropped_lines_total", help);
+        let counter = counter.expect("a fixed description");
+        self.show(vec![Box::new(counter.clone())]);
+        counter
+    }
+
     /// Begins to measure how long calls take, which `--metrics=extensive` asks for.
     ///
     /// # Panics

@@ -1,18 +1,22 @@
-//! HTTP pages for version, health and metrics, and the way to the JSON gateway, as far as a port serves them.
+//! HTTP pages for version, health, metrics, hot spots and settings, and the way to the JSON gateway, as far as a port serves them.
 //!
 //! HTTP/1 requests come from hyper, HTTP/2 requests from the connection's own engine (`connection::page_streams`).
 
 mod access;
+mod admin;
 mod body;
+mod busy;
 mod checks;
 mod io;
 mod scrape;
+mod settings;
 mod vars;
 mod websocket;
 
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
 use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
@@ -27,8 +31,8 @@ use tokio::sync::{mpsc, oneshot};
 use crate::core_state::CoreState;
 use crate::gateway::{self, Body, Gateway};
 use crate::task::TaskMessage;
-use crate::transport::Transport;
-use crate::{Limits, Metrics, Port, State};
+use crate::transport::{Remote, Transport};
+use crate::{Activity, Limits, Metrics, Port, SettingsRequest, State, WatchInput};
 pub(crate) use body::RequestBody;
 
 type Page = Response<Body>;
@@ -42,16 +46,6 @@ const FIELDS_MAX: usize = 10_000;
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
-
-/// The common name in the client's verified certificate; `None` if there is no such certificate.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ClientName(Option<Arc<str>>);
-
-impl ClientName {
-    pub(crate) fn of(transport: &Transport) -> Self {
-        Self(transport.common_name().map(Arc::from))
-    }
-}
 
 /// Whether a request came over TLS.
 #[derive(Clone, Copy, Debug)]
@@ -73,6 +67,11 @@ struct Shared {
     core: mpsc::UnboundedSender<TaskMessage>,
     limits: Arc<Limits>,
     gateway: Gateway,
+    activity: Arc<Activity>,
+    watch: SyncSender<WatchInput>,
+    settings: Option<SyncSender<SettingsRequest>>,
+    /// Held while the report of `/debug/busy` is made.
+    busy_turn: tokio::sync::Mutex<()>,
 }
 
 impl Pages {
@@ -86,6 +85,10 @@ impl Pages {
             core: state.local.clone(),
             gateway: Gateway { caller: state.caller.clone(), limits: Arc::clone(&limits) },
             limits,
+            activity: Arc::clone(&link.activity),
+            watch: link.watch.clone(),
+            settings: link.settings.clone(),
+            busy_turn: tokio::sync::Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -99,14 +102,13 @@ impl Pages {
     pub(crate) fn serve(&self, transport: Transport, prefix: Vec<u8>, port: Port) {
         let shared = Arc::clone(&self.shared);
         let header_timeout = shared.limits.header_timeout;
-        let (remote, name) = (transport.remote(), ClientName::of(&transport));
+        let remote = transport.remote();
         let is_secure = IsSecure(transport.is_secure());
         tokio::spawn(async move {
             let service = service_fn(move |request: Request<hyper::body::Incoming>| {
                 let shared = Arc::clone(&shared);
                 let mut request = request.map(RequestBody::Http1);
-                request.extensions_mut().insert(remote);
-                request.extensions_mut().insert(name.clone());
+                request.extensions_mut().insert(remote.clone());
                 request.extensions_mut().insert(is_secure);
                 async move { Ok::<_, Infallible>(shared.answer(request, port).await) }
             });
@@ -179,7 +181,7 @@ impl Shared {
     /// Refuses a gateway request whose client may expect the name in its certificate to be its user name. The gateway
     /// ignores that name.
     fn refuse_name(&self, request: &Request<RequestBody>, path: &str) -> Option<Page> {
-        let name = request.extensions().get::<ClientName>().and_then(|name| name.0.as_deref());
+        let name = request.extensions().get().and_then(Remote::common_name);
         let is_ignored = name.is_some_and(|name| !name.is_empty())
             && self.limits.enable_gateway
             && path.starts_with(gateway::PREFIX)
@@ -210,6 +212,15 @@ impl Shared {
             return redirect(&request, &location);
         }
         let path = stable(unescaped);
+        let remote = request.extensions().get().cloned().unwrap_or_default();
+        // Key names are data, so the port for metrics does not show them.
+        if port != Port::Metrics && matches!(&*path, busy::PATH | settings::PATH) {
+            return match admin::refuse_browser(&request) {
+                Some(refusal) => refusal,
+                None if path == busy::PATH => busy::page(self, request, remote).await,
+                None => settings::page(self, request, remote).await,
+            };
+        }
         if !has_gateway || !path.starts_with(gateway::PREFIX) {
             return self.page(&request, port).await;
         }
@@ -218,7 +229,6 @@ impl Shared {
         }
         let (head, body) = request.into_parts();
         let (method, headers, path) = (head.method, head.headers, path.into_owned());
-        let remote = head.extensions.get().copied().unwrap_or_default();
         self.gateway.serve(gateway::Request { method, path, headers, remote, body }).await
     }
 
@@ -274,6 +284,11 @@ fn page(status: StatusCode, kind: HeaderValue, body: impl Into<Bytes>) -> Page {
     *page.status_mut() = status;
     page.headers_mut().insert(CONTENT_TYPE, kind);
     page
+}
+
+fn json_page(value: &impl serde::Serialize) -> Page {
+    let text = serde_json::to_string(value).expect("the keys of all maps are texts");
+    nosniff(page(StatusCode::OK, JSON, text + "\n"))
 }
 
 /// An error page in the format of Go's `http.Error`.

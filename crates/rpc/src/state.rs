@@ -111,16 +111,17 @@ impl State {
         if !users.is_enabled() {
             return Ok(());
         }
-        let token = token.ok_or(api::Error::UserEmpty)?;
-        let applied = self.applied.load(Ordering::Acquire);
-        let identity = match self.login.read(token.as_bytes(), applied) {
-            TokenOwner::User(name) => auth::Identity::new(name, users.revision()),
-            TokenOwner::Signed { identity, .. } => identity,
-            TokenOwner::NotYetKnown | TokenOwner::Invalid => {
-                return Err(api::Error::InvalidAuthToken);
-            }
-        };
+        let identity = self.identify(token.ok_or(api::Error::UserEmpty)?.as_bytes())?;
         users.check_admin(Some(&identity))
+    }
+
+    /// The user of a token, as far as this member knows.
+    pub(crate) fn identify(&self, token: &[u8]) -> Result<auth::Identity, api::Error> {
+        match self.login.read(token, self.applied.load(Ordering::Acquire)) {
+            TokenOwner::User(name) => Ok(auth::Identity::new(name, self.auth.read().revision())),
+            TokenOwner::Signed { identity, .. } => Ok(identity),
+            TokenOwner::NotYetKnown | TokenOwner::Invalid => Err(api::Error::InvalidAuthToken),
+        }
     }
 
     /// The cluster's members, as of the last applied change.

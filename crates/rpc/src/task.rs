@@ -24,11 +24,16 @@ use crate::transport::Transport;
 /// The most responses of a stream that a task may produce before the connection takes them.
 const AHEAD_MAX: usize = 8;
 
+/// Takes the content of an [`apply::Answer::LeasedKeys`].
+pub(crate) type LeasedKeysSender = oneshot::Sender<Vec<(i64, Bytes)>>;
+
 /// What tasks and worker threads of this core's runtime send to it.
 #[derive(Debug)]
 pub(crate) enum TaskMessage {
     /// An HTTP page needs a linearizable read.
     PageRead(oneshot::Sender<Result<(), Error>>),
+    /// An HTTP page needs the keys with a lease that follow this one.
+    LeasedKeys(Option<(i64, Bytes)>, LeasedKeysSender),
     /// Another thread has computed the response of a unary call.
     WorkerResult(WorkerResult),
     /// Another thread has hashed or compared a password.

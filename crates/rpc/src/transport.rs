@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tls::{Acceptor, Refused};
@@ -12,20 +13,55 @@ use tokio::net::{TcpStream, UnixStream};
 
 use crate::{ConnectionPermit, Socket};
 
-/// The address of a client, for the log.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Remote(Option<SocketAddr>);
+/// Who is at the other end of a connection, for logs and hot spots. The texts are made once for each connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Remote(Arc<RemoteTexts>);
+
+#[derive(Debug)]
+struct RemoteTexts {
+    address: String,
+    host: String,
+    common_name: Option<String>,
+}
+
+impl Remote {
+    /// `address` is `None` for a Unix socket.
+    fn new(address: Option<SocketAddr>, common_name: Option<&str>) -> Self {
+        // On a port for IPv4 and IPv6, an IPv4 client has a mapped IPv6 address.
+        let address = address.map(|it| SocketAddr::new(it.ip().to_canonical(), it.port()));
+        Self(Arc::new(RemoteTexts {
+            // Go writes an unnamed Unix socket like this.
+            address: address.map_or("@".to_owned(), |address| address.to_string()),
+            host: address.map_or("unix".to_owned(), |address| address.ip().to_string()),
+            common_name: common_name.map(str::to_owned),
+        }))
+    }
+
+    /// The address with its port.
+    pub(crate) fn address(&self) -> &str {
+        &self.0.address
+    }
+
+    /// The address without its port.
+    pub(crate) fn host(&self) -> &str {
+        &self.0.host
+    }
+
+    /// See [`Transport::common_name`].
+    pub(crate) fn common_name(&self) -> Option<&str> {
+        self.0.common_name.as_deref()
+    }
+}
+
+impl Default for Remote {
+    fn default() -> Self {
+        Self::new(None, None)
+    }
+}
 
 impl fmt::Display for Remote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            // On a port for IPv4 and IPv6, an IPv4 client has a mapped IPv6 address.
-            Some(address) => {
-                write!(f, "{}", SocketAddr::new(address.ip().to_canonical(), address.port()))
-            }
-            // Go writes an unnamed Unix socket like this.
-            None => f.write_str("@"),
-        }
+        f.write_str(self.address())
     }
 }
 
@@ -94,11 +130,12 @@ impl Transport {
     }
 
     pub(crate) fn remote(&self) -> Remote {
-        match &self.stream {
-            Stream::Tcp(stream) => Remote(stream.peer_addr().ok()),
-            Stream::TcpTls(stream) => Remote(stream.get_ref().peer_addr().ok()),
-            Stream::Unix(_) | Stream::UnixTls(_) => Remote(None),
-        }
+        let address = match &self.stream {
+            Stream::Tcp(stream) => stream.peer_addr().ok(),
+            Stream::TcpTls(stream) => stream.get_ref().peer_addr().ok(),
+            Stream::Unix(_) | Stream::UnixTls(_) => None,
+        };
+        Remote::new(address, self.common_name())
     }
 
     /// The address to which the client has connected; `None` for a Unix socket.

@@ -129,6 +129,9 @@ impl<C: Clock> ApplyThread<C> {
     /// Applies one input. Returns whether it is the last one.
     fn handle(&mut self, input: Input, out: &mut Output) -> bool {
         let is_last = matches!(input, Input::Stop);
+        if let Input::Reconfigure(settings) = &input {
+            self.warning_duration = settings.warning_duration;
+        }
         let begin = self.clock.monotonic();
         let entries = if let Input::Entries(entries) = &input { entries.len() } else { 0 };
         #[cfg(feature = "failpoints")]

@@ -9,7 +9,7 @@ use apply::{AutoCompaction, DefragRatio};
 use cluster::Url;
 use transport::TlsFiles;
 
-use crate::{Discovery, FeatureGates, Tracing};
+use crate::{AccessLogFile, Discovery, FeatureGates, Tracing};
 
 /// The default size at which a backend is full: 2 GiB, as in etcd.
 pub const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
@@ -139,6 +139,12 @@ pub struct Config {
     pub warning_unary_request_duration: Duration,
     /// An entry that takes longer to apply is logged.
     pub warning_apply_duration: Duration,
+    /// The access log, with a line for each write of a client; `None` means off.
+    pub access_log: Option<AccessLogFile>,
+    /// Whether the access log has a line for each read, too.
+    pub access_log_reads: bool,
+    /// Whether requests are counted for `/debug/busy`.
+    pub enable_hot_spots: bool,
     /// The time between two comparisons of all data with the other members; zero means never.
     pub corrupt_check_time: Duration,
     /// The time between two comparisons of the hashes that compactions computed, if the gate `CompactHashCheck` is on.
@@ -223,6 +229,9 @@ impl Default for Config {
             watch_progress_notify_interval: Duration::from_secs(600),
             warning_unary_request_duration: Duration::from_millis(300),
             warning_apply_duration: Duration::from_millis(100),
+            access_log: None,
+            access_log_reads: false,
+            enable_hot_spots: true,
             corrupt_check_time: Duration::ZERO,
             compact_hash_check_time: Duration::from_secs(60),
             downgrade_check_time: Duration::from_secs(5),

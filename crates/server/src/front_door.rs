@@ -5,7 +5,10 @@ use std::sync::mpsc::SyncSender;
 use std::thread::JoinHandle;
 
 use platform::Clock;
-use rpc::{AskLeader, Core, CoreMessage, Inbox, Link, RequestIds, Tracer, WatchInput};
+use rpc::{
+    AccessLog, Activity, AskLeader, Core, CoreMessage, Inbox, Link, RequestIds, SettingsRequest,
+    Tracer, WatchInput,
+};
 
 use crate::error::StartError;
 use crate::fatal::fatal;
@@ -13,13 +16,15 @@ use crate::options;
 use crate::threads::{Shared, start_thread};
 
 /// Starts one thread for each inbox. `watch` is the queue of the watch thread, `leader` the queue for questions to the
-/// leader.
+/// leader, and `settings` that for requests about the settings.
 pub(crate) fn start(
     shared: &Shared<'_>,
     watch: SyncSender<WatchInput>,
     leader: tokio::sync::mpsc::Sender<AskLeader>,
     reader: mvcc::Reader,
     tracer: Option<Tracer>,
+    access_log: Option<Arc<AccessLog>>,
+    settings: Option<SyncSender<SettingsRequest>>,
 ) -> Result<Vec<JoinHandle<()>>, StartError> {
     let link = Link {
         consensus: shared.consensus.clone(),
@@ -31,6 +36,8 @@ pub(crate) fn start(
         limits: Arc::new(options::front_door(shared.config)),
         metrics: Arc::clone(&shared.metrics),
         tracer,
+        activity: Arc::new(Activity::new(access_log)),
+        settings,
     };
     let start = |(number, inbox): (u8, &Arc<Inbox>)| {
         let ids = RequestIds::new(shared.state.member_id, number, shared.clock.unix_time());

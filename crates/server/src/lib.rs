@@ -22,6 +22,7 @@
 //! # Ok::<(), server::StartError>(())
 //! ```
 
+mod access_log;
 mod announce;
 mod apply_thread;
 mod ask_leader;
@@ -64,6 +65,7 @@ mod ports;
 mod publish;
 mod queues;
 mod reclaim_thread;
+mod reconfigure;
 mod resolve;
 mod restore;
 mod security;
@@ -73,6 +75,17 @@ mod trace_export;
 mod version_monitor;
 mod watch_thread;
 
+/// Changing the settings of a running member: directly with a [`Reconfigurer`](settings::Reconfigurer), and at the request
+/// of clients with [`Member::launch_with_settings`].
+pub mod settings {
+    pub use rpc::{
+        Requester, SettingChange, SettingValue, SettingsAction, SettingsAnswer, SettingsRequest,
+    };
+
+    pub use crate::reconfigure::Reconfigurer;
+}
+
+pub use access_log::AccessLogFile;
 pub use apply::{AutoCompaction, DefragRatio};
 pub use cluster::Url;
 pub use config::{Config, DEFAULT_QUOTA_BYTES};

@@ -17,6 +17,7 @@ use tracing::Level;
 
 pub use fields::List;
 pub use journal::Journal;
+pub(crate) use rotate::RotatedFile;
 pub use rotate::Rotation;
 
 use sink::Sink;
@@ -99,6 +100,22 @@ pub fn init_with_journal(options: &LogOptions, journal: Option<Journal>) -> io::
     let mut sinks = options.outputs.iter().map(Sink::open).collect::<io::Result<Vec<_>>>()?;
     sinks.extend(journal.map(Sink::Journal));
     tracing::subscriber::set_global_default(Log::new(options, sinks)).map_err(io::Error::other)
+}
+
+/// The least severe level that is written, if the log is that of [`init`]; otherwise the default.
+#[must_use]
+pub fn level() -> Level {
+    let level = tracing::dispatcher::get_default(|log| log.downcast_ref().map(Log::level));
+    level.unwrap_or(LogOptions::default().level)
+}
+
+/// Changes the least severe level that is written, if the log is that of [`init`].
+pub fn set_level(level: Level) {
+    tracing::dispatcher::get_default(|log| {
+        log.downcast_ref().map(|log: &Log| log.set_level(level))
+    });
+    // Each place that logs remembers whether its lines are wanted.
+    tracing::callsite::rebuild_interest_cache();
 }
 
 #[cfg(test)]

@@ -1,14 +1,15 @@
 //! A member from its start to its stop.
 
 use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::mpsc::{self, SyncSender};
 
 use platform::OsClock;
 use replica::heal::Start;
-use rpc::State;
+use rpc::{SettingsRequest, State};
 use tracing::info;
 use wal::snap::Snapshotter;
 
+use crate::access_log::{AccessLogFile, AccessLogWriter};
 use crate::apply_thread::Outputs;
 use crate::error::StartError;
 use crate::failpoint::SystemDisk;
@@ -17,6 +18,7 @@ use crate::metered_disk::{Metered, MeteredDisk};
 use crate::notices::Notices;
 use crate::ports::{Acceptors, Ports};
 use crate::publish::Publisher;
+use crate::reconfigure::Reconfigurer;
 use crate::restore::{Restored, restore};
 use crate::security::Security;
 use crate::threads::{Shared, Threads};
@@ -29,7 +31,7 @@ use crate::{
 /// A running member of a cluster.
 #[derive(Debug)]
 pub struct Member {
-    config: Config,
+    reconfigurer: Reconfigurer,
     client_addresses: Vec<String>,
     state: Arc<State>,
     acceptors: Acceptors,
@@ -67,13 +69,33 @@ impl Member {
         config: &Config,
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
     ) -> Result<Self, StartError> {
+        Self::launch_with_settings(config, notify, None)
+    }
+
+    /// Like [`Member::launch`], and passes the requests that arrive at `/debug/settings` to a queue. The program answers
+    /// them, since it knows where its settings come from.
+    ///
+    /// # Errors
+    /// As [`Member::start`].
+    pub fn launch_with_settings(
+        config: &Config,
+        notify: impl Fn(MemberNotice) + Send + Sync + 'static,
+        settings: Option<SyncSender<SettingsRequest>>,
+    ) -> Result<Self, StartError> {
         let config = config.clone().with_defaults();
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);
         let security = Security::load(&config)?;
         let notices = Notices::new(notify);
         let assemble = |start: &Start| {
-            Self::assemble(config.clone(), &security, &notices, is_initialized, start)
+            Self::assemble(
+                config.clone(),
+                &security,
+                &notices,
+                settings.clone(),
+                is_initialized,
+                start,
+            )
         };
         match config.self_heal {
             true => heal::launch(&config, &security.peers, assemble),
@@ -86,12 +108,14 @@ impl Member {
         config: Config,
         security: &Security,
         notices: &Notices,
+        settings: Option<SyncSender<SettingsRequest>>,
         is_initialized: bool,
         start: &Start,
     ) -> Result<Self, StartError> {
         let clock = OsClock::new();
         let login = options::login(&config)?;
         let ports = Ports::bind(&config)?;
+        let access_log = config.access_log.as_ref().map(AccessLogFile::open).transpose()?;
         announce::configuration(&config, is_initialized);
 
         // Two threads measure their writes, so the log and the database each have a disk of their own.
@@ -106,6 +130,9 @@ impl Member {
         let reclaimer = reclaim_thread::start(clock)?;
         let (shared, events, inputs) =
             Shared::new(&config, clock, state, notices.clone(), reclaimer);
+        let access_log =
+            access_log.map(|file| AccessLogWriter::start(file, &shared.metrics)).transpose()?;
+        let access_lines = access_log.as_ref().map(|writer| Arc::clone(&writer.queue));
         announce::starting(&config, &loaded.cluster, loaded.member_id);
         let Restored { applier, hub, replica, committer, mut writer, wal_dir, forced, peers } =
             restore(&shared, &security.peers, loaded)?;
@@ -148,11 +175,28 @@ impl Member {
         let apply = apply_thread::start(&shared, inputs, applier, publisher, outputs)?;
         let consensus =
             consensus_thread::start(&shared, events, replica, to_disk, &peers, monitor_queue())?;
-        let front_door = front_door::start(&shared, to_watch, leader, reader, tracer)?;
+        let front_door = front_door::start(
+            &shared,
+            to_watch,
+            leader,
+            reader,
+            tracer,
+            access_lines.clone(),
+            settings,
+        )?;
         let client_addresses = ports.client_addresses();
         let acceptors = ports.start(&shared, security, &peers.transport, ready, became_ready)?;
 
-        let Shared { state, consensus: to_consensus, apply: to_apply, inboxes, .. } = shared;
+        let Shared { state, consensus: to_consensus, apply: to_apply, inboxes, metrics, .. } =
+            shared;
+        let reconfigurer = Reconfigurer {
+            config,
+            security: security.clone(),
+            apply: to_apply.clone(),
+            inboxes: Arc::clone(&inboxes),
+            metrics,
+            access_log: access_lines,
+        };
         let transport = peers.transport;
         let threads = Threads {
             inboxes,
@@ -167,8 +211,9 @@ impl Member {
             transport,
             monitor,
             exporter,
+            access_log,
         };
-        Ok(Self { config, client_addresses, state, acceptors, threads })
+        Ok(Self { reconfigurer, client_addresses, state, acceptors, threads })
     }
 
     /// The addresses for clients: `host:port`, or the path of a Unix socket. First come those of `listen_client_urls`,
@@ -184,13 +229,19 @@ impl Member {
         &self.state
     }
 
+    /// A handle that changes settings of this member. It begins with those of the start, so make all changes with one.
+    #[must_use]
+    pub fn reconfigurer(&self) -> Reconfigurer {
+        self.reconfigurer.clone()
+    }
+
     /// Stops the member: accepts no more connections, answers open calls, hands leadership over, and writes everything
     /// that is in memory to disk.
     pub fn stop(self) {
-        announce::stop(&self.config, "closing etcd server");
+        announce::stop(&self.reconfigurer.config, "closing etcd server");
         self.acceptors.stop();
         self.threads.stop();
-        announce::stop(&self.config, "closed etcd server");
+        announce::stop(&self.reconfigurer.config, "closed etcd server");
         info!("stopped");
     }
 }

@@ -90,6 +90,18 @@ pub(crate) fn apply(
     }
 }
 
+/// The settings of the state machine that can change while it runs.
+pub(crate) fn apply_settings(config: &Config) -> apply::Settings {
+    apply::Settings {
+        quota: config.quota(),
+        compaction_batch_limit: config.compaction_batch_limit,
+        compaction_sleep_interval: config.compaction_sleep_interval,
+        auto_compaction: config.auto_compaction,
+        auto_defrag_ratio: config.auto_defrag_ratio,
+        warning_duration: config.warning_apply_duration,
+    }
+}
+
 /// The limits of each front-door thread. A limit that is meant for the whole member is divided among the threads.
 pub(crate) fn front_door(config: &Config) -> Limits {
     let (cores, all) = (front_door_threads(config), Limits::default());
@@ -105,6 +117,8 @@ pub(crate) fn front_door(config: &Config) -> Limits {
         keepalive_timeout: config.keepalive_timeout,
         warning_unary_request_duration: config.warning_unary_request_duration,
         warning_apply_duration: config.warning_apply_duration,
+        access_log_reads: config.access_log_reads,
+        enable_hot_spots: config.enable_hot_spots,
         quota_bytes: config.quota().map_or(0, |bytes| bytes as i64),
         watch_progress_notify_interval: config.watch_progress_notify_interval,
         election_timeout: Duration::from_millis(config.election_ms),

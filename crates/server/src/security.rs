@@ -12,7 +12,7 @@ use crate::{Config, Discovery, Url, local_address};
 const PROTOCOLS: &[&str] = &["h2", "http/1.1"];
 
 /// The TLS settings of each kind of port.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Security {
     /// `None` without a certificate.
     pub(crate) clients: Option<Acceptor>,
@@ -43,6 +43,17 @@ impl Security {
         let clients = clients.transpose().map_err(failed)?;
         let metrics = clients.clone().map(Acceptor::checking_origin);
         Ok(Self { clients, metrics, peers })
+    }
+
+    /// Makes all ports use the files of this configuration from the next handshake on, if all files can be used.
+    pub(crate) fn replace(&self, config: &Config) -> Result<(), StartError> {
+        let new = Self::load(config)?;
+        if let (Some(clients), Some(new)) = (&self.clients, &new.clients) {
+            // The acceptor for metrics is a clone of this one.
+            clients.replace(new);
+        }
+        self.peers.replace(&new.peers);
+        Ok(())
     }
 }
 

@@ -10,6 +10,7 @@ use rpc::{CoreMessage, Inbox, Metrics, State};
 use tokio::runtime::{self, Runtime};
 use transport::Transport;
 
+use crate::access_log::AccessLogWriter;
 use crate::error::StartError;
 use crate::heal::monitor::MonitorHandle;
 use crate::notices::Notices;
@@ -77,6 +78,7 @@ pub(crate) struct Threads {
     pub(crate) transport: Arc<Transport>,
     pub(crate) monitor: Option<MonitorHandle>,
     pub(crate) exporter: Option<Exporter>,
+    pub(crate) access_log: Option<AccessLogWriter>,
 }
 
 impl Threads {
@@ -98,6 +100,9 @@ impl Threads {
         drop(self.transport);
         if let Some(exporter) = self.exporter {
             exporter.stop();
+        }
+        if let Some(access_log) = self.access_log {
+            access_log.stop();
         }
     }
 }

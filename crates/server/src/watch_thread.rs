@@ -89,6 +89,10 @@ impl<C: Clock> WatchThread<C> {
                 }
             }
             WatchInput::Restored(reader) => self.hub.handle_restore(reader),
+            WatchInput::WatchedKeys { from, key_bytes_max, answer } => {
+                // The page may have stopped waiting.
+                let _ = answer.send(self.hub.watched_keys(from, key_bytes_max));
+            }
             WatchInput::Commands(commands) => {
                 for command in commands {
                     #[cfg(feature = "failpoints")]

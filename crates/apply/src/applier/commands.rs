@@ -11,6 +11,20 @@ use super::own_proposals::encode;
 use crate::message::{Answer, Command, LeaseTtl, Output};
 
 impl Applier {
+    /// The next keys with a lease: so few that entries hardly wait for them.
+    fn leased_keys(&self, after: Option<(i64, Bytes)>) -> Vec<(i64, Bytes)> {
+        const KEYS_MAX: usize = 1000;
+        const BYTES_MAX: usize = 256 << 10;
+        let mut bytes = 0;
+        let keys = self.lessor.attachments(after.as_ref().map(|(id, key)| (*id, &key[..])));
+        let keys = keys.take(KEYS_MAX).take_while(|(_, key)| {
+            let has_room = bytes < BYTES_MAX;
+            bytes += key.len();
+            has_room
+        });
+        keys.map(|(id, key)| (id, Bytes::copy_from_slice(key))).collect()
+    }
+
     pub(super) fn handle_command(
         &mut self,
         token: u64,
@@ -23,6 +37,7 @@ impl Applier {
             Command::LeaseRenew(_) | Command::LeaseTimeToLive(..) if self.leads.is_none() => {
                 Answer::NotPrimary
             }
+            Command::LeasedKeys(after) => Answer::LeasedKeys(self.leased_keys(after)),
             Command::LeaseRenew(id) => {
                 self.renew(token, id, now, out);
                 return;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cobra::go;
 use server::{AutoCompaction, Config, Url};
 
-use super::{Note, Settings, default_host, discovery, security, traces};
+use super::{Note, Settings, default_host, discovery, logging, security, traces};
 use crate::table;
 
 /// Minimum timeout for reads and writes between members. As in etcd, lower values are raised to it.
@@ -106,6 +106,9 @@ pub(super) fn read(settings: &Settings, notes: &mut Vec<Note>) -> Result<Config,
         downgrade_check_time: settings.duration("downgrade-check-time"),
         warning_unary_request_duration: settings.duration("warning-unary-request-duration"),
         warning_apply_duration: settings.duration("warning-apply-duration"),
+        access_log: logging::access_log(settings)?,
+        access_log_reads: settings.is_on("access-log-reads"),
+        enable_hot_spots: settings.is_on("enable-hot-spots"),
         extensive_metrics: settings.text("metrics") == "extensive",
         tracing: traces::read(settings)?,
         unsafe_no_fsync: settings.is_on("unsafe-no-fsync"),

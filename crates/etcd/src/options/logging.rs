@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use serde_json::Value;
+use server::AccessLogFile;
 use server::log::{Format, LogOptions, Output, Rotation};
 
 use super::Settings;
@@ -43,6 +44,14 @@ pub(super) fn read(settings: &Settings) -> Result<LogOptions, String> {
         }
     }
     Ok(LogOptions { level, format, outputs: unique, http2_debug: false })
+}
+
+pub(super) fn access_log(settings: &Settings) -> Result<Option<AccessLogFile>, String> {
+    const ROTATION: &str = "access-log-rotation-config-json";
+    let Some(path) = settings.non_empty("access-log") else { return Ok(None) };
+    let rotation =
+        rotation(settings.text(ROTATION)).map_err(|why| format!("--{ROTATION}: {why}"))?;
+    Ok(Some(AccessLogFile { path: path.into(), rotation }))
 }
 
 pub(super) fn uses_journal(settings: &Settings) -> bool {

@@ -44,7 +44,7 @@ impl fmt::Display for Setting {
 }
 
 /// All given settings, in order. Of several values for a flag, the last one is used.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Settings(pub(crate) Vec<Setting>);
 
 impl Settings {

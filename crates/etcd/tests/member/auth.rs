@@ -63,7 +63,7 @@ fn try_login(server: &Server, name: &str, password: &str) -> Result<String, Fail
     Ok(answer.token)
 }
 
-fn login(server: &Server, name: &str) -> String {
+pub(crate) fn login(server: &Server, name: &str) -> String {
     try_login(server, name, PASSWORD).expect("a token")
 }
 

@@ -2,6 +2,7 @@
 
 #![expect(clippy::print_stderr, reason = "tells of what is skipped")]
 
+mod activity;
 mod auth;
 mod client;
 mod cluster;
@@ -12,6 +13,7 @@ mod disk;
 mod downgrade;
 mod embedded;
 mod healing;
+mod live_settings;
 mod memory_lock;
 mod metrics;
 mod migration;

@@ -83,6 +83,19 @@ impl Hub {
         }
     }
 
+    /// The first keys of some watchers, from the position `from` on, and the position of the next ones if there are more.
+    /// The first position is 0. Keys are cut after `key_bytes_max` bytes.
+    #[must_use]
+    pub fn watched_keys(&self, from: usize, key_bytes_max: usize) -> (Vec<Vec<u8>>, Option<usize>) {
+        const STEP_WATCHERS: usize = 1000;
+        let end = from.saturating_add(STEP_WATCHERS);
+        let keys = (from..end).filter_map(|key| self.watchers.get(key)).map(|watcher| {
+            let (Keys::Single(key) | Keys::Range(key, _)) = &watcher.keys;
+            key[..key.len().min(key_bytes_max)].to_vec()
+        });
+        (keys.collect(), (end < self.watchers.capacity()).then_some(end))
+    }
+
     /// Handles a command. A stream begins with its first [`Command::Create`]; other commands for an unknown stream are
     /// ignored.
     pub fn command(&mut self, command: Command, out: &mut Vec<Response>) {

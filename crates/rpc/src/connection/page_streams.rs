@@ -21,7 +21,7 @@ use tokio::sync::{Semaphore, mpsc};
 use crate::Port;
 use crate::call::ConnectionKey;
 use crate::gateway::{AbortOnDrop, Body, Source};
-use crate::pages::{ClientName, Pages, RequestBody};
+use crate::pages::{Pages, RequestBody};
 use crate::task::TaskMessage;
 use crate::transport::Remote;
 
@@ -54,7 +54,6 @@ pub(super) struct PageStreams {
     port: Port,
     key: ConnectionKey,
     remote: Remote,
-    name: ClientName,
     open: FxHashMap<StreamId, PageStream>,
 }
 
@@ -102,14 +101,8 @@ impl Source for Pieces {
 }
 
 impl PageStreams {
-    pub(super) fn new(
-        pages: Pages,
-        port: Port,
-        key: ConnectionKey,
-        remote: Remote,
-        name: ClientName,
-    ) -> Self {
-        Self { pages, port, key, remote, name, open: FxHashMap::default() }
+    pub(super) fn new(pages: Pages, port: Port, key: ConnectionKey, remote: Remote) -> Self {
+        Self { pages, port, key, remote, open: FxHashMap::default() }
     }
 
     /// Whether a request is for a page or the gateway. etcd decides it in the same way.
@@ -132,8 +125,7 @@ impl PageStreams {
         to_core: &mpsc::UnboundedSender<TaskMessage>,
     ) -> bool {
         let Some(mut request) = request(head) else { return false };
-        request.extensions_mut().insert(self.remote);
-        request.extensions_mut().insert(self.name.clone());
+        request.extensions_mut().insert(self.remote.clone());
         let sender = PartSender { to_core: to_core.clone(), key: self.key, stream };
         let (body, pieces) = mpsc::unbounded_channel();
         let pieces = Pieces { pieces, sender: sender.clone() };

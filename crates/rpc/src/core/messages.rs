@@ -28,6 +28,10 @@ impl EventLoop {
                     self.continue_call(call, CallEvent::Watch(responses));
                 }
             }
+            CoreMessage::Limits(limits) => self.core.link.limits = limits,
+            CoreMessage::Answer { token, answer: apply::Answer::LeasedKeys(keys) } => {
+                self.core.on_leased_keys(token, keys);
+            }
             CoreMessage::Answer { token, answer } => self.on_answer(token, answer),
             CoreMessage::Restored(reader) => {
                 self.pages.handle_restore(reader.clone());
@@ -129,6 +133,7 @@ impl EventLoop {
                 service::lease::on_leases(core, revision, ids)
             }
             apply::Answer::Checked(result) => service::lease::on_checked(core, &call, id, result),
+            apply::Answer::LeasedKeys(_) => unreachable!("only pages ask for leased keys"),
             apply::Answer::NotPrimary => service::lease::on_not_primary(core, &call, id),
         };
         self.complete(call.key, result);
@@ -154,6 +159,7 @@ impl EventLoop {
     pub(super) fn on_task_message(&mut self, message: TaskMessage) {
         match message {
             TaskMessage::PageRead(page) => self.core.read_for_page(page),
+            TaskMessage::LeasedKeys(after, page) => self.core.ask_leased_keys(after, page),
             TaskMessage::WorkerResult(result) => self.on_worker_result(result),
             TaskMessage::Password(password) => {
                 let call = password.call.key;
@@ -202,6 +208,7 @@ impl EventLoop {
 
     /// Continues a call with a handler's decision, or with the answer that it has waited for.
     pub(super) fn complete(&mut self, call: CallKey, result: Result<Next, Status>) {
+        self.core.record_late(call, &result);
         self.continue_call(call, CallEvent::Result(result));
     }
 

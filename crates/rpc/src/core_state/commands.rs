@@ -3,9 +3,11 @@
 use std::sync::mpsc::TrySendError;
 
 use api::{Error, Status};
+use bytes::Bytes;
 
 use super::CoreState;
 use crate::call::{CallInfo, Next};
+use crate::task::LeasedKeysSender;
 
 /// Commands that may wait for room in the apply thread's queue before further ones are refused.
 const COMMAND_BACKLOG_MAX: usize = 10_000;
@@ -47,6 +49,21 @@ impl CoreState {
         self.pending_commands.insert(token, PendingCommand { call: *call, lease, checked_at });
         self.commands.push_back((token, command));
         Ok(Next::Wait)
+    }
+
+    /// Asks the apply thread for keys with a lease, on behalf of a page.
+    pub(crate) fn ask_leased_keys(&mut self, after: Option<(i64, Bytes)>, page: LeasedKeysSender) {
+        let token = self.next_token();
+        self.pending_leased_keys.retain(|_, page| !page.is_closed());
+        self.pending_leased_keys.insert(token, page);
+        self.commands.push_back((token, apply::Command::LeasedKeys(after)));
+    }
+
+    /// Passes the answer on to the page, if that still waits.
+    pub(crate) fn on_leased_keys(&mut self, token: u64, keys: Vec<(i64, Bytes)>) {
+        if let Some(page) = self.pending_leased_keys.remove(&token) {
+            let _ = page.send(keys);
+        }
     }
 
     /// Removes and returns the call that waits for this answer.

@@ -228,7 +228,7 @@ impl CoreState {
 
     /// Logs "request stats" for a unary call that has ended: all calls at the debug level if that is enabled, else
     /// slow ones as warnings.
-    pub(crate) fn log_call(&mut self, call: &CallInfo, remote: Remote) {
+    pub(crate) fn log_call(&mut self, call: &CallInfo, remote: &Remote) {
         if !call.is_unary() {
             return;
         }

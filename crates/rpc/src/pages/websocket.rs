@@ -61,7 +61,7 @@ pub(super) fn accept(gateway: &Gateway, path: String, mut request: Request<Reque
         method: Method::POST,
         path,
         headers: inner_headers(headers),
-        remote: request.extensions().get().copied().unwrap_or_default(),
+        remote: request.extensions().get().cloned().unwrap_or_default(),
         body: Messages(body),
     };
     let gateway = gateway.clone();

@@ -61,6 +61,7 @@ fn serve(
         Err(error) => Err(error.into()),
     };
     let took = begun.elapsed();
+    core.frame.took = took;
     let found = core.frame.found;
     core.record_range(call, request, took, result.as_ref().map(|_| found));
     core.durations.record_range(result.is_ok(), took);

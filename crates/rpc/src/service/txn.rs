@@ -60,6 +60,7 @@ pub(crate) fn serve_read_only(
         Ok(outcome)
     });
     let took = begun.elapsed();
+    core.frame.took = took;
     core.record_txn(call, request, took, result.as_deref());
     core.durations.record_request(
         RequestType::ReadonlyTxn,

@@ -111,6 +111,8 @@ impl Member {
             limits: Arc::new(limits),
             metrics: Arc::clone(&metrics),
             tracer: None,
+            activity: Arc::new(rpc::Activity::new(None)),
+            settings: None,
         };
         spawn(&machine, &inbox, move |machine, inbox| machine.consensus(&events, &inbox));
         spawn(&machine, &inbox, move |machine, inbox| machine.commands(&commands, &inbox));
@@ -379,6 +381,7 @@ impl Machine {
                     panic!("the front door sends no events")
                 }
                 Err(RecvTimeoutError::Timeout) => self.lock().tick(inbox),
+                Ok(WatchInput::WatchedKeys { .. }) => unreachable!("no test asks for /debug/busy"),
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         }

@@ -5,11 +5,22 @@ use cluster::Url;
 use crate::Config;
 
 impl Config {
+    pub(crate) fn check_access_log(&self) -> Result<(), String> {
+        match self.access_log_reads && self.access_log.is_none() {
+            true => {
+                Err("--access-log-reads needs a member that is started with --access-log"
+                    .to_owned())
+            }
+            false => Ok(()),
+        }
+    }
+
     /// Makes those of etcd's checks that need nothing but the configuration.
     ///
     /// # Errors
     /// etcd's text, for the log line `failed to verify flags`.
     pub fn validate(&self) -> Result<(), String> {
+        self.check_access_log()?;
         for url in self
             .listen_peer_urls
             .iter()

@@ -37,7 +37,7 @@ pub struct Rotation {
 
 /// The file to which lines are written.
 #[derive(Debug)]
-pub(super) struct RotatedFile {
+pub(crate) struct RotatedFile {
     path: PathBuf,
     file: File,
     len: u64,
@@ -49,7 +49,7 @@ pub(super) struct RotatedFile {
 
 impl RotatedFile {
     /// Opens the file. Creates it and its directory if they are missing.
-    pub(super) fn open(path: &Path, rotation: &Rotation) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path, rotation: &Rotation) -> io::Result<Self> {
         let megabytes = if rotation.max_megabytes == 0 { 100 } else { rotation.max_megabytes };
         Self::with_max(path, rotation, megabytes.saturating_mul(1 << 20))
     }
@@ -60,6 +60,8 @@ impl RotatedFile {
         }
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
         let len = file.metadata()?.len();
+        // A device or a pipe must keep its name, and so must a link such as `/dev/stdout`.
+        let max = if fs::symlink_metadata(path)?.is_file() { max } else { u64::MAX };
         let zone = if rotation.is_local_time { TimeZone::system() } else { TimeZone::UTC };
         // One waiting signal is enough, because the thread looks at all files.
         let (full, wakes) = mpsc::sync_channel(1);
@@ -75,14 +77,28 @@ impl RotatedFile {
         Ok(Self { path: path.to_owned(), file, len, max, zone, full })
     }
 
-    /// Writes a line. If this file has no room for it, a new file is begun.
-    pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
-        if self.len > 0 && self.len + line.len() as u64 > self.max {
+    /// Writes whole lines, or nothing. If this file has no room for them, a new file is begun.
+    pub(crate) fn write(&mut self, lines: &[u8]) -> io::Result<()> {
+        if self.len > 0 && self.len + lines.len() as u64 > self.max {
             // A file that can't be renamed keeps growing, which is better than losing lines.
             let _ = self.rotate();
         }
-        self.len += line.len() as u64;
-        self.file.write_all(line)
+        let mut rest = lines;
+        while !rest.is_empty() {
+            match self.file.write(rest) {
+                Ok(written @ 1..) => rest = &rest[written..],
+                Err(err) if err.kind() == io::ErrorKind::Interrupted => {}
+                failed => {
+                    // A full disk may have taken half a line, which would spoil the next one.
+                    let written = (lines.len() - rest.len()) as u64;
+                    let len = self.file.metadata()?.len();
+                    let _ = self.file.set_len(len.saturating_sub(written));
+                    return failed.and(Err(io::ErrorKind::WriteZero.into()));
+                }
+            }
+        }
+        self.len += lines.len() as u64;
+        Ok(())
     }
 
     fn rotate(&mut self) -> io::Result<()> {

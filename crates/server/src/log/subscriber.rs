@@ -18,7 +18,7 @@ use super::{Format, LogOptions};
 
 /// Writes the events of `tracing` to all sinks.
 pub(super) struct Log {
-    level: Level,
+    level: Mutex<Level>,
     format: Format,
     http2_debug: bool,
     zone: TimeZone,
@@ -29,12 +29,20 @@ pub(super) struct Log {
 impl Log {
     pub(super) fn new(options: &LogOptions, sinks: Vec<Sink>) -> Self {
         Self {
-            level: options.level,
+            level: Mutex::new(options.level),
             format: options.format,
             http2_debug: options.http2_debug,
             zone: TimeZone::system(),
             sinks: Mutex::new(sinks),
         }
+    }
+
+    pub(super) fn level(&self) -> Level {
+        *self.level.lock()
+    }
+
+    pub(super) fn set_level(&self, level: Level) {
+        *self.level.lock() = level;
     }
 }
 
@@ -43,7 +51,7 @@ impl Subscriber for Log {
         let is_wanted = if metadata.target() == FIELDS_TARGET {
             self.http2_debug
         } else {
-            *metadata.level() <= self.level
+            *metadata.level() <= self.level()
         };
         !metadata.is_span() && is_wanted
     }

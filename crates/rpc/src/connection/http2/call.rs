@@ -2,6 +2,7 @@
 
 use tokio::time::Instant;
 
+use crate::activity::KeptRequest;
 use crate::call::{CallInfo, CallKey, CallState};
 use crate::core_state::{CoreState, CredentialsId, PendingRead};
 use crate::grpc::Head;
@@ -14,6 +15,8 @@ pub(super) struct Call {
     pub(super) info: CallInfo,
     pub(super) input: MessageReader,
     pub(super) state: CallState,
+    /// What is recorded when the call ends; `None` until the one request has arrived.
+    pub(super) kept: Option<KeptRequest>,
     pub(super) response: ResponseWriter,
     /// Whether the response's head is sent.
     pub(super) head_sent: bool,
@@ -52,6 +55,7 @@ impl Call {
             info: CallInfo::new(key, head, credentials, now),
             input: MessageReader::new(head.allows_gzip),
             state,
+            kept: None,
             response: ResponseWriter::new(head),
             head_sent: false,
             unreleased_window_bytes: 0,

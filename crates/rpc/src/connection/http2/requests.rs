@@ -86,6 +86,10 @@ impl Http2 {
                 }
             };
             core.count_received(call.info.rpc, message.len());
+            match call.state {
+                CallState::Request => call.kept = core.keep_request(&call.info, message),
+                _ => core.record_stream_request(&call.info, &self.remote, message),
+            }
             match &mut call.state {
                 CallState::Request if is_full => {
                     let request = QueuedRequest::Request(message.to_vec());

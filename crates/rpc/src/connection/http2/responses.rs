@@ -27,12 +27,15 @@ impl CallOwner for Http2 {
 
     fn answer(&mut self, stream: StreamId, core: &mut CoreState) {
         let Some(call) = self.calls.remove(&stream) else { return };
+        if let Some(request) = call.kept {
+            core.record_answer(&call.info, &self.remote, request);
+        }
         core.load.calls -= 1;
         core.users.release(call.info.credentials);
         core.count_sent(call.info.rpc);
         core.count_handled(&call.info, Code::Ok);
         core.traces.end_call(call.info.key, &Status::OK);
-        core.log_call(&call.info, self.remote);
+        core.log_call(&call.info, &self.remote);
         self.keepalive.on_send();
         if core.frame.message_len() > RESPONSES_MAX
             && self.oversized_response.is_none_or(|earlier| self.engine.unsent(earlier) == 0)
@@ -51,8 +54,11 @@ impl CallOwner for Http2 {
     }
 
     fn send(&mut self, stream: StreamId, core: &mut CoreState) {
-        let Some(call) = self.calls.get(&stream) else { return };
+        let Some(call) = self.calls.get_mut(&stream) else { return };
         core.count_sent(call.info.rpc);
+        if let Some(request) = &mut call.kept {
+            request.bytes += core.frame.message_len();
+        }
         self.send_frame(stream, core);
     }
 
@@ -150,6 +156,10 @@ impl Http2 {
     ) -> Option<Call> {
         let mut call = self.calls.remove(&stream)?;
         self.incomplete_bytes -= call.uncount(core);
+        if let Some(request) = call.kept.take() {
+            let was_waiting = matches!(call.state, CallState::Waiting);
+            core.record_end((&call.info, &self.remote), request, status, was_waiting);
+        }
         core.load.calls -= 1;
         core.users.release(call.info.credentials);
         core.count_handled(&call.info, status.code);
@@ -161,7 +171,7 @@ impl Http2 {
             CallState::Waiting | CallState::Work(_) => {
                 self.queued_jobs.remove(&stream);
                 core.withdraw(call.info.key);
-                core.log_call(&call.info, self.remote);
+                core.log_call(&call.info, &self.remote);
             }
             // A call whose request never arrived is not logged: a client that opens many of them must not fill the log.
             CallState::Request | CallState::Task(_) | CallState::Stream(_) => {}

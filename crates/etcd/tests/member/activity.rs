@@ -1,0 +1,284 @@
+//! Tests the access log and `/debug/busy`.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use api::etcdserverpb as pb;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::auth::{PASSWORD, add_users, enable, login};
+use crate::cluster::{Cluster, eventually};
+use crate::support::{Launch, Scratch, Server, http};
+use crate::tls_support::{Authority, with};
+
+const HOSTILE_KEY: &[u8] = b"/a/b/\n\x1b[2J\"\xff";
+const HOSTILE_TEXT: &str = r#"/a/b/\n\x1b[2J\"\xff"#;
+
+/// Sends a request such as `POST /path` with more header lines and a body. Returns the answer's status and body.
+pub(crate) fn request(server: &Server, line: &str, headers: &str, body: &str) -> (u16, String) {
+    let mut stream = TcpStream::connect(&server.address).expect("connect");
+    let head =
+        format!("Host: etcd\r\nConnection: close\r\n{headers}Content-Length: {}", body.len());
+    write!(stream, "{line} HTTP/1.1\r\n{head}\r\n\r\n{body}").expect("send");
+    let mut text = String::new();
+    stream.read_to_string(&mut text).expect("receive");
+    let (head, body) = text.split_once("\r\n\r\n").expect("a head");
+    (head["HTTP/1.1 ".len()..][..3].parse().expect("a status"), body.to_owned())
+}
+
+pub(crate) fn logging(launch: Launch, scratch: &Scratch) -> Launch {
+    launch.flags(&[
+        "--bcrypt-cost=4",
+        &format!("--access-log={}", scratch.join("access.log").display()),
+    ])
+}
+
+/// The lines of the access log, without the fields that differ from run to run.
+pub(crate) fn access_lines(scratch: &Scratch) -> Vec<Value> {
+    let text = fs::read_to_string(scratch.join("access.log")).expect("the access log");
+    assert!(!text.contains("secret") && !text.contains(PASSWORD), "{text}");
+    let stable = |line: &str| {
+        let mut line: serde_json::Map<_, _> = serde_json::from_str(line).expect("a line of JSON");
+        assert!(
+            line.remove("time")
+                .is_some_and(|time| time.as_str().is_some_and(|it| it.ends_with('Z')))
+        );
+        assert_eq!(line.remove("microseconds").is_some(), line.contains_key("result"));
+        if let Some(client) = line.get_mut("client") {
+            *client = client.as_str().and_then(|it| it.rsplit_once(':')).expect("a port").0.into();
+        }
+        Value::Object(line)
+    };
+    text.lines().map(stable).collect()
+}
+
+/// A line of a client on this machine that has succeeded, unless `fields` say otherwise.
+fn line(method: &str, fields: Value) -> Value {
+    let mut line = json!({"method": method, "client": "127.0.0.1", "result": "OK"});
+    let Value::Object(fields) = fields else { panic!("an object") };
+    fields.into_iter().for_each(|(name, value)| line[name] = value);
+    line
+}
+
+#[test]
+fn each_write_and_each_change_has_a_line_without_values_or_passwords() {
+    let scratch = Scratch::new("access-log");
+    let server = logging(Launch::new(&scratch.data()), &scratch).start();
+    let client = server.client();
+    client.put(HOSTILE_KEY, b"secret").expect("written");
+    client.get(HOSTILE_KEY).expect("read");
+    client.delete(HOSTILE_KEY).expect("deleted");
+    let read_only = r#"{"success":[{"request_range":{"key":"YQ=="}}]}"#;
+    let put = r#"{"success":[{"request_put":{"key":"YQ==","value":"c2VjcmV0"}}]}"#;
+    for (path, body) in [
+        ("kv/txn", read_only),
+        ("kv/txn", put),
+        ("lease/grant", r#"{"TTL":60,"ID":255}"#),
+        ("maintenance/alarm", "{}"),
+        ("cluster/member/add", r#"{"peerURLs":["http://127.0.0.1:1"],"isLearner":true}"#),
+    ] {
+        assert_eq!(request(&server, &format!("POST /v3/{path}"), "", body).0, 200, "{path}");
+    }
+    add_users(&client);
+    enable(&client);
+    let alice = server.client().with(&login(&server, "alice"));
+    alice.put(b"a", b"secret").expect("written");
+    alice.put(b"z", b"secret").expect_err("denied");
+    let root = server.client().with(&login(&server, "root"));
+    let _: pb::AuthDisableResponse =
+        root.call("Auth/AuthDisable", &pb::AuthDisableRequest {}).expect("disabled");
+    drop((client, alice, root));
+    server.terminate();
+
+    let lines = access_lines(&scratch);
+    let operations = json!([{"method": "KV/Put", "key": "a"}]);
+    let added = json!({"peer_urls": ["http://127.0.0.1:1"], "member": lines[4]["member"].as_str().expect("an id")});
+    let denied = "etcdserver: permission denied";
+    let first = [
+        line("KV/Put", json!({"key": HOSTILE_TEXT, "revision": 2})),
+        line("KV/DeleteRange", json!({"key": HOSTILE_TEXT, "deleted": 1, "revision": 3})),
+        line("KV/Txn", json!({"succeeded": true, "operations": operations, "revision": 4})),
+        line("Lease/LeaseGrant", json!({"ttl": 60, "lease": "ff", "revision": 4})),
+        line("Cluster/MemberAdd", added),
+        line("Auth/UserAdd", json!({"target_user": "root", "revision": 4})),
+    ];
+    let granted = json!({"role": "alice", "permission": "READWRITE", "key": "a", "range_end": "b", "revision": 4});
+    let last = [
+        line("Auth/RoleGrantPermission", granted),
+        line("Auth/AuthEnable", json!({"revision": 4})),
+        line("KV/Put", json!({"user": "alice", "key": "a", "revision": 5})),
+        line(
+            "KV/Put",
+            json!({"user": "alice", "key": "z", "result": "PermissionDenied", "error": denied}),
+        ),
+        line("Auth/AuthDisable", json!({"user": "root", "revision": 5})),
+    ];
+    assert_eq!(lines[..6], first);
+    assert_eq!(lines[11..], last);
+}
+
+#[test]
+fn reads_are_logged_on_request_with_the_name_in_the_certificate() {
+    let scratch = Scratch::new("access-log-reads");
+    let authority = Authority::new(&scratch);
+    authority.sign("server", 1);
+    authority.sign("ann", 2);
+    let launch = logging(with(Launch::new(&scratch.data()), &authority.flags("")), &scratch);
+    let server =
+        launch.flags(&["--listen-client-urls=https://127.0.0.1:0", "--access-log-reads"]).start();
+    let client = authority.client(Some("ann"), "h2").connect(&server.address).expect("connected");
+    client.get(b"k").expect("read");
+    let _: pb::WatchResponse = client.stream("Watch/Watch", &watch("w")).next().expect("created");
+    drop(client);
+    server.terminate();
+    let expected = [
+        line("KV/Range", json!({"certificate": "ann", "key": "k", "revision": 1})),
+        json!({"method": "Watch/Watch", "client": "127.0.0.1", "certificate": "ann", "key": "w"}),
+    ];
+    assert_eq!(access_lines(&scratch), expected);
+}
+
+#[test]
+fn a_write_whose_client_has_left_is_logged_with_its_revision() {
+    let scratch = Scratch::new("access-log-late");
+    let mut cluster = Cluster::start("access-log-late", 2, &[]);
+    drop(cluster.take(0).kill());
+    // The leader keeps its role, and so the write, while the other member is stopped.
+    let launch =
+        logging(cluster.launch(0, 2, "existing"), &scratch).flags(&["--election-timeout=10000"]);
+    cluster.servers[0] = Some(launch.start());
+    if cluster.leader() != 0 {
+        let transfer = pb::MoveLeaderRequest { target_id: cluster.id(0) };
+        let _: pb::MoveLeaderResponse =
+            cluster.server(1).client().call("Maintenance/MoveLeader", &transfer).expect("moved");
+    }
+    cluster.put(0, "early");
+    cluster.server(1).send(Signal::STOP);
+    let mut stream = TcpStream::connect(&cluster.server(0).address).expect("connect");
+    let body = r#"{"key":"bGF0ZQ=="}"#;
+    let head = format!("POST /v3/kv/put HTTP/1.1\r\nHost: etcd\r\nContent-Length: {}", body.len());
+    write!(stream, "{head}\r\n\r\n{body}").expect("send");
+    let wait_for = |wanted: &dyn Fn(&str) -> bool| {
+        let is_counted = |(name, value): (String, f64)| wanted(&name) && value > 0.0;
+        eventually("a metric", || {
+            cluster.server(0).metrics().into_iter().any(is_counted).then_some(())
+        });
+    };
+    wait_for(&|name| name == "etcd_server_proposals_pending");
+    drop(stream);
+    wait_for(&|name| name.contains(r#"grpc_code="Canceled",grpc_method="Put""#));
+    cluster.server(1).send(Signal::CONT);
+    cluster.put(0, "later");
+    cluster.take(0).terminate();
+    assert_eq!(access_lines(&scratch)[1], line("KV/Put", json!({"key": "late", "revision": 3})));
+}
+
+#[test]
+fn the_access_log_rotates_between_lines_and_loses_none() {
+    let scratch = Scratch::new("access-log-rotation");
+    let launch = logging(Launch::new(&scratch.data()), &scratch).flags(&["--unsafe-no-fsync"]);
+    let server = launch.flags(&[r#"--access-log-rotation-config-json={"maxsize": 1}"#]).start();
+    let client = server.client();
+    for _ in 0..1200 {
+        client.put(&[b'k'; 1000], b"").expect("written");
+    }
+    drop(client);
+    server.terminate();
+    let paths =
+        fs::read_dir(scratch.path()).expect("a folder").map(|it| it.expect("a file").path());
+    let files: Vec<_> = paths.filter_map(|path| fs::read_to_string(path).ok()).collect();
+    assert_eq!(files.len(), 2);
+    assert!(files.iter().all(|text| text.len() <= 1 << 20 && text.ends_with("}\n")));
+    assert_eq!(files.concat().lines().count(), 1200);
+}
+
+#[test]
+fn a_full_disk_under_the_access_log_is_reported_and_stops_nothing() {
+    let scratch = Scratch::new("access-log-full");
+    std::os::unix::fs::symlink("/dev/full", scratch.join("access.log")).expect("a link");
+    let mut server = logging(Launch::new(&scratch.data()), &scratch).start();
+    server.client().put(b"k", b"1").expect("written");
+    server.wait_for(
+        "cannot write the access log; requests are served without it until its disk takes lines again",
+    );
+    server.client().put(b"k", b"2").expect("written");
+    let dropped = || server.metrics()["etcd_server_access_log_dropped_lines_total"];
+    eventually("the count of lost lines", || (dropped() == 2.0).then_some(()));
+    assert!(server.terminate().errors().iter().any(|error| error.contains("No space left")));
+}
+
+#[test]
+fn an_access_log_that_cannot_be_opened_refuses_the_start() {
+    let scratch = Scratch::new("access-log-folder");
+    fs::create_dir(scratch.join("access.log")).expect("a folder");
+    let end = logging(Launch::new(&scratch.data()), &scratch).end();
+    assert!(end.errors()[0].starts_with("cannot open the access log"), "{}", end.log());
+    assert!(!scratch.data().join("member/wal").exists());
+}
+
+fn watch(key: &'static str) -> pb::WatchRequest {
+    let create = pb::WatchCreateRequest { key: key.into(), ..Default::default() };
+    pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
+}
+
+#[test]
+fn the_busy_page_ranks_keys_prefixes_and_clients_and_counts_watchers_and_leases() {
+    let scratch = Scratch::new("busy");
+    let server = Launch::new(&scratch.data()).start();
+    let client = server.client();
+    for _ in 0..100 {
+        client.put(HOSTILE_KEY, b"").expect("written");
+    }
+    client.put(b"/large/value", &[0; 500_000]).expect("written");
+    for id in 1..=2 {
+        let grant = pb::LeaseGrantRequest { ttl: 600, id };
+        let _: pb::LeaseGrantResponse = client.call("Lease/LeaseGrant", &grant).expect("granted");
+    }
+    // These are more keys than the apply thread lists in one step.
+    for batch in 0..12 {
+        let put = |number| {
+            let key = format!("/leased/{batch}-{number}").into();
+            let put = pb::PutRequest { key, lease: 1 + batch % 2, ..Default::default() };
+            pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
+        };
+        let txn = pb::TxnRequest { success: (0..100).map(put).collect(), ..Default::default() };
+        let _: pb::TxnResponse = client.call("KV/Txn", &txn).expect("written");
+    }
+    let mut streams = ["/w/x/1", "/w/x/2"].map(|key| client.stream("Watch/Watch", &watch(key)));
+    streams.iter_mut().for_each(|it| drop(it.next::<pb::WatchResponse>().expect("created")));
+
+    let busy: Value = serde_json::from_str(&server.page("/debug/busy")).expect("JSON");
+    let first = |what: &str, by: &str| busy[what][by][0]["name"].clone();
+    assert_eq!(first("keys", "by_requests"), HOSTILE_TEXT);
+    assert_eq!(first("keys", "by_bytes"), "/large/value");
+    assert_eq!(first("prefixes", "by_requests"), "/a/b/");
+    assert_eq!(first("clients", "by_time"), "127.0.0.1");
+    assert_eq!(busy["watchers"], json!([{"prefix": "/w/x/", "watchers": 2}]));
+    assert_eq!(busy["leases"], json!([{"prefix": "/leased/", "leases": 2, "keys": 1200}]));
+    let slowest = busy["slowest"].as_array().expect("a list");
+    let seconds: Vec<f64> = slowest.iter().filter_map(|it| it["seconds"].as_f64()).collect();
+    assert!(seconds.len() == 20 && seconds.is_sorted_by(|a, b| a >= b), "{seconds:?}");
+}
+
+#[test]
+fn keys_and_settings_are_shown_only_to_root_and_never_at_the_metrics_port() {
+    let scratch = Scratch::new("busy-users");
+    let metrics = format!("{}:1005", crate::ports::own_host());
+    let flags = ["--bcrypt-cost=4", &format!("--listen-metrics-urls=http://{metrics}")];
+    let server = Launch::new(&scratch.data()).flags(&flags).start();
+    let paths = ["GET /debug/busy", "GET /debug/settings"];
+    assert_eq!(paths.map(|path| http(&metrics, path).0), [404, 404]);
+    let statuses = |headers: &str| paths.map(|path| request(&server, path, headers, "").0);
+    assert_eq!(statuses(""), [200, 200]);
+    assert_eq!(statuses("Origin: http://example.com\r\n"), [403, 403]);
+    add_users(&server.client());
+    enable(&server.client());
+    let [alice, root] = ["alice", "root"].map(|user| login(&server, user));
+    server.client().with(&alice).put(b"a", b"").expect("written");
+    assert_eq!(statuses(""), [401, 401]);
+    for (token, status) in [("forged.1", 401), (&alice, 403), (&root, 200)] {
+        assert_eq!(statuses(&format!("Authorization: {token}\r\n")), [status; 2], "{token}");
+    }
+}

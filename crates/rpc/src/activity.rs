@@ -1,0 +1,80 @@
+//! Records who makes which requests: all of them for the hot spots, and those that the access log wants.
+//!
+//! The owner of a call tells its core's [`Recorder`] when the request has arrived and when the call ends. The recorder adds
+//! to that core's part of the [`Activity`], from which `/debug/busy` is made, and to the queue of the [`AccessLog`].
+
+mod access_log;
+mod fields;
+mod line;
+mod recorder;
+mod text;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hotspots::{Slowest, Window};
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::time::Instant;
+
+pub use access_log::{AccessLog, Lines, Requester};
+pub(crate) use fields::is_recorded_on_stream;
+pub(crate) use recorder::{KeptRequest, Recorder};
+pub(crate) use text::name_text;
+
+/// What the clients of a member do. All cores share it.
+#[derive(Debug)]
+pub struct Activity {
+    origin: Instant,
+    /// Each core has a lock of its own, for which only a request for `/debug/busy` competes.
+    cores: Mutex<Vec<Arc<Mutex<HotSpots>>>>,
+    access_log: Option<Arc<AccessLog>>,
+}
+
+/// What one core has counted.
+#[derive(Clone, Debug, Default)]
+struct HotSpots {
+    window: Window,
+    slowest: Slowest<Arc<SlowRequest>>,
+}
+
+/// A request as the list of the slowest ones shows it.
+#[derive(Debug, Serialize)]
+pub(crate) struct SlowRequest {
+    time: String,
+    method: &'static str,
+    key: String,
+    range_end: String,
+    client: String,
+    user: String,
+    result: &'static str,
+}
+
+impl Activity {
+    /// Begins to count. Without an `access_log`, no lines are made.
+    #[must_use]
+    pub fn new(access_log: Option<Arc<AccessLog>>) -> Self {
+        Self { origin: Instant::now(), cores: Mutex::default(), access_log }
+    }
+
+    pub(crate) fn access_log(&self) -> Option<&AccessLog> {
+        self.access_log.as_deref()
+    }
+
+    /// The time at `now`, as the hot spots count it.
+    pub(crate) fn time(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.origin)
+    }
+
+    /// Copies of what each core has counted.
+    pub(crate) fn hot_spots(&self) -> (Vec<Window>, Vec<Slowest<Arc<SlowRequest>>>) {
+        let cores = self.cores.lock();
+        cores.iter().map(|core| core.lock().clone()).map(|it| (it.window, it.slowest)).unzip()
+    }
+
+    fn add_core(&self) -> Arc<Mutex<HotSpots>> {
+        let core = Arc::default();
+        self.cores.lock().push(Arc::clone(&core));
+        core
+    }
+}

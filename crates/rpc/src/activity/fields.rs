@@ -1,0 +1,272 @@
+//! Which fields of requests and responses are recorded. Only the fields that are named here are ever read, so neither
+//! values nor passwords can reach a log.
+
+use api::service::Rpc;
+use api::wire::{Field, Reader, Value, append_varint};
+
+/// A recorded field: its name in the log, the field numbers that lead to it, and how it is written.
+pub(super) type Recorded = (&'static str, &'static [u32], Format);
+
+/// How the value of a field is written.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Format {
+    /// Bytes, as escaped text.
+    Text,
+    /// Repeated texts.
+    Texts,
+    Number,
+    /// A number in hexadecimal, as etcdctl shows members and leases.
+    Id,
+    /// An enum with these names. A missing field has the first.
+    Choice(&'static [&'static str]),
+}
+
+use Format::{Choice, Id, Number, Text, Texts};
+
+const KEY: Recorded = ("key", &[1], Text);
+const RANGE_END: Recorded = ("range_end", &[2], Text);
+const LEASE: Recorded = ("lease", &[1], Id);
+const MEMBER: Recorded = ("member", &[1], Id);
+const TARGET_USER: Recorded = ("target_user", &[1], Text);
+const ROLE: Recorded = ("role", &[1], Text);
+
+/// The revision in the header of any response.
+pub(super) const REVISION: Recorded = ("revision", &[1, 3], Number);
+
+/// The recorded fields of a request. A transaction has [`operations`] instead.
+pub(super) const fn of_request(rpc: Rpc) -> &'static [Recorded] {
+    match rpc {
+        Rpc::KvRange | Rpc::KvRangeStream => &[KEY, RANGE_END, ("at_revision", &[4], Number)],
+        Rpc::KvDeleteRange => &[KEY, RANGE_END],
+        Rpc::KvPut => &[KEY, ("lease", &[3], Id)],
+        Rpc::KvCompact => &[("compact_revision", &[1], Number)],
+        Rpc::Watch => &[("key", &[1, 1], Text), ("range_end", &[1, 2], Text)],
+        Rpc::LeaseGrant => &[("ttl", &[1], Number)],
+        Rpc::LeaseRevoke | Rpc::LeaseKeepAlive | Rpc::LeaseTimeToLive => &[LEASE],
+        Rpc::ClusterMemberAdd => &[("peer_urls", &[1], Texts)],
+        Rpc::ClusterMemberUpdate => &[MEMBER, ("peer_urls", &[2], Texts)],
+        Rpc::ClusterMemberRemove | Rpc::ClusterMemberPromote | Rpc::MaintenanceMoveLeader => {
+            &[MEMBER]
+        }
+        Rpc::MaintenanceAlarm => &[
+            ("action", &[1], Choice(&["GET", "ACTIVATE", "DEACTIVATE"])),
+            ("member", &[2], Id),
+            ("alarm", &[3], Choice(&["NONE", "NOSPACE", "CORRUPT"])),
+        ],
+        Rpc::MaintenanceDowngrade => {
+            &[("action", &[1], Choice(&["VALIDATE", "ENABLE", "CANCEL"])), ("version", &[2], Text)]
+        }
+        Rpc::Authenticate
+        | Rpc::AuthUserAdd
+        | Rpc::AuthUserGet
+        | Rpc::AuthUserDelete
+        | Rpc::AuthUserChangePassword => &[TARGET_USER],
+        Rpc::AuthUserGrantRole | Rpc::AuthUserRevokeRole => &[TARGET_USER, ("role", &[2], Text)],
+        Rpc::AuthRoleAdd | Rpc::AuthRoleGet | Rpc::AuthRoleDelete => &[ROLE],
+        Rpc::AuthRoleGrantPermission => &[
+            ROLE,
+            ("permission", &[2, 1], Choice(&["READ", "WRITE", "READWRITE"])),
+            ("key", &[2, 2], Text),
+            ("range_end", &[2, 3], Text),
+        ],
+        Rpc::AuthRoleRevokePermission => &[ROLE, ("key", &[2], Text), ("range_end", &[3], Text)],
+        Rpc::Lock | Rpc::ElectionCampaign => &[KEY, ("lease", &[2], Id)],
+        Rpc::LockUnlock | Rpc::ElectionLeader | Rpc::ElectionObserve => &[KEY],
+        Rpc::ElectionProclaim | Rpc::ElectionResign => &[("key", &[1, 2], Text)],
+        _ => &[],
+    }
+}
+
+/// The recorded fields of a response, besides [`REVISION`].
+pub(super) const fn of_response(rpc: Rpc) -> &'static [Recorded] {
+    match rpc {
+        Rpc::KvDeleteRange => &[("deleted", &[2], Number)],
+        Rpc::LeaseGrant => &[("lease", &[2], Id)],
+        Rpc::ClusterMemberAdd => &[("member", &[2, 1], Id)],
+        _ => &[],
+    }
+}
+
+/// Whether a request changes something. A method that is not listed does, so that a new one is logged.
+pub(super) fn is_write(rpc: Rpc, request: &[u8]) -> bool {
+    match rpc {
+        Rpc::KvTxn => operations(request, None).any(|operation| operation.rpc != Rpc::KvRange),
+        Rpc::MaintenanceAlarm | Rpc::MaintenanceDowngrade => number(request, &[1]) != 0,
+        Rpc::KvRange
+        | Rpc::KvRangeStream
+        | Rpc::Watch
+        | Rpc::LeaseKeepAlive
+        | Rpc::LeaseTimeToLive
+        | Rpc::LeaseLeases
+        | Rpc::ClusterMemberList
+        | Rpc::MaintenanceStatus
+        | Rpc::MaintenanceHash
+        | Rpc::MaintenanceHashKv
+        | Rpc::MaintenanceSnapshot
+        | Rpc::Authenticate
+        | Rpc::AuthStatus
+        | Rpc::AuthUserGet
+        | Rpc::AuthUserList
+        | Rpc::AuthRoleGet
+        | Rpc::AuthRoleList
+        | Rpc::ElectionLeader
+        | Rpc::ElectionObserve
+        | Rpc::HealthCheck
+        | Rpc::HealthList
+        | Rpc::HealthWatch
+        | Rpc::ServerReflectionInfo => false,
+        _ => true,
+    }
+}
+
+/// Whether a request on a stream that has many is recorded: the renewal of a lease, or the creation of a watcher.
+pub(crate) fn is_recorded_on_stream(rpc: Rpc, request: &[u8]) -> bool {
+    rpc == Rpc::LeaseKeepAlive || rpc == Rpc::Watch && messages(request, 1).next().is_some()
+}
+
+/// The key and the end of the range that a request is about; empty if it has none. For a transaction, these are of its
+/// first comparison, or else of its first operation.
+pub(super) fn range(rpc: Rpc, request: &[u8]) -> (&[u8], &[u8]) {
+    if rpc == Rpc::KvTxn {
+        return match messages(request, 1).next() {
+            Some(compare) => (bytes(compare, &[3]), bytes(compare, &[64])),
+            None => match operations(request, None).next() {
+                Some(first) => range(first.rpc, first.request),
+                None => (b"", b""),
+            },
+        };
+    }
+    let field = |wanted| of_request(rpc).iter().find(|(name, ..)| *name == wanted);
+    let [key, range_end] = ["key", "range_end"]
+        .map(|name| field(name).map_or(&[][..], |(_, path, _)| bytes(request, path)));
+    (key, range_end)
+}
+
+/// Appends to `out` a request with the same recorded fields, and without most others. `is_logged` says whether all
+/// operations of a transaction are needed.
+pub(super) fn keep(rpc: Rpc, request: &[u8], is_logged: bool, out: &mut Vec<u8>) {
+    match rpc {
+        // A range has little more than its keys, and a copy is quicker than a selection.
+        Rpc::KvRange => out.extend_from_slice(request),
+        Rpc::KvTxn if is_logged => out.extend_from_slice(request),
+        Rpc::KvTxn => {
+            let (key, range_end) = range(rpc, request);
+            let mut compare = Vec::new();
+            append(&mut compare, Field { number: 3, value: Value::Bytes(key) });
+            append(&mut compare, Field { number: 64, value: Value::Bytes(range_end) });
+            append(out, Field { number: 1, value: Value::Bytes(&compare) });
+        }
+        _ => {
+            let recorded = of_request(rpc);
+            let is_recorded = |field: &Field<'_>| recorded.iter().any(|it| it.1[0] == field.number);
+            fields(request).filter(is_recorded).for_each(|field| append(out, field));
+        }
+    }
+}
+
+fn append(out: &mut Vec<u8>, Field { number, value }: Field<'_>) {
+    let tag = u64::from(number) << 3;
+    match value {
+        Value::Varint(value) => [tag, value].into_iter().for_each(|it| append_varint(out, it)),
+        Value::Bytes(bytes) => {
+            [tag | 2, bytes.len() as u64].into_iter().for_each(|it| append_varint(out, it));
+            out.extend_from_slice(bytes);
+        }
+        Value::Other => {}
+    }
+}
+
+/// A range, a put or a deletion in a transaction.
+pub(super) struct Operation<'a> {
+    pub(super) rpc: Rpc,
+    pub(super) request: &'a [u8],
+}
+
+/// The operations of the branch that has run, or of both if `succeeded` is not known. Of a nested transaction, both
+/// branches count.
+pub(super) fn operations(
+    txn: &[u8],
+    succeeded: Option<bool>,
+) -> impl Iterator<Item = Operation<'_>> {
+    const SUCCESS: u32 = 2;
+    const FAILURE: u32 = 3;
+    /// Deeper than any transaction that a member accepts by default.
+    const DEPTH_MAX: usize = 1024;
+    let skipped = succeeded.map(|succeeded| if succeeded { FAILURE } else { SUCCESS });
+    // Transactions and their `RequestOp`s alternate on the stack.
+    let mut stack = vec![Reader::new(txn)];
+    std::iter::from_fn(move || {
+        loop {
+            let depth = stack.len();
+            let Ok(Some(field)) = stack.last_mut()?.next_field() else {
+                stack.pop();
+                continue;
+            };
+            let Value::Bytes(request) = field.value else { continue };
+            let rpc = match (depth % 2 == 1, field.number) {
+                (true, branch) if depth == 1 && Some(branch) == skipped => continue,
+                (true, SUCCESS | FAILURE) | (false, 4) if depth < 2 * DEPTH_MAX => {
+                    stack.push(Reader::new(request));
+                    continue;
+                }
+                (false, 1) => Rpc::KvRange,
+                (false, 2) => Rpc::KvPut,
+                (false, 3) => Rpc::KvDeleteRange,
+                _ => continue,
+            };
+            return Some(Operation { rpc, request });
+        }
+    })
+}
+
+/// The fields of a message, up to the first error.
+fn fields(message: &[u8]) -> impl Iterator<Item = Field<'_>> {
+    let mut reader = Reader::new(message);
+    std::iter::from_fn(move || reader.next_field().ok().flatten()).fuse()
+}
+
+/// The contents of all fields with this number.
+pub(super) fn messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
+    fields(message).filter_map(move |field| match field.value {
+        Value::Bytes(bytes) if field.number == number => Some(bytes),
+        _ => None,
+    })
+}
+
+/// The value that the server reads for a field: the last one that `pick` accepts. So a client cannot mislead the log by
+/// sending a field twice.
+fn last<'a, T>(message: &'a [u8], path: &[u32], pick: fn(Value<'a>) -> Option<T>) -> Option<T> {
+    match *path {
+        [number] => {
+            let wanted = fields(message).filter(|field| field.number == number);
+            wanted.filter_map(|field| pick(field.value)).last()
+        }
+        [number, ref rest @ ..] => {
+            messages(message, number).filter_map(|inner| last(inner, rest, pick)).last()
+        }
+        [] => None,
+    }
+}
+
+pub(super) fn bytes<'a>(message: &'a [u8], path: &[u32]) -> &'a [u8] {
+    let pick = |value| if let Value::Bytes(bytes) = value { Some(bytes) } else { None };
+    last(message, path, pick).unwrap_or_default()
+}
+
+pub(super) fn number(message: &[u8], path: &[u32]) -> u64 {
+    let pick = |value| if let Value::Varint(number) = value { Some(number) } else { None };
+    last(message, path, pick).unwrap_or_default()
+}
+
+/// The beginning of a response: its header and the field 2, unless that has rows. The bytes of long rows are missing in
+/// a frame, so nothing after them can be read.
+pub(super) fn response_head(rpc: Rpc, response: &[u8]) -> &[u8] {
+    let last_number = if rpc == Rpc::KvTxn || !of_response(rpc).is_empty() { 2 } else { 1 };
+    let (mut reader, mut end) = (Reader::new(response), 0);
+    while let Ok(Some(field)) = reader.next_field()
+        && field.number <= last_number
+    {
+        end = response.len() - reader.remaining();
+    }
+    &response[..end]
+}

@@ -1,0 +1,161 @@
+//! Writes a line of the access log: one JSON object. A put must stay cheap, so common texts and numbers are written
+//! without `fmt`.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use api::service::Rpc;
+use api::{Code, Status};
+use gotext::json::{self, Style};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+use super::fields::{self, Format, REVISION, Recorded};
+use super::text;
+use crate::transport::Remote;
+
+/// Longer keys and names are cut.
+const TEXT_BYTES_MAX: usize = 1024;
+/// The most operations of a transaction, or texts of a list, that a line has.
+const ITEMS_MAX: usize = 1024;
+
+/// The current time as lines have it.
+pub(super) fn time_now() -> String {
+    gotext::log_time(Timestamp::now(), &TimeZone::UTC)
+}
+
+/// A line that is being written.
+pub(super) struct Line<'a> {
+    out: &'a mut String,
+}
+
+impl<'a> Line<'a> {
+    /// Begins a line with the time and the method.
+    pub(super) fn begin(out: &'a mut String, time: &str, method: &str) -> Self {
+        out.extend(["{\"time\":\"", time, "\",\"method\":\"", method, "\""]);
+        Self { out }
+    }
+
+    /// Adds who has made the request.
+    pub(super) fn client(&mut self, remote: &Remote, user: Option<&str>) {
+        self.out.extend([",\"client\":\"", remote.address(), "\""]);
+        self.text("user", user.unwrap_or_default().as_bytes());
+        self.text("certificate", remote.common_name().unwrap_or_default().as_bytes());
+    }
+
+    /// Adds what a request is about. `response` is the beginning of the response, if there is one.
+    pub(super) fn call(&mut self, rpc: Rpc, request: &[u8], response: Option<&[u8]>) {
+        let response = response.map(|response| fields::response_head(rpc, response));
+        self.fields(fields::of_request(rpc), request);
+        if rpc == Rpc::KvTxn {
+            self.operations(request, response.map(|response| fields::number(response, &[2]) != 0));
+        }
+        if let Some(response) = response {
+            self.fields(fields::of_response(rpc), response);
+            self.fields(&[REVISION], response);
+        }
+    }
+
+    fn operations(&mut self, txn: &[u8], succeeded: Option<bool>) {
+        if let Some(succeeded) = succeeded {
+            self.name("succeeded");
+            self.out.push_str(if succeeded { "true" } else { "false" });
+        }
+        let mut operations = fields::operations(txn, succeeded);
+        self.list("operations", operations.by_ref(), |line, operation| {
+            line.out.extend(["{\"method\":\"", text::method(operation.rpc), "\""]);
+            line.fields(fields::of_request(operation.rpc), operation.request);
+            line.out.push('}');
+        });
+        self.number("more_operations", operations.count() as u64);
+    }
+
+    /// Adds these fields of a message, unless they are empty or 0.
+    fn fields(&mut self, recorded: &[Recorded], message: &[u8]) {
+        for &(name, path, format) in recorded {
+            let number = || fields::number(message, path);
+            match format {
+                Format::Text => self.text(name, fields::bytes(message, path)),
+                Format::Texts => self.list(name, fields::messages(message, path[0]), Self::quoted),
+                Format::Number => self.number(name, number()),
+                Format::Id => match number() {
+                    0 => {}
+                    id => drop(write!(self.out, ",\"{name}\":\"{id:x}\"")),
+                },
+                Format::Choice(names) => {
+                    let choice = usize::try_from(number()).ok().and_then(|at| names.get(at));
+                    self.text(name, choice.unwrap_or(&"UNKNOWN").as_bytes());
+                }
+            }
+        }
+    }
+
+    pub(super) fn list<T>(
+        &mut self,
+        name: &str,
+        items: impl Iterator<Item = T>,
+        write: impl Fn(&mut Self, T),
+    ) {
+        self.name(name);
+        self.out.push('[');
+        for (index, item) in items.take(ITEMS_MAX).enumerate() {
+            self.out.push_str(if index > 0 { "," } else { "" });
+            write(self, item);
+        }
+        self.out.push(']');
+    }
+
+    fn text(&mut self, name: &str, bytes: &[u8]) {
+        if !bytes.is_empty() {
+            self.name(name);
+            self.quoted(bytes);
+        }
+    }
+
+    pub(super) fn quoted(&mut self, bytes: &[u8]) {
+        let is_plain = |byte: &u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
+        match str::from_utf8(bytes) {
+            Ok(plain) if bytes.len() <= TEXT_BYTES_MAX && bytes.iter().all(is_plain) => {
+                self.out.extend(["\"", plain, "\""]);
+            }
+            _ => json::write(self.out, &text::escape(bytes, TEXT_BYTES_MAX), Style::Zap),
+        }
+    }
+
+    /// Adds a field of the type `int64`, unless it is 0.
+    pub(super) fn number(&mut self, name: &str, number: u64) {
+        if number != 0 {
+            self.name(name);
+            self.out.push_str(if number.cast_signed() < 0 { "-" } else { "" });
+            self.digits(number.cast_signed().unsigned_abs());
+        }
+    }
+
+    fn digits(&mut self, number: u64) {
+        if number >= 10 {
+            self.digits(number / 10);
+        }
+        self.out.push(char::from(b'0' + (number % 10) as u8));
+    }
+
+    fn name(&mut self, name: &str) {
+        self.out.extend([",\"", name, "\":"]);
+    }
+
+    /// Adds how long the request took and how it has ended.
+    pub(super) fn result(&mut self, took: Duration, status: &Status) {
+        self.name("microseconds");
+        self.digits(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+        self.out.extend([",\"result\":\"", status.code.name(), "\""]);
+        if status.code != Code::Ok {
+            self.text("error", status.message.as_bytes());
+        }
+    }
+
+    pub(super) fn end(self) {
+        self.out.push_str("}\n");
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,289 @@
+//! Records the calls of one core.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::Status;
+use api::service::{Kind, Rpc};
+use hotspots::{Load, Sampler};
+use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
+use tokio::time::Instant;
+
+use super::line::{Line, time_now};
+use super::{Activity, HotSpots, SlowRequest, fields, name_text, text};
+use crate::Limits;
+use crate::call::{CallInfo, CallKey};
+use crate::message::Frame;
+use crate::transport::Remote;
+
+/// A request that is this large with its response, or this slow, is always counted. Sampling could miss it, and counting
+/// is cheap beside it.
+const LARGE_BYTES: usize = 16 << 10;
+const LONG_TIME: Duration = Duration::from_millis(250);
+/// The most buffers that are kept for later requests, and their greatest capacity.
+const SPARE_BUFFERS_MAX: usize = 4096;
+const SPARE_BYTES_MAX: usize = 1024;
+/// The capacity that the buffer for the lines of a turn keeps.
+const LINES_BYTES_KEPT: usize = 1 << 20;
+
+/// What is needed of a request when its call ends. The owner of the call keeps it.
+#[derive(Debug)]
+pub(crate) struct KeptRequest {
+    /// The request without its values; see [`fields::keep`].
+    message: Vec<u8>,
+    /// The size of the request, and of the responses that a stream has sent so far.
+    pub(crate) bytes: usize,
+    pub(crate) user: Option<Arc<str>>,
+    is_counted: bool,
+    pub(crate) is_logged: bool,
+    is_write: bool,
+}
+
+/// A write whose call has ended before its outcome was known.
+#[derive(Debug)]
+struct Abandoned {
+    call: CallInfo,
+    request: KeptRequest,
+    remote: Remote,
+    status: Status,
+    since: Instant,
+}
+
+/// Counts calls for the hot spots, and makes the lines of the access log.
+#[derive(Debug)]
+pub(crate) struct Recorder {
+    activity: Arc<Activity>,
+    hot_spots: Arc<Mutex<HotSpots>>,
+    sampler: Sampler,
+    /// A copy of [`hotspots::Slowest::threshold`], which spares most calls the lock.
+    slow_threshold: Duration,
+    spare_buffers: Vec<Vec<u8>>,
+    /// The name of the last counted client.
+    client_name: String,
+    /// The lines of this turn, and the time that they have.
+    lines: String,
+    lines_time: String,
+    abandoned: FxHashMap<CallKey, Abandoned>,
+}
+
+impl Recorder {
+    pub(crate) fn new(activity: &Arc<Activity>, seed: u64) -> Self {
+        Self {
+            activity: Arc::clone(activity),
+            hot_spots: activity.add_core(),
+            sampler: Sampler::new(seed),
+            slow_threshold: Duration::ZERO,
+            spare_buffers: Vec::new(),
+            client_name: String::new(),
+            lines: String::new(),
+            lines_time: String::new(),
+            abandoned: FxHashMap::default(),
+        }
+    }
+
+    /// Keeps what is needed of a request that has arrived, unless it is not recorded at all.
+    #[inline]
+    pub(crate) fn keep(
+        &mut self,
+        rpc: Rpc,
+        request: &[u8],
+        limits: &Limits,
+    ) -> Option<KeptRequest> {
+        let has_log = self.activity.access_log.is_some();
+        let is_write = has_log && fields::is_write(rpc, request);
+        let is_logged = is_write || has_log && limits.access_log_reads;
+        let is_counted = limits.enable_hot_spots;
+        (is_logged || is_counted).then(|| {
+            let mut message = self.spare_buffers.pop().unwrap_or_default();
+            fields::keep(rpc, request, is_logged, &mut message);
+            KeptRequest {
+                message,
+                bytes: request.len(),
+                user: None,
+                is_counted,
+                is_logged,
+                is_write,
+            }
+        })
+    }
+
+    /// Records a call that has ended at `now`, with a response or with an error. `user` is only called if the user is
+    /// needed and was not known when the request arrived.
+    #[inline]
+    pub(crate) fn record(
+        &mut self,
+        (call, remote): (&CallInfo, &Remote),
+        mut request: KeptRequest,
+        result: Result<Option<&Frame>, &Status>,
+        now: Instant,
+        user: impl FnOnce() -> Option<Arc<str>>,
+    ) {
+        let response = result.unwrap_or_default();
+        request.bytes += response.map_or(0, Frame::message_len);
+        let mut took = response.map_or(Duration::ZERO, |frame| frame.took);
+        if now != call.begun {
+            took += now.saturating_duration_since(call.begun);
+        }
+        let busy = if waits_for_others(call.rpc) { Duration::ZERO } else { took };
+        let weight = match request.bytes >= LARGE_BYTES || busy >= LONG_TIME {
+            _ if !request.is_counted => None,
+            true => Some(1),
+            false => self.sampler.sample(|| self.activity.time(now)),
+        };
+        let is_slow = request.is_counted && busy > self.slow_threshold;
+        if weight.is_some() || is_slow || request.is_logged {
+            request.user = request.user.or_else(user);
+            let status = result.err().unwrap_or(const { &Status::OK });
+            if let Some(weight) = weight {
+                self.count(call.rpc, &request, remote, (busy, weight), now);
+            }
+            if is_slow {
+                self.add_slow(call.rpc, &request, remote, (busy, status), now);
+            }
+            if request.is_logged {
+                // A request on a stream has no result of its own.
+                let has_result = call.rpc.method().kind != Kind::Bidi || result.is_err();
+                self.log(
+                    call.rpc,
+                    &request,
+                    remote,
+                    response,
+                    has_result.then_some((took, status)),
+                );
+            }
+        }
+        self.reuse(request.message);
+    }
+
+    fn reuse(&mut self, mut buffer: Vec<u8>) {
+        if self.spare_buffers.len() < SPARE_BUFFERS_MAX && buffer.capacity() <= SPARE_BYTES_MAX {
+            buffer.clear();
+            self.spare_buffers.push(buffer);
+        }
+    }
+
+    fn count(
+        &mut self,
+        rpc: Rpc,
+        request: &KeptRequest,
+        remote: &Remote,
+        (took, weight): (Duration, u64),
+        now: Instant,
+    ) {
+        self.client_name.clear();
+        if let Some(name) = request.user.as_deref().or(remote.common_name()) {
+            self.client_name.extend([name, "@"]);
+        }
+        self.client_name.push_str(remote.host());
+        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+        let load = Load::of_sample(request.bytes as u64, nanos, weight);
+        let (key, client) = (fields::range(rpc, &request.message).0, self.client_name.as_bytes());
+        self.hot_spots.lock().window.add(self.activity.time(now), key, client, load);
+    }
+
+    #[cold]
+    fn add_slow(
+        &mut self,
+        rpc: Rpc,
+        request: &KeptRequest,
+        remote: &Remote,
+        (took, status): (Duration, &Status),
+        now: Instant,
+    ) {
+        let (key, range_end) = fields::range(rpc, &request.message);
+        let user = request.user.as_deref().or(remote.common_name()).unwrap_or_default();
+        let slow = SlowRequest {
+            time: time_now(),
+            method: text::method(rpc),
+            key: name_text(key),
+            range_end: name_text(range_end),
+            client: remote.address().to_owned(),
+            user: name_text(user.as_bytes()),
+            result: status.code.name(),
+        };
+        let (now, slowest) = (self.activity.time(now), &mut self.hot_spots.lock().slowest);
+        slowest.add(now, took, Arc::new(slow));
+        self.slow_threshold = slowest.threshold(now);
+    }
+
+    fn log(
+        &mut self,
+        rpc: Rpc,
+        request: &KeptRequest,
+        remote: &Remote,
+        response: Option<&Frame>,
+        result: Option<(Duration, &Status)>,
+    ) {
+        if self.lines.is_empty() {
+            self.lines_time = time_now();
+        }
+        let mut line = Line::begin(&mut self.lines, &self.lines_time, text::method(rpc));
+        line.client(remote, request.user.as_deref());
+        line.call(rpc, &request.message, response.map(Frame::message_head));
+        if let Some((took, status)) = result {
+            line.result(took, status);
+        }
+        line.end();
+    }
+
+    /// Takes a request whose call has ended while it waited. A write may still be applied, so its line is held back until
+    /// [`Recorder::record_late`] brings the outcome. Other requests are returned.
+    pub(crate) fn hold_write(
+        &mut self,
+        (call, remote): (&CallInfo, &Remote),
+        request: KeptRequest,
+        status: &Status,
+        now: Instant,
+    ) -> Option<KeptRequest> {
+        if !request.is_write {
+            return Some(request);
+        }
+        let (remote, status) = (remote.clone(), status.clone());
+        let abandoned = Abandoned { call: *call, request, remote, status, since: now };
+        self.abandoned.insert(call.key, abandoned);
+        None
+    }
+
+    /// Records the outcome of a write, if its call has ended before.
+    pub(crate) fn record_late(
+        &mut self,
+        call: CallKey,
+        result: Result<&Frame, &Status>,
+        now: Instant,
+    ) {
+        if !self.abandoned.is_empty()
+            && let Some(Abandoned { call, request, remote, .. }) = self.abandoned.remove(&call)
+        {
+            self.record((&call, &remote), request, result.map(Some), now, || None);
+        }
+    }
+
+    /// Follows the load, and records the abandoned writes whose outcome has not come within `patience`. Must be called
+    /// about once a second.
+    pub(crate) fn tick(&mut self, now: Instant, patience: Duration) {
+        let time = self.activity.time(now);
+        self.sampler.adapt(time);
+        self.slow_threshold = self.hot_spots.lock().slowest.threshold(time);
+        let overdue = self.abandoned.extract_if(|_, write| write.since + patience <= now);
+        for (_, Abandoned { call, request, remote, status, .. }) in overdue.collect::<Vec<_>>() {
+            self.record((&call, &remote), request, Err(&status), now, || None);
+        }
+    }
+
+    /// Passes the lines of this turn to the access log.
+    pub(crate) fn hand_over(&mut self) {
+        if !self.lines.is_empty()
+            && let Some(log) = &self.activity.access_log
+        {
+            log.append(&self.lines);
+            self.lines.clear();
+            self.lines.shrink_to(LINES_BYTES_KEPT);
+        }
+    }
+}
+
+/// Whether a call lasts until other clients do something, so that its time says nothing about the member.
+fn waits_for_others(rpc: Rpc) -> bool {
+    matches!(rpc, Rpc::Lock | Rpc::ElectionCampaign | Rpc::ElectionObserve | Rpc::HealthWatch)
+}
