@@ -7,6 +7,7 @@
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
+mod activity;
 mod echo;
 mod proxy;
 mod scale;
@@ -29,11 +30,12 @@ use lexopt::prelude::{Long, ValueExt as _};
 const USAGE: &str =
     "usage: cargo xtask bench [--quick] [--ours PATH] [--markdown FILE] [--only NAME,...]";
 
-/// A comparison that returns a table of its own. It gets the servers, a folder, and whether to be quick.
-type LongRun = fn(&[Side; 2], &Path, bool, &mut Outcome) -> Result<String, String>;
+/// A comparison that returns a table of its own. It gets the tools, the servers, a folder, and whether to be quick.
+type LongRun = fn(&Tools, &[Side; 2], &Path, bool, &mut Outcome) -> Result<String, String>;
 
 /// These take many minutes, so they run only if they are named.
-const LONG_RUNS: [(&str, LongRun); 2] = [("upkeep", upkeep::run), ("scale", scale::run)];
+const LONG_RUNS: [(&str, LongRun); 3] =
+    [("upkeep", upkeep::run), ("scale", scale::run), ("activity", activity::run)];
 
 struct Options {
     ours: Option<PathBuf>,
@@ -180,7 +182,7 @@ fn run(options: Options) -> Result<bool, String> {
     }
     for (_, run) in LONG_RUNS.iter().filter(|(name, _)| options.only.iter().any(|it| it == name)) {
         let (sides, work) = prepare(&tools, &options)?;
-        let table = run(&sides, &work, options.quick, &mut outcome)?;
+        let table = run(&tools, &sides, &work, options.quick, &mut outcome)?;
         let _ = fs::remove_dir_all(&work);
         println!("{table}");
         let _ = write!(tables, "\n{table}");

@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use harness::Outcome;
+use harness::tools::Tools;
 
 use self::fill::Data;
 use self::member::Subject;
@@ -45,6 +46,7 @@ type Figures = Vec<(Quantity, f64)>;
 
 /// Measures both servers, judges ours, and returns the table as Markdown.
 pub(crate) fn run(
+    _: &Tools,
     sides: &[Side; 2],
     folder: &Path,
     quick: bool,

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use client::{Client, Config};
 use harness::Outcome;
 use harness::server::{Member, Server};
+use harness::tools::Tools;
 use tokio::runtime::{Builder, Runtime};
 
 use self::work::{Target, Work};
@@ -41,6 +42,7 @@ struct Figures {
 
 /// Measures both servers, judges ours, and returns the table as Markdown.
 pub(crate) fn run(
+    _: &Tools,
     [etcd, ours]: &[Side; 2],
     folder: &Path,
     quick: bool,
