@@ -2,6 +2,7 @@
 //! without `fmt`.
 
 use std::fmt::Write as _;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use api::service::Rpc;
@@ -18,6 +19,17 @@ use crate::transport::Remote;
 const TEXT_BYTES_MAX: usize = 1024;
 /// The most operations of a transaction, or texts of a list, that a line has.
 const ITEMS_MAX: usize = 1024;
+
+/// [`escaped`] for each single byte, and for as many zeros as a text can have.
+static ESCAPES: LazyLock<[String; 256]> =
+    LazyLock::new(|| std::array::from_fn(|byte| escaped(&[byte as u8])));
+static ESCAPED_ZEROS: LazyLock<String> = LazyLock::new(|| escaped(&[0; TEXT_BYTES_MAX]));
+
+/// Escapes bytes as Go does, and the result as in a string of JSON.
+fn escaped(bytes: &[u8]) -> String {
+    let quoted = json::to_string(&text::escape(bytes, TEXT_BYTES_MAX), Style::Zap);
+    quoted[1..quoted.len() - 1].to_owned()
+}
 
 /// The current time as lines have it.
 pub(super) fn time_now() -> String {
@@ -113,13 +125,32 @@ impl<'a> Line<'a> {
     }
 
     pub(super) fn quoted(&mut self, bytes: &[u8]) {
-        let is_plain = |byte: &u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
-        match str::from_utf8(bytes) {
-            Ok(plain) if bytes.len() <= TEXT_BYTES_MAX && bytes.iter().all(is_plain) => {
-                self.out.extend(["\"", plain, "\""]);
-            }
-            _ => json::write(self.out, &text::escape(bytes, TEXT_BYTES_MAX), Style::Zap),
+        let (shown, rest) = bytes.split_at(bytes.len().min(TEXT_BYTES_MAX));
+        self.out.push('"');
+        for chunk in shown.utf8_chunks() {
+            self.valid_text(chunk.valid());
+            chunk.invalid().iter().for_each(|byte| self.out.push_str(&ESCAPES[usize::from(*byte)]));
         }
+        self.out.push_str(if rest.is_empty() { "\"" } else { "…\"" });
+    }
+
+    fn valid_text(&mut self, mut text: &str) {
+        let is_plain = |byte: u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
+        // Binary keys often end with many zeros, which are copied together.
+        let zeros = text.bytes().rev().take_while(|byte| *byte == 0).count();
+        text = &text[..text.len() - zeros];
+        while let Some(at) = text.bytes().position(|byte| !is_plain(byte)) {
+            let (plain, rest) = text.split_at(at);
+            let (special, rest) = rest.split_at(rest.chars().next().map_or(0, char::len_utf8));
+            self.out.push_str(plain);
+            match special.as_bytes() {
+                [byte] => self.out.push_str(&ESCAPES[usize::from(*byte)]),
+                bytes => self.out.push_str(&escaped(bytes)),
+            }
+            text = rest;
+        }
+        self.out.push_str(text);
+        self.out.push_str(&ESCAPED_ZEROS[..zeros * ESCAPES[0].len()]);
     }
 
     /// Adds a field of the type `int64`, unless it is 0.

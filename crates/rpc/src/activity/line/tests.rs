@@ -82,6 +82,17 @@ fn no_recorded_field_is_a_value_or_a_password() {
 
 proptest! {
     #[test]
+    fn texts_are_escaped_as_in_the_hot_spots(
+        text in "\\PC{0,4}",
+        bytes in any::<Vec<u8>>(),
+        zeros in prop_oneof![0_usize..3, 1000_usize..1030],
+    ) {
+        let (key, mut out) = ([text.as_bytes(), &bytes, &vec![0; zeros]].concat(), String::new());
+        Line { out: &mut out }.quoted(&key);
+        prop_assert_eq!(serde_json::from_str(&out).ok(), Some(text::escape(&key, TEXT_BYTES_MAX)));
+    }
+
+    #[test]
     fn any_request_makes_one_line_of_json_without_control_characters(
         method in 0..METHODS.len(),
         fields in proptest::collection::vec((1_u8..5, any::<Vec<u8>>()), 0..4),
