@@ -437,14 +437,24 @@ impl Story {
         self.put(absent, "a", 10).await
     }
 
+    /// Stops the leader while a read through another member waits for it, and kills it once there is a new one.
     async fn killed_leader(&mut self) -> Result<(), String> {
-        let leader = self.leader().await?;
-        // A read through another member waits for the leader's answer until the next leader is elected.
-        self.signal(leader, "-STOP")?;
-        let range = range("a");
-        let read = self.call::<pb::RangeResponse>((leader + 1) % 3, "KV/Range", &range).await;
-        // Then etcd refuses the read, while ours asks the new leader.
-        drop(read);
+        let failed = "etcd_server_read_indexes_failed_total";
+        // A signal takes effect with a delay, so the leader may still answer. Then the attempt is repeated.
+        let attempt = async || {
+            let leader = self.leader().await.ok()?;
+            let reader = (leader + 1) % 3;
+            self.signal(leader, "-STOP").ok()?;
+            // At the change of leader etcd refuses the read, while ours asks the new leader.
+            drop(self.call::<pb::RangeResponse>(reader, "KV/Range", &range("a")).await);
+            self.watch.refresh();
+            if self.watch.has(self.port(reader), failed) {
+                return Some(leader);
+            }
+            self.signal(leader, "-CONT").ok()?;
+            None
+        };
+        let leader = self.eventually("read during a change of leader", attempt).await?;
         self.take(leader)?.kill();
         let next = self.leader().await?;
         self.put(next, "a", 10).await?;

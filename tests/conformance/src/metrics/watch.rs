@@ -72,9 +72,14 @@ impl Watch {
         samples.any(|(sample, value)| sample.split('{').next() == Some(name) && *value > 0.0)
     }
 
+    /// Reads the metrics of all members now.
+    pub(super) fn refresh(&self) {
+        look(&self.seen);
+    }
+
     /// The samples that have changed since the last call.
     pub(super) fn take_changed(&self) -> BTreeSet<String> {
-        look(&self.seen);
+        self.refresh();
         std::mem::take(&mut lock(&self.seen).changed)
     }
 
