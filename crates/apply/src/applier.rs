@@ -33,8 +33,8 @@ const SNAPSHOT_BYTES: usize = 128 << 20;
 pub struct Options {
     /// The id of the member that this state belongs to.
     pub member_id: u64,
-    /// The size in bytes at which the backend counts as full; `None` means no limit.
-    pub quota: Option<u64>,
+    /// The options that can change while the member runs.
+    pub settings: Settings,
     /// The number of applied entries between two snapshots.
     pub snapshot_count: u64,
     /// The shortest TTL that is granted to a lease, in seconds.
@@ -45,14 +45,6 @@ pub struct Options {
     pub lease_checkpoint: bool,
     /// Whether the replicated remaining time is also stored on disk.
     pub lease_checkpoint_persist: bool,
-    /// The number of rows read in one batch of a compaction.
-    pub compaction_batch_limit: usize,
-    /// The time from one batch of a compaction to the next.
-    pub compaction_sleep_interval: Duration,
-    /// The automatic compaction; `None` if it is off.
-    pub auto_compaction: Option<AutoCompaction>,
-    /// The share of free space at which the database is defragmented automatically.
-    pub auto_defrag_ratio: DefragRatio,
     /// The member's name and client URLs, which it publishes to the cluster once there is a leader.
     pub attributes: cluster::Attributes,
     /// The version that a new cluster gets.
@@ -63,21 +55,35 @@ pub struct Options {
     pub watch: mvcc::watch::Options,
 }
 
-/// The settings that can change while a member runs. [`Options`] describes those that it has, too.
+/// The options that [`Input::Reconfigure`] replaces.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// See [`Options::quota`].
+    /// The size in bytes at which the backend counts as full; `None` means no limit.
     pub quota: Option<u64>,
-    /// See [`Options::compaction_batch_limit`].
+    /// The number of rows read in one batch of a compaction.
     pub compaction_batch_limit: usize,
-    /// See [`Options::compaction_sleep_interval`].
+    /// The time from one batch of a compaction to the next.
     pub compaction_sleep_interval: Duration,
-    /// See [`Options::auto_compaction`].
+    /// The automatic compaction; `None` if it is off.
     pub auto_compaction: Option<AutoCompaction>,
-    /// See [`Options::auto_defrag_ratio`].
+    /// The share of free space at which the database is defragmented automatically.
     pub auto_defrag_ratio: DefragRatio,
     /// The applier's owner, which has the clock, logs an entry that takes longer.
     pub warning_duration: Duration,
+}
+
+impl Default for Settings {
+    /// etcd's defaults, without a quota.
+    fn default() -> Self {
+        Self {
+            quota: None,
+            compaction_batch_limit: 1000,
+            compaction_sleep_interval: Duration::from_millis(10),
+            auto_compaction: None,
+            auto_defrag_ratio: DefragRatio::default(),
+            warning_duration: Duration::from_millis(100),
+        }
+    }
 }
 
 impl Default for Options {
@@ -85,16 +91,12 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             member_id: 1,
-            quota: None,
+            settings: Settings::default(),
             snapshot_count: 10_000,
             lease_ttl_min: 2,
             election_timeout: Duration::from_secs(1),
             lease_checkpoint: false,
             lease_checkpoint_persist: false,
-            compaction_batch_limit: 1000,
-            compaction_sleep_interval: Duration::from_millis(10),
-            auto_compaction: None,
-            auto_defrag_ratio: DefragRatio::default(),
             attributes: cluster::Attributes::default(),
             cluster_version: cluster::Version::new(3, 7, 0),
             first_request_id: 1 << 40,
@@ -248,17 +250,12 @@ impl Applier {
     }
 
     fn reconfigure(&mut self, settings: &Settings, now: Duration) {
-        let options = &mut self.options;
-        if options.auto_compaction != settings.auto_compaction {
+        if self.options.settings.auto_compaction != settings.auto_compaction {
             // The samples of the former schedule say nothing about the new period.
             self.compactor = Compactor::new(settings.auto_compaction);
             self.compactor.restart(now);
         }
-        options.quota = settings.quota;
-        options.compaction_batch_limit = settings.compaction_batch_limit;
-        options.compaction_sleep_interval = settings.compaction_sleep_interval;
-        options.auto_compaction = settings.auto_compaction;
-        options.auto_defrag_ratio = settings.auto_defrag_ratio;
+        self.options.settings = *settings;
         self.auto_defrag.ratio = settings.auto_defrag_ratio;
         // A compaction must not sit out a long pause that was just shortened.
         self.compaction_batch_at =
@@ -280,7 +277,7 @@ impl Applier {
         let is_due = now >= self.next_compaction_step() || self.commits.is_compaction_awaited();
         if is_due && !self.backend.is_behind_compaction() {
             if !self.store.is_within_compaction_batch() {
-                self.compaction_batch_at = now + self.options.compaction_sleep_interval;
+                self.compaction_batch_at = now + self.options.settings.compaction_sleep_interval;
             }
             let index_steps = self.store.index_steps();
             let has_worked = self.step_compaction(out);
@@ -309,7 +306,7 @@ impl Applier {
             self.compaction_stepped_at + AWAITED_STEP_INTERVAL
         } else if self.store.is_within_compaction_batch() {
             self.compaction_stepped_at
-                + STEP_INTERVAL.min(self.options.compaction_sleep_interval / 8)
+                + STEP_INTERVAL.min(self.options.settings.compaction_sleep_interval / 8)
         } else {
             self.compaction_batch_at
         }
@@ -347,7 +344,7 @@ impl Applier {
 
     /// Does one step of compaction. Returns whether there was anything to compact.
     fn step_compaction(&mut self, out: &mut Output) -> bool {
-        let limit = self.options.compaction_batch_limit;
+        let limit = self.options.settings.compaction_batch_limit;
         let progress = match self.store.compaction_step(&mut self.backend, limit) {
             Ok(progress) => progress,
             Err(err) => panic!("compacting: {err}"),

@@ -385,7 +385,7 @@ impl Applier {
     }
 
     fn fits(&self, cost: u64) -> bool {
-        quota::has_room(self.options.quota, self.backend.size(), cost)
+        quota::has_room(self.options.settings.quota, self.backend.size(), cost)
     }
 
     /// Raises an alarm if a request exceeded the quota. The request was applied, because the other

@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode;
-use apply::{Answer, Applier, Command, Input, Options, Output};
+use apply::{Answer, Applier, Command, Input, Options, Output, Settings};
 use backend::{Backend, Batch, Bucket, Committer};
 use bytes::Bytes;
 use cluster::Cluster;
@@ -38,11 +38,12 @@ impl Member {
         let disk = MemDisk::new();
         let (backend, committer) =
             Backend::open(disk, Path::new("db"), backend::Options::default()).expect("a backend");
-        let options = Options {
+        let settings = Settings {
             compaction_batch_limit: 10,
             compaction_sleep_interval: Duration::from_secs(10),
-            ..Options::default()
+            ..Settings::default()
         };
+        let options = Options { settings, ..Options::default() };
         let cluster = Cluster::from_members(1, []);
         let voters = ConfState::from_voters(vec![1]);
         let restored = Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO);

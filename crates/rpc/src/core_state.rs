@@ -44,7 +44,9 @@ use leaderless::LeaderlessProposals;
 use load::Load;
 pub(crate) use proposals::PendingProposal;
 pub(crate) use reads::{PendingRead, ReadBatch, ReadOp};
-pub(crate) use users::{ConnectionCredentials, Credentials, CredentialsId, UnknownUser, Users};
+pub(crate) use users::{
+    ConnectionCredentials, Credentials, CredentialsId, UnknownUser, Users, without_scheme,
+};
 use versions::Versions;
 
 /// A call that ends with an error.

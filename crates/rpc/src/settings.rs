@@ -12,7 +12,7 @@ use crate::Requester;
 pub struct SettingsRequest {
     /// What is asked for.
     pub action: SettingsAction,
-    /// Who asks, for the access log.
+    /// The origin of the request, for the access log.
     pub requester: Requester,
     /// Takes the answer, or the reason why nothing was changed. `None` if no client waits.
     pub answer: Option<oneshot::Sender<Result<SettingsAnswer, String>>>,

@@ -13,7 +13,7 @@ use tokio::net::{TcpStream, UnixStream};
 
 use crate::{ConnectionPermit, Socket};
 
-/// Who is at the other end of a connection, for logs and hot spots. The texts are made once for each connection.
+/// The client of a connection, for logs and hot spots. The texts are made once for each connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Remote(Arc<RemoteTexts>);
 

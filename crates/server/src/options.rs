@@ -66,16 +66,12 @@ pub(crate) fn apply(
     let election_timeout = Duration::from_millis(config.election_ms);
     apply::Options {
         member_id,
-        quota: config.quota(),
+        settings: apply_settings(config),
         snapshot_count: config.snapshot_count,
         lease_ttl_min: lease::ttl_min(config.heartbeat_ms, config.election_ms),
         election_timeout,
         lease_checkpoint: config.feature_gates.lease_checkpoint,
         lease_checkpoint_persist: config.feature_gates.lease_checkpoint_persist,
-        compaction_batch_limit: config.compaction_batch_limit,
-        compaction_sleep_interval: config.compaction_sleep_interval,
-        auto_compaction: config.auto_compaction,
-        auto_defrag_ratio: config.auto_defrag_ratio,
         attributes: cluster::Attributes {
             name: config.name.clone(),
             client_urls: config.advertise_client_urls.iter().map(ToString::to_string).collect(),

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use apply::{Applier, Options};
+use apply::{Applier, Options, Settings};
 use backend::{Backend, Committer};
 use cluster::Cluster;
 use platform::MemDisk;
@@ -20,7 +20,8 @@ pub(crate) fn open(
         Backend::open(disk.clone(), Path::new("db"), options).expect("backend");
     let mut cluster = Cluster::restore(&backend).expect("cluster");
     cluster.set_ids(1, 7);
-    let options = Options { quota, compaction_batch_limit: 2, ..Options::default() };
+    let settings = Settings { quota, compaction_batch_limit: 2, ..Settings::default() };
+    let options = Options { settings, ..Options::default() };
     let conf_state = ConfState::from_voters(vec![1]);
     let (applier, _) =
         Applier::restore(backend, options, cluster, conf_state, 0, now).expect("state");

@@ -1,7 +1,7 @@
 //! Tests the access log and `/debug/busy`.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::net::TcpStream;
 
 use api::etcdserverpb as pb;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::auth::{PASSWORD, add_users, enable, login};
 use crate::cluster::{Cluster, eventually};
-use crate::support::{Launch, Scratch, Server, http};
+use crate::support::{Launch, Scratch, Server, http, http_with};
 use crate::tls_support::{Authority, with};
 
 const HOSTILE_KEY: &[u8] = b"/a/b/\n\x1b[2J\"\xff";
@@ -18,14 +18,7 @@ const HOSTILE_TEXT: &str = r#"/a/b/\n\x1b[2J\"\xff"#;
 
 /// Sends a request such as `POST /path` with more header lines and a body. Returns the answer's status and body.
 pub(crate) fn request(server: &Server, line: &str, headers: &str, body: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(&server.address).expect("connect");
-    let head =
-        format!("Host: etcd\r\nConnection: close\r\n{headers}Content-Length: {}", body.len());
-    write!(stream, "{line} HTTP/1.1\r\n{head}\r\n\r\n{body}").expect("send");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).expect("receive");
-    let (head, body) = text.split_once("\r\n\r\n").expect("a head");
-    (head["HTTP/1.1 ".len()..][..3].parse().expect("a status"), body.to_owned())
+    http_with(&server.address, line, headers, body)
 }
 
 pub(crate) fn logging(launch: Launch, scratch: &Scratch) -> Launch {

@@ -330,8 +330,20 @@ impl Server {
 
 /// Sends a request without a body, such as `GET /health`, and returns the answer's status and body.
 pub(crate) fn http(address: impl ToSocketAddrs, request: &str) -> (u16, String) {
+    http_with(address, request, "", "")
+}
+
+/// Like [`http`], with more header lines and a body.
+pub(crate) fn http_with(
+    address: impl ToSocketAddrs,
+    request: &str,
+    headers: &str,
+    body: &str,
+) -> (u16, String) {
     let mut stream = TcpStream::connect(address).expect("connect");
-    write!(stream, "{request} HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n\r\n").expect("send");
+    let head =
+        format!("Host: etcd\r\nConnection: close\r\n{headers}Content-Length: {}", body.len());
+    write!(stream, "{request} HTTP/1.1\r\n{head}\r\n\r\n{body}").expect("send");
     let mut text = String::new();
     stream.read_to_string(&mut text).expect("receive");
     let (head, body) = text.split_once("\r\n\r\n").expect("a head");

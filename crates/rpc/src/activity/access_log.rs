@@ -27,7 +27,7 @@ pub struct Lines {
     pub dropped: u64,
 }
 
-/// Who has asked for a change of the settings.
+/// The client or the signal that has asked for a change of the settings.
 #[derive(Clone, Debug)]
 pub struct Requester {
     /// `None` for a signal to the process.

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use crate::State;
 use crate::login::TokenOwner;
-pub(crate) use credentials::{ConnectionCredentials, Credentials, CredentialsId};
+pub(crate) use credentials::{ConnectionCredentials, Credentials, CredentialsId, without_scheme};
 
 /// How long the user of a id is cached. Simple tokens must be looked up while they are used, because they
 /// expire otherwise.

@@ -1,4 +1,4 @@
-//! Who may use the pages that show keys or change the member: with authentication on, only root.
+//! Guards the pages that show keys or change the member: with authentication on, only root may use them.
 
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use http::header::{AUTHORIZATION, ORIGIN};
 use http::{Request, StatusCode};
 
 use super::{Page, RequestBody, Shared, error};
+use crate::core_state::without_scheme;
 use crate::transport::Remote;
 
 /// The user of a request if there is one, and whether the request is allowed.
@@ -29,8 +30,7 @@ pub(super) async fn check(shared: &Shared, headers: &http::HeaderMap, remote: &R
     if !users().is_enabled() {
         return Verdict { user: None, result: Ok(()) };
     }
-    let token = headers.get(AUTHORIZATION).map(|value| value.as_bytes());
-    let token = token.map(|token| token.strip_prefix(b"Bearer ").unwrap_or(token));
+    let token = headers.get(AUTHORIZATION).map(|value| without_scheme(value.as_bytes()));
     let name = remote.common_name().filter(|_| shared.state.login.takes_names);
     let identity = match (token, name) {
         (Some(token), _) => match shared.state.identify(token) {

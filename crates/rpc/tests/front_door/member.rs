@@ -215,7 +215,10 @@ impl Machine {
         cluster.set_ids(1, 7);
         let options = apply::Options {
             snapshot_count: 1_000_000,
-            compaction_sleep_interval: Duration::from_millis(1),
+            settings: apply::Settings {
+                compaction_sleep_interval: Duration::from_millis(1),
+                ..apply::Settings::default()
+            },
             first_request_id: 15 << 44,
             ..apply::Options::default()
         };

@@ -202,13 +202,16 @@ fn apply_options(identity: &Identity, settings: &Settings, seed: u64) -> apply::
     let election_timeout = settings.tick * settings.election_ticks;
     apply::Options {
         member_id: id,
-        quota: settings.quota,
+        settings: apply::Settings {
+            quota: settings.quota,
+            compaction_batch_limit: settings.compaction_batch_limit,
+            ..apply::Settings::default()
+        },
         snapshot_count: settings.snapshot_count,
         lease_ttl_min: (3 * election_timeout.as_millis()).div_ceil(2 * 1000) as i64,
         election_timeout,
         lease_checkpoint: settings.lease_checkpoint,
         lease_checkpoint_persist: settings.lease_checkpoint,
-        compaction_batch_limit: settings.compaction_batch_limit,
         attributes: cluster::Attributes {
             name: identity.name.clone(),
             client_urls: vec![format!("http://{}:2379", identity.name)],

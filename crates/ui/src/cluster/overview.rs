@@ -14,7 +14,7 @@ use crate::wire::Id;
 /// The newest overview; `None` until the first sample is complete.
 pub(crate) type Overviews = watch::Receiver<Option<Arc<Overview>>>;
 
-/// Returns the newest overview, and waits if there is none yet.
+/// Returns the newest overview, or waits for the first one.
 pub(crate) async fn latest(overviews: &Overviews) -> Result<Arc<Overview>> {
     let mut overviews = overviews.clone();
     let overview = overviews.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());

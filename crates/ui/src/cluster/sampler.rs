@@ -34,7 +34,7 @@ pub(crate) async fn sample(client: &Client, overviews: watch::Sender<Option<Arc<
     }
 }
 
-/// The answer of each endpoint, or why there is none.
+/// The answer or the error of each endpoint.
 type Answers = BTreeMap<String, Result<Status, Error>>;
 
 struct Sampler {

@@ -46,7 +46,8 @@ impl Credentials {
     }
 }
 
-fn without_scheme(value: &[u8]) -> &[u8] {
+/// The token in the value of an `authorization` header.
+pub(crate) fn without_scheme(value: &[u8]) -> &[u8] {
     value.strip_prefix(b"Bearer ").unwrap_or(value)
 }
 
