@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::path::Path;
+use std::thread;
 
 use harness::Outcome;
 use harness::server::{Member, Server};
@@ -13,7 +14,7 @@ use crate::{LOADS, Side, digits, drive, median};
 const HOT_SPOTS_MAX: f64 = 0.01;
 const ACCESS_LOG_MAX: f64 = 0.03;
 
-/// Runs three of our servers in turn, judges the differences, and returns the table as Markdown.
+/// Runs three of our servers at the same time, judges the differences, and returns the table as Markdown.
 pub(crate) fn run(
     tools: &Tools,
     [_, ours]: &[Side; 2],
@@ -32,12 +33,14 @@ pub(crate) fn run(
     let mut costs = Vec::new();
     for round in 0..rounds {
         eprintln!("bench: hot spots and access log, round {} of {rounds}", round + 1);
-        let mut cost = [0.0; 3];
-        // The order changes, and the rounds are short, so that changes of the machine's speed favour no server.
-        for at in (round..round + 3).map(|turn| turn % 3) {
-            cost[at] = drive(tools, &servers[at..=at], load, "", true)?.cpu_us;
-        }
-        costs.push(cost);
+        // Changes of the machine's speed are larger than the differences, so all servers must meet the same ones.
+        let cost = thread::scope(|scope| {
+            let drive = |server| scope.spawn(move || drive(tools, server, load, "", true));
+            let runs: Vec<_> = servers.chunks(1).map(drive).collect();
+            let figures = runs.into_iter().map(|run| run.join().expect("a load does not panic"));
+            figures.map(|figures| Ok(figures?.cpu_us)).collect::<Result<Vec<_>, String>>()
+        });
+        costs.push(cost?);
     }
     let mut table = format!(
         "| {} | server CPU each, us | added | standard error |\n|---|---:|---:|---:|\n",

@@ -113,6 +113,7 @@ impl<'a> Reader<'a> {
         Ok(Some(Field { number, value }))
     }
 
+    #[inline]
     fn tag(&mut self) -> Result<(u32, u8), DecodeError> {
         let tag = u32::try_from(self.varint()?).map_err(|_| DecodeError::Tag)?;
         let number = tag >> 3;
@@ -150,11 +151,13 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[inline]
     fn length_delimited(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = usize::try_from(self.varint()?).map_err(|_| DecodeError::Truncated)?;
         self.take(len)
     }
 
+    #[inline]
     fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
         let (taken, rest) = self.rest.split_at_checked(len).ok_or(DecodeError::Truncated)?;
         self.rest = rest;

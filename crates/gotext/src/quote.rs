@@ -33,7 +33,9 @@ pub fn is_print(c: char) -> bool {
         return !c.is_ascii_control();
     }
     // Rust escapes the same categories, and also a mark that has no letter before it.
-    String::from_iter(['a', c]).escape_debug().eq(['a', c])
+    let mut text = [b'a'; 5];
+    let len = 1 + c.encode_utf8(&mut text[1..]).len();
+    str::from_utf8(&text[..len]).is_ok_and(|text| text.escape_debug().eq(['a', c]))
 }
 
 /// Appends a character between quotes of this kind.

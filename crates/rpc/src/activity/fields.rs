@@ -30,9 +30,6 @@ const MEMBER: Recorded = ("member", &[1], Id);
 const TARGET_USER: Recorded = ("target_user", &[1], Text);
 const ROLE: Recorded = ("role", &[1], Text);
 
-/// The revision in the header of any response.
-pub(super) const REVISION: Recorded = ("revision", &[1, 3], Number);
-
 /// The recorded fields of a request. A transaction has [`operations`] instead.
 pub(super) const fn of_request(rpc: Rpc) -> &'static [Recorded] {
     match rpc {
@@ -77,7 +74,7 @@ pub(super) const fn of_request(rpc: Rpc) -> &'static [Recorded] {
     }
 }
 
-/// The recorded fields of a response, besides [`REVISION`].
+/// The recorded fields of a response, besides its [`revision`].
 pub(super) const fn of_response(rpc: Rpc) -> &'static [Recorded] {
     match rpc {
         Rpc::KvDeleteRange => &[("deleted", &[2], Number)],
@@ -85,6 +82,12 @@ pub(super) const fn of_response(rpc: Rpc) -> &'static [Recorded] {
         Rpc::ClusterMemberAdd => &[("member", &[2, 1], Id)],
         _ => &[],
     }
+}
+
+/// The revision in the header of a response, which the server has written once.
+#[inline]
+pub(super) fn revision(response: &[u8]) -> u64 {
+    messages(response, 1).next().map_or(0, |header| number(header, &[3]))
 }
 
 /// Whether a request changes something. A method that is not listed does, so that a new one is logged.
@@ -152,28 +155,32 @@ pub(super) fn keep(rpc: Rpc, request: &[u8], is_logged: bool, out: &mut Vec<u8>)
         Rpc::KvTxn => {
             let (key, range_end) = range(rpc, request);
             let mut compare = Vec::new();
-            append(&mut compare, Field { number: 3, value: Value::Bytes(key) });
-            append(&mut compare, Field { number: 64, value: Value::Bytes(range_end) });
-            append(out, Field { number: 1, value: Value::Bytes(&compare) });
+            append(&mut compare, 3, key);
+            append(&mut compare, 64, range_end);
+            append(out, 1, &compare);
         }
-        _ => {
-            let recorded = of_request(rpc);
-            let is_recorded = |field: &Field<'_>| recorded.iter().any(|it| it.1[0] == field.number);
-            fields(request).filter(is_recorded).for_each(|field| append(out, field));
-        }
+        // With a constant for the method, the compiler removes the loop over the table of fields.
+        Rpc::KvPut => keep_fields(of_request(Rpc::KvPut), request, out),
+        _ => keep_fields(of_request(rpc), request, out),
     }
 }
 
-fn append(out: &mut Vec<u8>, Field { number, value }: Field<'_>) {
-    let tag = u64::from(number) << 3;
-    match value {
-        Value::Varint(value) => [tag, value].into_iter().for_each(|it| append_varint(out, it)),
-        Value::Bytes(bytes) => {
-            [tag | 2, bytes.len() as u64].into_iter().for_each(|it| append_varint(out, it));
-            out.extend_from_slice(bytes);
+#[inline(always)]
+fn keep_fields(recorded: &[Recorded], request: &[u8], out: &mut Vec<u8>) {
+    let (mut reader, mut begin) = (Reader::new(request), 0);
+    while let Ok(Some(field)) = reader.next_field() {
+        let end = request.len() - reader.remaining();
+        if recorded.iter().any(|(_, path, _)| path[0] == field.number) {
+            out.extend_from_slice(&request[begin..end]);
         }
-        Value::Other => {}
+        begin = end;
     }
+}
+
+fn append(out: &mut Vec<u8>, number: u64, bytes: &[u8]) {
+    append_varint(out, number << 3 | 2);
+    append_varint(out, bytes.len() as u64);
+    out.extend_from_slice(bytes);
 }
 
 /// A range, a put or a deletion in a transaction.
@@ -235,24 +242,34 @@ pub(super) fn messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8
 
 /// The value that the server reads for a field: the last one that `pick` accepts. So a client cannot mislead the log by
 /// sending a field twice.
+#[inline(always)]
 fn last<'a, T>(message: &'a [u8], path: &[u32], pick: fn(Value<'a>) -> Option<T>) -> Option<T> {
-    match *path {
-        [number] => {
-            let wanted = fields(message).filter(|field| field.number == number);
-            wanted.filter_map(|field| pick(field.value)).last()
+    let [number] = *path else { return last_nested(message, path, pick) };
+    let (mut reader, mut last) = (Reader::new(message), None);
+    while let Ok(Some(field)) = reader.next_field() {
+        if field.number == number {
+            last = pick(field.value).or(last);
         }
-        [number, ref rest @ ..] => {
-            messages(message, number).filter_map(|inner| last(inner, rest, pick)).last()
-        }
-        [] => None,
     }
+    last
 }
 
+fn last_nested<'a, T>(
+    message: &'a [u8],
+    path: &[u32],
+    pick: fn(Value<'a>) -> Option<T>,
+) -> Option<T> {
+    let (number, rest) = path.split_first()?;
+    messages(message, *number).filter_map(|inner| last(inner, rest, pick)).last()
+}
+
+#[inline]
 pub(super) fn bytes<'a>(message: &'a [u8], path: &[u32]) -> &'a [u8] {
     let pick = |value| if let Value::Bytes(bytes) = value { Some(bytes) } else { None };
     last(message, path, pick).unwrap_or_default()
 }
 
+#[inline]
 pub(super) fn number(message: &[u8], path: &[u32]) -> u64 {
     let pick = |value| if let Value::Varint(number) = value { Some(number) } else { None };
     last(message, path, pick).unwrap_or_default()
@@ -260,6 +277,7 @@ pub(super) fn number(message: &[u8], path: &[u32]) -> u64 {
 
 /// The beginning of a response: its header and the field 2, unless that has rows. The bytes of long rows are missing in
 /// a frame, so nothing after them can be read.
+#[inline]
 pub(super) fn response_head(rpc: Rpc, response: &[u8]) -> &[u8] {
     let last_number = if rpc == Rpc::KvTxn || !of_response(rpc).is_empty() { 2 } else { 1 };
     let (mut reader, mut end) = (Reader::new(response), 0);

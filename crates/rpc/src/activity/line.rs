@@ -11,7 +11,7 @@ use gotext::json::{self, Style};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::fields::{self, Format, REVISION, Recorded};
+use super::fields::{self, Format, Recorded};
 use super::text;
 use crate::transport::Remote;
 
@@ -44,19 +44,32 @@ pub(super) struct Line<'a> {
 impl<'a> Line<'a> {
     /// Begins a line with the time and the method.
     pub(super) fn begin(out: &'a mut String, time: &str, method: &str) -> Self {
-        out.extend(["{\"time\":\"", time, "\",\"method\":\"", method, "\""]);
-        Self { out }
+        out.push_str("{\"time\":\"");
+        out.push_str(time);
+        out.push('"');
+        let mut line = Self { out };
+        line.plain("method", method);
+        line
     }
 
-    /// Adds who has made the request.
+    /// Adds the address, the user and the certificate of the client.
     pub(super) fn client(&mut self, remote: &Remote, user: Option<&str>) {
-        self.out.extend([",\"client\":\"", remote.address(), "\""]);
+        self.plain("client", remote.address());
         self.text("user", user.unwrap_or_default().as_bytes());
         self.text("certificate", remote.common_name().unwrap_or_default().as_bytes());
     }
 
     /// Adds what a request is about. `response` is the beginning of the response, if there is one.
     pub(super) fn call(&mut self, rpc: Rpc, request: &[u8], response: Option<&[u8]>) {
+        if rpc == Rpc::KvPut {
+            // With a constant for the method, the compiler removes the loop over the table of fields.
+            return self.call_of(Rpc::KvPut, request, response);
+        }
+        self.call_of(rpc, request, response);
+    }
+
+    #[inline(always)]
+    fn call_of(&mut self, rpc: Rpc, request: &[u8], response: Option<&[u8]>) {
         let response = response.map(|response| fields::response_head(rpc, response));
         self.fields(fields::of_request(rpc), request);
         if rpc == Rpc::KvTxn {
@@ -64,7 +77,7 @@ impl<'a> Line<'a> {
         }
         if let Some(response) = response {
             self.fields(fields::of_response(rpc), response);
-            self.fields(&[REVISION], response);
+            self.number("revision", fields::revision(response));
         }
     }
 
@@ -83,6 +96,7 @@ impl<'a> Line<'a> {
     }
 
     /// Adds these fields of a message, unless they are empty or 0.
+    #[inline(always)]
     fn fields(&mut self, recorded: &[Recorded], message: &[u8]) {
         for &(name, path, format) in recorded {
             let number = || fields::number(message, path);
@@ -117,6 +131,16 @@ impl<'a> Line<'a> {
         self.out.push(']');
     }
 
+    /// Adds a text that needs no escapes.
+    #[inline(always)]
+    fn plain(&mut self, name: &str, text: &str) {
+        self.name(name);
+        self.out.push('"');
+        self.out.push_str(text);
+        self.out.push('"');
+    }
+
+    #[inline]
     fn text(&mut self, name: &str, bytes: &[u8]) {
         if !bytes.is_empty() {
             self.name(name);
@@ -125,59 +149,63 @@ impl<'a> Line<'a> {
     }
 
     pub(super) fn quoted(&mut self, bytes: &[u8]) {
-        let (shown, rest) = bytes.split_at(bytes.len().min(TEXT_BYTES_MAX));
+        let (shown, cut) = bytes.split_at(bytes.len().min(TEXT_BYTES_MAX));
+        // Binary keys often end with many zeros, which are copied together.
+        let zeros = shown.iter().rev().take_while(|byte| **byte == 0).count();
         self.out.push('"');
-        for chunk in shown.utf8_chunks() {
+        for chunk in shown[..shown.len() - zeros].utf8_chunks() {
             self.valid_text(chunk.valid());
             chunk.invalid().iter().for_each(|byte| self.out.push_str(&ESCAPES[usize::from(*byte)]));
         }
-        self.out.push_str(if rest.is_empty() { "\"" } else { "…\"" });
+        if zeros > 0 {
+            self.out.push_str(&ESCAPED_ZEROS[..zeros * ESCAPES[0].len()]);
+        }
+        if !cut.is_empty() {
+            self.out.push('…');
+        }
+        self.out.push('"');
     }
 
     fn valid_text(&mut self, mut text: &str) {
         let is_plain = |byte: u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
-        // Binary keys often end with many zeros, which are copied together.
-        let zeros = text.bytes().rev().take_while(|byte| *byte == 0).count();
-        text = &text[..text.len() - zeros];
         while let Some(at) = text.bytes().position(|byte| !is_plain(byte)) {
-            let (plain, rest) = text.split_at(at);
-            let (special, rest) = rest.split_at(rest.chars().next().map_or(0, char::len_utf8));
-            self.out.push_str(plain);
-            match special.as_bytes() {
-                [byte] => self.out.push_str(&ESCAPES[usize::from(*byte)]),
-                bytes => self.out.push_str(&escaped(bytes)),
+            self.out.push_str(&text[..at]);
+            let mut rest = text[at..].chars();
+            match rest.next().unwrap_or_default() {
+                special if special.is_ascii() => self.out.push_str(&ESCAPES[special as usize]),
+                special if gotext::is_print(special) => self.out.push(special),
+                special => {
+                    let (letter, digits) = if special <= '\u{ffff}' { ('u', 4) } else { ('U', 8) };
+                    let _ = write!(self.out, r"\\{letter}{:0digits$x}", u32::from(special));
+                }
             }
-            text = rest;
+            text = rest.as_str();
         }
         self.out.push_str(text);
-        self.out.push_str(&ESCAPED_ZEROS[..zeros * ESCAPES[0].len()]);
     }
 
     /// Adds a field of the type `int64`, unless it is 0.
+    #[inline]
     pub(super) fn number(&mut self, name: &str, number: u64) {
         if number != 0 {
             self.name(name);
-            self.out.push_str(if number.cast_signed() < 0 { "-" } else { "" });
-            self.digits(number.cast_signed().unsigned_abs());
+            self.out.push_str(itoa::Buffer::new().format(number.cast_signed()));
         }
     }
 
-    fn digits(&mut self, number: u64) {
-        if number >= 10 {
-            self.digits(number / 10);
-        }
-        self.out.push(char::from(b'0' + (number % 10) as u8));
-    }
-
+    #[inline(always)]
     fn name(&mut self, name: &str) {
-        self.out.extend([",\"", name, "\":"]);
+        self.out.push_str(",\"");
+        self.out.push_str(name);
+        self.out.push_str("\":");
     }
 
     /// Adds how long the request took and how it has ended.
     pub(super) fn result(&mut self, took: Duration, status: &Status) {
         self.name("microseconds");
-        self.digits(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
-        self.out.extend([",\"result\":\"", status.code.name(), "\""]);
+        let microseconds = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        self.out.push_str(itoa::Buffer::new().format(microseconds));
+        self.plain("result", status.code.name());
         if status.code != Code::Ok {
             self.text("error", status.message.as_bytes());
         }

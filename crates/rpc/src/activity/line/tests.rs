@@ -83,7 +83,7 @@ fn no_recorded_field_is_a_value_or_a_password() {
 proptest! {
     #[test]
     fn texts_are_escaped_as_in_the_hot_spots(
-        text in "\\PC{0,4}",
+        text in "(?s).{0,8}",
         bytes in any::<Vec<u8>>(),
         zeros in prop_oneof![0_usize..3, 1000_usize..1030],
     ) {
