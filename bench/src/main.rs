@@ -72,10 +72,13 @@ const RANGE: &str = "range bench --consistency s --total";
 const LINEARIZABLE_RANGE: &str = "range bench --consistency l --total";
 const WATCH: &str = "watch --streams 10 --watch-per-stream 100 --watched-key-total 1 --put-total";
 
+const PUT_1000: Load =
+    load("put1000", "put, 1,000 clients, 100 connections", [100, 1000], PUT, [300_000, 50_000]);
+
 const LOADS: &[Load] = &[
     load("put1", "put, 1 client", [1, 1], PUT, [10_000, 3_000]),
     load("put100", "put, 100 clients, 100 connections", [100, 100], PUT, [100_000, 20_000]),
-    load("put1000", "put, 1,000 clients, 100 connections", [100, 1000], PUT, [300_000, 50_000]),
+    PUT_1000,
     load(
         "rangel",
         "linearizable range, 1,000 clients",
@@ -265,10 +268,7 @@ impl Comparison<'_> {
             };
             let members: Vec<Member> = (1..=members).map(member).collect();
             let cluster = Server::start_cluster(&side.binary, &members, &[])?;
-            let value = "v".repeat(256);
-            let mut put = tools.etcdctl(&endpoints(&cluster));
-            put.args(["put", "bench", &value]);
-            process::run(&mut put, b"", Duration::from_secs(10))?.success("etcdctl put")?;
+            put_key(tools, &endpoints(&cluster))?;
             clusters.push(cluster);
         }
         for load in loads {
@@ -358,6 +358,13 @@ impl Comparison<'_> {
         row("SIGKILL to healthy", "s", &restart);
         Ok(())
     }
+}
+
+/// Writes the key that the loads of ranges read.
+fn put_key(tools: &Tools, endpoints: &str) -> Result<(), String> {
+    let mut put = tools.etcdctl(endpoints);
+    put.args(["put", "bench", &"v".repeat(256)]);
+    process::run(&mut put, b"", Duration::from_secs(10))?.success("etcdctl put").map(drop)
 }
 
 fn endpoints(cluster: &[Server]) -> String {

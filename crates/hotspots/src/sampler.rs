@@ -4,13 +4,15 @@ use std::time::Duration;
 
 /// Up to this many requests a second, all are counted.
 const EXACT_RATE: u64 = 1000;
+/// The distance between samples from 10,000 to 100,000 requests a second.
+const INTERVAL_USUAL: f64 = 10.0;
 /// The rate is measured again after this time, or after this many requests.
 const PERIOD: Duration = Duration::from_millis(250);
 const PERIOD_REQUESTS: u64 = 4096;
 
-/// Samples requests at random. A request gets cheaper as the rate rises, because requests share system calls. So that
-/// counting stays a small part of it, the distance between samples grows with the square root of the rate: at 100,000
-/// requests a second, every tenth is counted.
+/// Samples requests at random, so that counting stays a small part of their cost. It takes 1,000 samples a second
+/// until that is every tenth request. Beyond 100,000 requests a second, where each gets cheaper because they share system
+/// calls, the distance between samples grows with the square root of the rate.
 #[derive(Debug)]
 pub struct Sampler {
     /// The requests until the next sample.
@@ -55,7 +57,7 @@ impl Sampler {
         // Many requests can arrive at one moment, which says nothing about the rate.
         let seconds = elapsed.max(Duration::from_millis(1)).as_secs_f64();
         let multiple = self.requests as f64 / seconds / EXACT_RATE as f64;
-        self.interval = (multiple.sqrt().round() as u64).max(1);
+        self.interval = (multiple.min(INTERVAL_USUAL).max(multiple.sqrt()).round() as u64).max(1);
         self.left = self.left.min(2 * self.interval - 1);
         (self.requests, self.period_begin) = (0, now);
     }

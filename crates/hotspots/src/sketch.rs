@@ -1,7 +1,10 @@
 //! The load of the busiest among any number of names.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::ops::Range;
+
+use rustc_hash::FxHashMap;
 
 use crate::names::cut;
 use crate::{Load, Measure, RANKS_MAX};
@@ -15,8 +18,12 @@ const KEPT: usize = 128;
 /// name that stays among the busiest loses nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Sketch {
-    /// Clients choose the names, so the map keeps the standard hash function, which resists chosen collisions.
-    loads: HashMap<Box<[u8]>, Load>,
+    /// All names, one after another. An allocation for each would scatter the short-lived allocations of requests.
+    names: Vec<u8>,
+    /// The place in `names` and the load, by the hash of the name.
+    loads: FxHashMap<u64, (Range<usize>, Load)>,
+    /// Clients choose the names, so the hash function has a secret key.
+    hasher: RandomState,
 }
 
 impl Sketch {
@@ -28,34 +35,51 @@ impl Sketch {
     }
 
     fn add_exactly(&mut self, name: &[u8], load: Load) {
-        match self.loads.get_mut(name) {
-            Some(sum) => *sum += load,
-            None => drop(self.loads.insert(name.into(), load)),
-        }
+        let (_, sum) = self.loads.entry(self.hasher.hash_one(name)).or_insert_with(|| {
+            self.names.extend_from_slice(name);
+            (self.names.len() - name.len()..self.names.len(), Load::default())
+        });
+        *sum += load;
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&[u8], Load)> {
+        self.loads.values().map(|(name, load)| (&self.names[name.clone()], *load))
     }
 
     /// Adds all names of another sketch, without dropping any.
     pub(crate) fn merge(&mut self, other: &Self) {
-        other.loads.iter().for_each(|(name, load)| self.add_exactly(name, *load));
+        other.iter().for_each(|(name, load)| self.add_exactly(name, load));
+    }
+
+    /// Frees the memory that is not needed once no more is added.
+    pub(crate) fn finish(&mut self) {
+        self.shrink();
+        self.names.shrink_to_fit();
     }
 
     /// Keeps only the names that are among the busiest by some measure.
-    pub(crate) fn shrink(&mut self) {
+    fn shrink(&mut self) {
         const MEASURES: [Measure; 3] = [Measure::Requests, Measure::Bytes, Measure::Time];
         if self.loads.len() <= KEPT * MEASURES.len() {
             return;
         }
         let mut loads: Vec<_> = self.loads.drain().collect();
         for (first, measure) in (0..).step_by(KEPT).zip(MEASURES) {
-            loads[first..].select_nth_unstable_by_key(KEPT, |(_, load)| Reverse(load.by(measure)));
+            loads[first..]
+                .select_nth_unstable_by_key(KEPT, |(_, (_, load))| Reverse(load.by(measure)));
         }
-        self.loads.extend(loads.into_iter().take(KEPT * MEASURES.len()));
+        let names = std::mem::take(&mut self.names);
+        for (hash, (name, load)) in loads.into_iter().take(KEPT * MEASURES.len()) {
+            let begin = self.names.len();
+            self.names.extend_from_slice(&names[name]);
+            self.loads.insert(hash, (begin..self.names.len(), load));
+        }
     }
 
     /// The busiest names by a measure, the busiest first.
     #[must_use]
     pub fn ranking(&self, measure: Measure) -> Vec<(&[u8], Load)> {
-        let mut loads: Vec<_> = self.loads.iter().map(|(name, load)| (&**name, *load)).collect();
+        let mut loads: Vec<_> = self.iter().collect();
         loads.sort_unstable_by_key(|(name, load)| (Reverse(load.by(measure)), *name));
         loads.truncate(RANKS_MAX);
         loads
@@ -79,7 +103,7 @@ mod tests {
             sketch.add(format!("{number:<1000}").as_bytes(), Load::of_sample(10, 10, 1));
             assert!(sketch.loads.len() <= NAMES_MAX);
         }
-        assert!(sketch.loads.keys().all(|name| name.len() <= NAME_BYTES_MAX + 1));
+        assert!(sketch.names.len() <= NAMES_MAX * (NAME_BYTES_MAX + 1));
         let first = |measure| sketch.ranking(measure)[0];
         assert_eq!(first(Measure::Requests), (&b"frequent"[..], Load::of_sample(0, 0, 1000)));
         assert_eq!(first(Measure::Bytes).0, b"large");

@@ -4,11 +4,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::names::cut;
 use crate::{Load, Sketch, prefix};
 
 const SLICE_SECONDS: u64 = 5;
 /// The slices of a window, including the one that is being filled.
 const SLICES: u64 = 12;
+
+/// Samples enter the sketches in batches of this size. One at a time, each would find them outside the processor's cache.
+const BATCH_SAMPLES: usize = 256;
 
 /// The load of some time, in total and by name.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +34,33 @@ pub struct Window {
     finished: VecDeque<(u64, Arc<Summary>)>,
     current: Summary,
     current_number: u64,
+    /// Samples of the current slice that are not in `current` yet.
+    batch: Batch,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Batch {
+    /// The key and the client of each sample.
+    names: Vec<u8>,
+    /// The lengths of these two, and the load.
+    samples: Vec<(usize, usize, Load)>,
+}
+
+impl Batch {
+    fn add_to(&self, summary: &mut Summary) {
+        let mut names = self.names.as_slice();
+        for &(key_len, client_len, load) in &self.samples {
+            let (key, client);
+            (key, names) = names.split_at(key_len);
+            (client, names) = names.split_at(client_len);
+            summary.total += load;
+            summary.clients.add(client, load);
+            if !key.is_empty() {
+                summary.keys.add(key, load);
+                summary.prefixes.add(prefix(key), load);
+            }
+        }
+    }
 }
 
 impl Window {
@@ -38,18 +69,26 @@ impl Window {
         if slice_at(now) > self.current_number {
             self.begin_slice(now);
         }
-        self.current.total += load;
-        self.current.clients.add(client, load);
-        if !key.is_empty() {
-            self.current.keys.add(key, load);
-            self.current.prefixes.add(prefix(key), load);
+        let (key, client) = (cut(key), cut(client));
+        self.batch.names.extend_from_slice(key);
+        self.batch.names.extend_from_slice(client);
+        self.batch.samples.push((key.len(), client.len(), load));
+        if self.batch.samples.len() == BATCH_SAMPLES {
+            self.finish_batch();
         }
     }
 
+    fn finish_batch(&mut self) {
+        self.batch.add_to(&mut self.current);
+        self.batch.names.clear();
+        self.batch.samples.clear();
+    }
+
     fn begin_slice(&mut self, now: Duration) {
+        self.finish_batch();
         let mut slice = std::mem::take(&mut self.current);
         for sketch in [&mut slice.keys, &mut slice.prefixes, &mut slice.clients] {
-            sketch.shrink();
+            sketch.finish();
         }
         self.finished.push_back((self.current_number, Arc::new(slice)));
         self.finished.retain(|(number, _)| *number >= oldest_slice(now));
@@ -78,7 +117,10 @@ impl Summary {
         let mut sum = Self::default();
         for window in windows {
             let finished = window.finished.iter().map(|(number, slice)| (*number, &**slice));
-            let slices = finished.chain([(window.current_number, &window.current)]);
+            let mut batch = Self::default();
+            window.batch.add_to(&mut batch);
+            let current = [&window.current, &batch].map(|slice| (window.current_number, slice));
+            let slices = finished.chain(current);
             for (_, slice) in slices.filter(|(number, _)| *number >= oldest_slice(now)) {
                 sum.total += slice.total;
                 sum.keys.merge(&slice.keys);

@@ -38,6 +38,8 @@ pub(crate) struct Frame {
     pub(crate) found: RangeCounts,
     /// How long the core has read the store for this response, which the time of the turn does not show.
     pub(crate) took: Duration,
+    /// The revision, if this is the response to a put. The access log need not decode the header for it.
+    pub(crate) put_revision: Option<i64>,
 }
 
 /// Room for the frame's prefix, for the tag and the length of the header, and for the longest header.
@@ -229,6 +231,7 @@ impl Frame {
         self.splices.clear();
         self.is_borrowed = false;
         self.took = Duration::ZERO;
+        self.put_revision = None;
     }
 }
 

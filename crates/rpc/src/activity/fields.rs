@@ -1,4 +1,4 @@
-//! Which fields of requests and responses are recorded. Only the fields that are named here are ever read, so neither
+//! Which fields of requests and responses are recorded. Only the fields that are named here are ever written, so neither
 //! values nor passwords can reach a log.
 
 use api::service::Rpc;
@@ -90,6 +90,14 @@ pub(super) fn revision(response: &[u8]) -> u64 {
     messages(response, 1).next().map_or(0, |header| number(header, &[3]))
 }
 
+/// The request in a log entry that this member has encoded: its first field.
+#[inline]
+pub(super) fn operation_of_entry(entry: &[u8]) -> &[u8] {
+    let message =
+        |field| if let Field { value: Value::Bytes(it), .. } = field { Some(it) } else { None };
+    fields(entry).find_map(message).unwrap_or_default()
+}
+
 /// Whether a request changes something. A method that is not listed does, so that a new one is logged.
 pub(super) fn is_write(rpc: Rpc, request: &[u8]) -> bool {
     match rpc {
@@ -159,13 +167,10 @@ pub(super) fn keep(rpc: Rpc, request: &[u8], is_logged: bool, out: &mut Vec<u8>)
             append(&mut compare, 64, range_end);
             append(out, 1, &compare);
         }
-        // With a constant for the method, the compiler removes the loop over the table of fields.
-        Rpc::KvPut => keep_fields(of_request(Rpc::KvPut), request, out),
         _ => keep_fields(of_request(rpc), request, out),
     }
 }
 
-#[inline(always)]
 fn keep_fields(recorded: &[Recorded], request: &[u8], out: &mut Vec<u8>) {
     let (mut reader, mut begin) = (Reader::new(request), 0);
     while let Ok(Some(field)) = reader.next_field() {
@@ -242,7 +247,7 @@ pub(super) fn messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8
 
 /// The value that the server reads for a field: the last one that `pick` accepts. So a client cannot mislead the log by
 /// sending a field twice.
-#[inline(always)]
+#[inline]
 fn last<'a, T>(message: &'a [u8], path: &[u32], pick: fn(Value<'a>) -> Option<T>) -> Option<T> {
     let [number] = *path else { return last_nested(message, path, pick) };
     let (mut reader, mut last) = (Reader::new(message), None);

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use api::request::PutRequestRef;
 use api::service::Rpc;
 use api::{Code, Status};
 use gotext::json::{self, Style};
@@ -31,9 +32,40 @@ fn escaped(bytes: &[u8]) -> String {
     quoted[1..quoted.len() - 1].to_owned()
 }
 
+fn trailing_zeros(bytes: &[u8]) -> usize {
+    let words = bytes.as_rchunks::<8>().1.iter().rev().take_while(|word| **word == [0; 8]).count();
+    let rest = &bytes[..bytes.len() - 8 * words];
+    8 * words + rest.iter().rev().take_while(|byte| **byte == 0).count()
+}
+
 /// The current time as lines have it.
 pub(super) fn time_now() -> String {
     gotext::log_time(Timestamp::now(), &TimeZone::UTC)
+}
+
+/// A time as lines have it. Within a second only its fraction is written anew.
+#[derive(Debug, Default)]
+pub(super) struct LogTime {
+    second: Option<i64>,
+    text: String,
+}
+
+impl LogTime {
+    pub(super) fn set(&mut self, time: Timestamp) {
+        if self.second.replace(time.as_second()) != Some(time.as_second()) {
+            self.text = gotext::log_time(time, &TimeZone::UTC);
+            return;
+        }
+        self.text.truncate(self.text.len() - "000000Z".len());
+        // The leading 1 makes the number as long as its six digits with their zeros.
+        let micros = 1_000_000 + time.subsec_microsecond().rem_euclid(1_000_000);
+        self.text.push_str(&itoa::Buffer::new().format(micros)[1..]);
+        self.text.push('Z');
+    }
+
+    pub(super) fn as_str(&self) -> &str {
+        &self.text
+    }
 }
 
 /// A line that is being written.
@@ -61,15 +93,6 @@ impl<'a> Line<'a> {
 
     /// Adds what a request is about. `response` is the beginning of the response, if there is one.
     pub(super) fn call(&mut self, rpc: Rpc, request: &[u8], response: Option<&[u8]>) {
-        if rpc == Rpc::KvPut {
-            // With a constant for the method, the compiler removes the loop over the table of fields.
-            return self.call_of(Rpc::KvPut, request, response);
-        }
-        self.call_of(rpc, request, response);
-    }
-
-    #[inline(always)]
-    fn call_of(&mut self, rpc: Rpc, request: &[u8], response: Option<&[u8]>) {
         let response = response.map(|response| fields::response_head(rpc, response));
         self.fields(fields::of_request(rpc), request);
         if rpc == Rpc::KvTxn {
@@ -79,6 +102,14 @@ impl<'a> Line<'a> {
             self.fields(fields::of_response(rpc), response);
             self.number("revision", fields::revision(response));
         }
+    }
+
+    /// Does what [`Line::call`] does for a put that has succeeded, with less work.
+    pub(super) fn put(&mut self, request: &[u8], revision: i64) {
+        let put = PutRequestRef::decode(request).unwrap_or_default();
+        self.text("key", put.key);
+        self.id("lease", put.lease.cast_unsigned());
+        self.number("revision", revision.cast_unsigned());
     }
 
     fn operations(&mut self, txn: &[u8], succeeded: Option<bool>) {
@@ -96,7 +127,6 @@ impl<'a> Line<'a> {
     }
 
     /// Adds these fields of a message, unless they are empty or 0.
-    #[inline(always)]
     fn fields(&mut self, recorded: &[Recorded], message: &[u8]) {
         for &(name, path, format) in recorded {
             let number = || fields::number(message, path);
@@ -104,10 +134,7 @@ impl<'a> Line<'a> {
                 Format::Text => self.text(name, fields::bytes(message, path)),
                 Format::Texts => self.list(name, fields::messages(message, path[0]), Self::quoted),
                 Format::Number => self.number(name, number()),
-                Format::Id => match number() {
-                    0 => {}
-                    id => drop(write!(self.out, ",\"{name}\":\"{id:x}\"")),
-                },
+                Format::Id => self.id(name, number()),
                 Format::Choice(names) => {
                     let choice = usize::try_from(number()).ok().and_then(|at| names.get(at));
                     self.text(name, choice.unwrap_or(&"UNKNOWN").as_bytes());
@@ -151,7 +178,7 @@ impl<'a> Line<'a> {
     pub(super) fn quoted(&mut self, bytes: &[u8]) {
         let (shown, cut) = bytes.split_at(bytes.len().min(TEXT_BYTES_MAX));
         // Binary keys often end with many zeros, which are copied together.
-        let zeros = shown.iter().rev().take_while(|byte| **byte == 0).count();
+        let zeros = trailing_zeros(shown);
         self.out.push('"');
         for chunk in shown[..shown.len() - zeros].utf8_chunks() {
             self.valid_text(chunk.valid());
@@ -182,6 +209,12 @@ impl<'a> Line<'a> {
             text = rest.as_str();
         }
         self.out.push_str(text);
+    }
+
+    fn id(&mut self, name: &str, id: u64) {
+        if id != 0 {
+            let _ = write!(self.out, ",\"{name}\":\"{id:x}\"");
+        }
     }
 
     /// Adds a field of the type `int64`, unless it is 0.

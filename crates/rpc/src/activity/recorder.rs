@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use api::Status;
 use api::service::{Kind, Rpc};
+use bytes::{Bytes, BytesMut};
 use hotspots::{Load, Sampler};
+use jiff::Timestamp;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
-use super::line::{Line, time_now};
+use super::line::{Line, LogTime, time_now};
 use super::{Activity, HotSpots, SlowRequest, fields, name_text, text};
 use crate::Limits;
 use crate::call::{CallInfo, CallKey};
@@ -21,23 +23,39 @@ use crate::transport::Remote;
 /// is cheap beside it.
 const LARGE_BYTES: usize = 16 << 10;
 const LONG_TIME: Duration = Duration::from_millis(250);
-/// The most buffers that are kept for later requests, and their greatest capacity.
-const SPARE_BUFFERS_MAX: usize = 4096;
-const SPARE_BYTES_MAX: usize = 1024;
+/// Kept requests lie side by side in buffers of this size, so that they share allocations and lines of the processor's cache.
+const ARENA_BYTES: usize = 4096;
 /// The capacity that the buffer for the lines of a turn keeps.
 const LINES_BYTES_KEPT: usize = 1 << 20;
 
 /// What is needed of a request when its call ends. The owner of the call keeps it.
 #[derive(Debug)]
-pub(crate) struct KeptRequest {
-    /// The request without its values; see [`fields::keep`].
-    message: Vec<u8>,
+pub(crate) struct KeptRequest<M = KeptMessage> {
+    message: M,
     /// The size of the request, and of the responses that a stream has sent so far.
     pub(crate) bytes: usize,
     pub(crate) user: Option<Arc<str>>,
     is_counted: bool,
     pub(crate) is_logged: bool,
     is_write: bool,
+}
+
+/// The message of a request whose call goes on.
+#[derive(Debug)]
+pub(crate) enum KeptMessage {
+    /// A copy without the values; see [`fields::keep`].
+    Stripped(Bytes),
+    /// The log entry that contains it. The proposal holds that in any case, so nothing is copied.
+    Entry(Bytes),
+}
+
+impl AsRef<[u8]> for KeptMessage {
+    fn as_ref(&self) -> &[u8] {
+        match self {
+            Self::Stripped(message) => message,
+            Self::Entry(entry) => fields::operation_of_entry(entry),
+        }
+    }
 }
 
 /// A write whose call has ended before its outcome was known.
@@ -58,12 +76,17 @@ pub(crate) struct Recorder {
     sampler: Sampler,
     /// A copy of [`hotspots::Slowest::threshold`], which spares most calls the lock.
     slow_threshold: Duration,
-    spare_buffers: Vec<Vec<u8>>,
+    /// The log entry that was made last, with its call.
+    last_entry: Option<(CallKey, Bytes)>,
+    /// The room for further kept requests.
+    arena: BytesMut,
+    /// A request on its way into the arena.
+    stripped: Vec<u8>,
     /// The name of the last counted client.
     client_name: String,
     /// The lines of this turn, and the time that they have.
     lines: String,
-    lines_time: String,
+    lines_time: LogTime,
     abandoned: FxHashMap<CallKey, Abandoned>,
 }
 
@@ -74,38 +97,64 @@ impl Recorder {
             hot_spots: activity.add_core(),
             sampler: Sampler::new(seed),
             slow_threshold: Duration::ZERO,
-            spare_buffers: Vec::new(),
+            last_entry: None,
+            arena: BytesMut::new(),
+            stripped: Vec::new(),
             client_name: String::new(),
             lines: String::new(),
-            lines_time: String::new(),
+            lines_time: LogTime::default(),
             abandoned: FxHashMap::default(),
         }
     }
 
-    /// Keeps what is needed of a request that has arrived, unless it is not recorded at all.
+    /// Decides how a request that has arrived is recorded. `None` means not at all.
     #[inline]
-    pub(crate) fn keep(
-        &mut self,
+    pub(crate) fn classify<'a>(
+        &self,
         rpc: Rpc,
-        request: &[u8],
+        message: &'a [u8],
         limits: &Limits,
-    ) -> Option<KeptRequest> {
+    ) -> Option<KeptRequest<&'a [u8]>> {
         let has_log = self.activity.access_log.is_some();
-        let is_write = has_log && fields::is_write(rpc, request);
+        let is_write = has_log && fields::is_write(rpc, message);
         let is_logged = is_write || has_log && limits.access_log_reads;
-        let is_counted = limits.enable_hot_spots;
-        (is_logged || is_counted).then(|| {
-            let mut message = self.spare_buffers.pop().unwrap_or_default();
-            fields::keep(rpc, request, is_logged, &mut message);
-            KeptRequest {
-                message,
-                bytes: request.len(),
-                user: None,
-                is_counted,
-                is_logged,
-                is_write,
-            }
-        })
+        let (is_counted, bytes) = (limits.enable_hot_spots, message.len());
+        let request = KeptRequest { message, bytes, user: None, is_counted, is_logged, is_write };
+        (is_logged || is_counted).then_some(request)
+    }
+
+    /// Notes the log entry that a handler has made of a request, for [`Recorder::keep`].
+    #[inline]
+    pub(crate) fn on_proposed(&mut self, call: &CallInfo, entry: &Bytes, limits: &Limits) {
+        // Other entries differ from their requests.
+        let has_request = matches!(call.rpc, Rpc::KvPut | Rpc::KvDeleteRange | Rpc::KvTxn);
+        if has_request && (limits.enable_hot_spots || self.activity.access_log.is_some()) {
+            self.last_entry = Some((call.key, entry.clone()));
+        }
+    }
+
+    /// Keeps what is needed of a request whose call goes on.
+    #[inline]
+    pub(crate) fn keep(&mut self, call: &CallInfo, request: KeptRequest<&[u8]>) -> KeptRequest {
+        let KeptRequest { message, bytes, user, is_counted, is_logged, is_write } = request;
+        let message = match self.last_entry.take() {
+            Some((key, entry)) if key == call.key => KeptMessage::Entry(entry),
+            _ => KeptMessage::Stripped(self.strip(call.rpc, message, is_logged)),
+        };
+        KeptRequest { message, bytes, user, is_counted, is_logged, is_write }
+    }
+
+    fn strip(&mut self, rpc: Rpc, message: &[u8], is_logged: bool) -> Bytes {
+        self.stripped.clear();
+        fields::keep(rpc, message, is_logged, &mut self.stripped);
+        if self.stripped.len() > ARENA_BYTES / 4 {
+            return std::mem::take(&mut self.stripped).into();
+        }
+        if self.arena.capacity() < self.stripped.len() {
+            self.arena = BytesMut::with_capacity(ARENA_BYTES);
+        }
+        self.arena.extend_from_slice(&self.stripped);
+        self.arena.split().freeze()
     }
 
     /// Records a call that has ended at `now`, with a response or with an error. `user` is only called if the user is
@@ -114,7 +163,7 @@ impl Recorder {
     pub(crate) fn record(
         &mut self,
         (call, remote): (&CallInfo, &Remote),
-        mut request: KeptRequest,
+        mut request: KeptRequest<impl AsRef<[u8]>>,
         result: Result<Option<&Frame>, &Status>,
         now: Instant,
         user: impl FnOnce() -> Option<Arc<str>>,
@@ -133,7 +182,9 @@ impl Recorder {
         };
         let is_slow = request.is_counted && busy > self.slow_threshold;
         if weight.is_some() || is_slow || request.is_logged {
-            request.user = request.user.or_else(user);
+            let KeptRequest { ref message, bytes, is_counted, is_logged, is_write, .. } = request;
+            let (message, user) = (message.as_ref(), request.user.or_else(user));
+            let request = KeptRequest { message, bytes, user, is_counted, is_logged, is_write };
             let status = result.err().unwrap_or(const { &Status::OK });
             if let Some(weight) = weight {
                 self.count(call.rpc, &request, remote, (busy, weight), now);
@@ -153,20 +204,12 @@ impl Recorder {
                 );
             }
         }
-        self.reuse(request.message);
-    }
-
-    fn reuse(&mut self, mut buffer: Vec<u8>) {
-        if self.spare_buffers.len() < SPARE_BUFFERS_MAX && buffer.capacity() <= SPARE_BYTES_MAX {
-            buffer.clear();
-            self.spare_buffers.push(buffer);
-        }
     }
 
     fn count(
         &mut self,
         rpc: Rpc,
-        request: &KeptRequest,
+        request: &KeptRequest<&[u8]>,
         remote: &Remote,
         (took, weight): (Duration, u64),
         now: Instant,
@@ -178,7 +221,7 @@ impl Recorder {
         self.client_name.push_str(remote.host());
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         let load = Load::of_sample(request.bytes as u64, nanos, weight);
-        let (key, client) = (fields::range(rpc, &request.message).0, self.client_name.as_bytes());
+        let (key, client) = (fields::range(rpc, request.message).0, self.client_name.as_bytes());
         self.hot_spots.lock().window.add(self.activity.time(now), key, client, load);
     }
 
@@ -186,12 +229,12 @@ impl Recorder {
     fn add_slow(
         &mut self,
         rpc: Rpc,
-        request: &KeptRequest,
+        request: &KeptRequest<&[u8]>,
         remote: &Remote,
         (took, status): (Duration, &Status),
         now: Instant,
     ) {
-        let (key, range_end) = fields::range(rpc, &request.message);
+        let (key, range_end) = fields::range(rpc, request.message);
         let user = request.user.as_deref().or(remote.common_name()).unwrap_or_default();
         let slow = SlowRequest {
             time: time_now(),
@@ -210,17 +253,20 @@ impl Recorder {
     fn log(
         &mut self,
         rpc: Rpc,
-        request: &KeptRequest,
+        request: &KeptRequest<&[u8]>,
         remote: &Remote,
         response: Option<&Frame>,
         result: Option<(Duration, &Status)>,
     ) {
         if self.lines.is_empty() {
-            self.lines_time = time_now();
+            self.lines_time.set(Timestamp::now());
         }
-        let mut line = Line::begin(&mut self.lines, &self.lines_time, text::method(rpc));
+        let mut line = Line::begin(&mut self.lines, self.lines_time.as_str(), text::method(rpc));
         line.client(remote, request.user.as_deref());
-        line.call(rpc, &request.message, response.map(Frame::message_head));
+        match response.and_then(|frame| frame.put_revision) {
+            Some(revision) => line.put(request.message, revision),
+            None => line.call(rpc, request.message, response.map(Frame::message_head)),
+        }
         if let Some((took, status)) = result {
             line.result(took, status);
         }

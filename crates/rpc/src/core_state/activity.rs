@@ -15,7 +15,8 @@ impl CoreState {
     /// Keeps what is recorded of a client's request. The owner of the call gives it back when the call ends.
     #[inline]
     pub(crate) fn keep_request(&mut self, call: &CallInfo, request: &[u8]) -> Option<KeptRequest> {
-        let mut kept = self.recorder.keep(call.rpc, request, &self.link.limits)?;
+        let request = self.recorder.classify(call.rpc, request, &self.link.limits)?;
+        let mut kept = self.recorder.keep(call, request);
         if kept.is_logged {
             // The request itself may remove its user, or turn authentication off.
             kept.user = user_name(&mut self.users, call);
@@ -25,9 +26,22 @@ impl CoreState {
 
     /// Records a unary call whose response is in the frame.
     #[inline]
-    pub(crate) fn record_answer(&mut self, call: &CallInfo, remote: &Remote, request: KeptRequest) {
+    pub(crate) fn record_answer(
+        &mut self,
+        call: &CallInfo,
+        remote: &Remote,
+        request: KeptRequest<impl AsRef<[u8]>>,
+    ) {
         let user = || user_name(&mut self.users, call);
         self.recorder.record((call, remote), request, Ok(Some(&self.frame)), self.now, user);
+    }
+
+    /// Records a unary call that its handler has answered at once, without a copy of the request.
+    #[inline]
+    pub(crate) fn record_immediate(&mut self, call: &CallInfo, remote: &Remote, request: &[u8]) {
+        if let Some(request) = self.recorder.classify(call.rpc, request, &self.link.limits) {
+            self.record_answer(call, remote, request);
+        }
     }
 
     /// Records a call that has ended with a status. `was_waiting` says that another part of the member had its request.
@@ -58,7 +72,7 @@ impl CoreState {
         request: &[u8],
     ) {
         if crate::activity::is_recorded_on_stream(call.rpc, request)
-            && let Some(request) = self.keep_request(call, request)
+            && let Some(request) = self.recorder.classify(call.rpc, request, &self.link.limits)
         {
             let call = CallInfo { begun: self.now, ..*call };
             let user = || user_name(&mut self.users, &call);

@@ -79,6 +79,7 @@ impl CoreState {
             return Err(Error::RequestTooLarge.into());
         }
         let proposal = replica::Proposal { id, data: data.clone() };
+        self.recorder.on_proposed(call, &data, &self.link.limits);
         if self.link.state.has_leader() {
             self.proposals.push(proposal);
         } else {

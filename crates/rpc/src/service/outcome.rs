@@ -19,6 +19,7 @@ pub(crate) fn respond(
         Outcome::Put(put) => {
             let header = core.header(put.revision);
             core.frame.set(&put_response(put, header)).map_err(unary_too_large)?;
+            core.frame.put_revision = Some(put.revision);
         }
         Outcome::DeleteRange(delete) => {
             let header = core.header(delete.revision);

@@ -82,6 +82,30 @@ fn no_recorded_field_is_a_value_or_a_password() {
 
 proptest! {
     #[test]
+    fn a_time_that_is_updated_equals_one_that_is_written_anew(steps: [u16; 8]) {
+        let (mut text, mut time) = (LogTime::default(), Timestamp::constant(1_800_000_000, 0));
+        for step in steps {
+            time += jiff::SignedDuration::from_nanos(i64::from(step).pow(2) / 4);
+            text.set(time);
+            prop_assert_eq!(text.as_str(), gotext::log_time(time, &TimeZone::UTC));
+        }
+    }
+
+    #[test]
+    fn the_quick_line_of_a_put_equals_the_general_one(key: Vec<u8>, lease: i64, revision: i64) {
+        let request = pb::PutRequest { key: key.into(), lease, ..put(b"") }.encode_to_vec();
+        let header = Some(pb::ResponseHeader { revision, ..Default::default() });
+        let response = pb::PutResponse { header, ..Default::default() }.encode_to_vec();
+        let op = Some(api::internal::OpRef::Put(&request));
+        let entry = api::internal::InternalRequestRef { id: 7, username: "ann", auth_revision: 1, op };
+        let mut out = String::new();
+        let mut quick = Line::begin(&mut out, "", "KV/Put");
+        quick.put(fields::operation_of_entry(&api::wire::Encode::encode_to_vec(&entry)), revision);
+        quick.end();
+        prop_assert_eq!(out, line(Rpc::KvPut, &request, Some(&response)));
+    }
+
+    #[test]
     fn texts_are_escaped_as_in_the_hot_spots(
         text in "(?s).{0,8}",
         bytes in any::<Vec<u8>>(),

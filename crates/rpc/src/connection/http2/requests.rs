@@ -86,18 +86,24 @@ impl Http2 {
                 }
             };
             core.count_received(call.info.rpc, message.len());
-            match call.state {
-                CallState::Request => call.kept = core.keep_request(&call.info, message),
-                _ => core.record_stream_request(&call.info, &self.remote, message),
+            if !matches!(call.state, CallState::Request) {
+                core.record_stream_request(&call.info, &self.remote, message);
             }
             match &mut call.state {
                 CallState::Request if is_full => {
+                    call.kept = core.keep_request(&call.info, message);
                     let request = QueuedRequest::Request(message.to_vec());
                     call.state = CallState::Waiting;
                     return self.queue_request(stream, request, core);
                 }
                 CallState::Request => {
                     let result = service::dispatch(core, &call.info, message);
+                    match result {
+                        Ok(Next::Answer) if call.info.is_unary() => {
+                            core.record_immediate(&call.info, &self.remote, message)
+                        }
+                        _ => call.kept = core.keep_request(&call.info, message),
+                    }
                     self.has_pending_request |= matches!(result, Ok(Next::Wait));
                     call.input = MessageReader::default();
                     if call.incomplete_bytes > 0 {
