@@ -128,6 +128,11 @@ impl Reads {
         !is_empty && self.unanswered < self.timeout_ticks
     }
 
+    /// Whether reads wait for nothing but the application of their index.
+    pub(crate) fn are_confirmed(&self) -> bool {
+        !self.confirmed.is_empty()
+    }
+
     /// Handles a change of the leader: all reads need a new request, with a new context.
     pub(crate) fn reissue(&mut self) {
         self.waited = 0;

@@ -73,6 +73,25 @@ impl Replica {
         self.committed
     }
 
+    /// The last index that [`Event::Applied`] has reported.
+    #[must_use]
+    pub fn applied(&self) -> u64 {
+        self.applied
+    }
+
+    /// Whether something waits for the next [`Event::Applied`]. If not, a report that has only an index may wait for the
+    /// next other event.
+    #[must_use]
+    pub fn awaits_applied(&self) -> bool {
+        let handed_over = self.applying.back().map_or(self.applied, |(index, _)| *index);
+        self.reads.are_confirmed()
+            || handed_over < self.committed
+            || !self.held.is_empty()
+            || !self.held_changes.is_empty()
+            || self.leadership.leader.is_none()
+            || self.is_stopping
+    }
+
     /// The ids of voters and learners in raft's current configuration, each in ascending order.
     #[must_use]
     pub fn configuration(&self) -> (Vec<u64>, Vec<u64>) {

@@ -329,6 +329,29 @@ fn a_follower_whose_disk_has_stalled_does_not_want_to_lead() {
 }
 
 #[test]
+fn the_applied_index_is_awaited_only_while_something_depends_on_it() {
+    let mut follower = member(1, 7);
+    assert!(follower.awaits_applied(), "an election may depend on it");
+    let effects = step(&mut follower, Event::Peer(append(1, 2, 2)));
+    settle(&mut follower, effects);
+    assert!(!follower.awaits_applied(), "nothing waits for the committed entry");
+
+    let request = step(&mut follower, Event::Read { id: 5 })
+        .into_iter()
+        .find_map(|effect| if let Effect::Send(message) = effect { Some(message) } else { None });
+    let entries = request.expect("a request for a read index").entries;
+    step(
+        &mut follower,
+        Event::Peer(Message { index: 2, entries, ..from(2, MessageType::ReadIndexResp, 2) }),
+    );
+    assert!(follower.awaits_applied(), "the read waits for it");
+    let effects =
+        step(&mut follower, Event::Applied { index: 2, conf_changes: Vec::new(), snapshot: None });
+    assert!(matches!(&effects[..], [Effect::ReadReady(ids)] if ids == &[5]), "{effects:?}");
+    assert!(!follower.awaits_applied());
+}
+
+#[test]
 fn a_change_of_the_members_waits_for_a_leader() {
     let change = ConfChange {
         change_type: ConfChangeType::RemoveNode,
@@ -347,6 +370,7 @@ fn a_change_of_the_members_waits_for_a_leader() {
     let effects = step(&mut follower, Event::Peer(append(1, 2, 2)));
     let effects = settle(&mut follower, effects);
     assert!(!sent(&effects).contains(&(MessageType::Prop, 2)), "{effects:?}");
+    assert!(follower.awaits_applied());
     let applied = Event::Applied { index: 2, conf_changes: Vec::new(), snapshot: None };
     let effects = step(&mut follower, applied);
     assert!(sent(&effects).contains(&(MessageType::Prop, 2)), "{effects:?}");

@@ -4,7 +4,7 @@ mod outbox;
 mod slow;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, TrySendError};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -60,9 +60,10 @@ pub(crate) fn start(
         clock: shared.clock,
         warning_duration: shared.config.warning_apply_duration,
         inputs,
-        consensus: ConsensusOutbox::new(shared.consensus.clone()),
+        consensus: ConsensusOutbox::new(shared.consensus.clone(), Arc::clone(&shared.applied)),
         outputs,
         unsent_events: Vec::new(),
+        is_watched: Arc::clone(&shared.is_watched),
         inboxes: Arc::clone(&shared.inboxes),
         notices: shared.notices.clone(),
         publisher,
@@ -81,6 +82,7 @@ struct ApplyThread<C> {
     outputs: Outputs,
     /// Events that the watch thread has not taken yet.
     unsent_events: Vec<Arc<mvcc::EventBatch>>,
+    is_watched: Arc<AtomicBool>,
     inboxes: Arc<[Arc<Inbox>]>,
     notices: Notices,
     publisher: Publisher,
@@ -222,6 +224,10 @@ impl<C: Clock> ApplyThread<C> {
     fn send_events(&mut self) {
         if self.unsent_events.is_empty() {
             return;
+        }
+        // The store has the revision of these events already, and a hub that gets its first stream starts from there.
+        if !self.is_watched.load(Ordering::SeqCst) {
+            return self.unsent_events.clear();
         }
         let events = std::mem::take(&mut self.unsent_events);
         match self.outputs.watch.try_send(WatchInput::Events(events)) {

@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use gotext::std_duration;
 use platform::Clock;
-use replica::{Effect, Event, Promoter, Replica};
+use replica::{Effect, Event, Persist, Promoter, Replica};
 use rpc::{CoreMessage, Inbox, Metrics, PEER_CORE, State, Token};
 use tracing::{debug, error, info, warn};
 
 use self::observer::Observer;
+use crate::applied_index::{self, AppliedIndex};
 use crate::disk_thread::DiskInput;
 use crate::error::StartError;
 use crate::failpoint::reach;
@@ -41,12 +42,14 @@ pub(crate) fn start(
     peers: &Peers,
     monitor: Option<Sender<MonitorInput>>,
 ) -> Result<JoinHandle<()>, StartError> {
-    let thread = ConsensusThread {
+    let mut thread = ConsensusThread {
         replica,
         clock: shared.clock,
         tick: Duration::from_millis(shared.config.heartbeat_ms),
         events,
+        applied: Arc::clone(&shared.applied),
         disk,
+        unwritten: Persist::default(),
         apply: shared.apply.clone(),
         inboxes: Arc::clone(&shared.inboxes),
         peers: peers.clone(),
@@ -58,7 +61,10 @@ pub(crate) fn start(
         state: Arc::clone(&shared.state),
         metrics: Arc::clone(&shared.metrics),
     };
-    start_thread("consensus", move || thread.run())
+    start_thread("consensus", move || {
+        thread.run();
+        thread.write_unwritten();
+    })
 }
 
 struct ConsensusThread<C> {
@@ -66,7 +72,10 @@ struct ConsensusThread<C> {
     clock: C,
     tick: Duration,
     events: Receiver<Event>,
+    applied: Arc<AppliedIndex>,
     disk: Sender<DiskInput>,
+    /// A new commit index, for which the disk thread is not woken: the log would keep it in memory until the next sync, too.
+    unwritten: Persist,
     apply: SyncSender<apply::Input>,
     inboxes: Arc<[Arc<Inbox>]>,
     peers: Peers,
@@ -84,7 +93,7 @@ struct ConsensusThread<C> {
 }
 
 impl<C: Clock> ConsensusThread<C> {
-    fn run(mut self) {
+    fn run(&mut self) {
         let mut effects = Vec::new();
         let (state, metrics) = (Arc::clone(&self.state), Arc::clone(&self.metrics));
         let mut observer = Observer::new(self.tick, state, metrics);
@@ -93,20 +102,13 @@ impl<C: Clock> ConsensusThread<C> {
         let mut stop_at = None;
         self.replica.flush(&mut effects);
         self.dispatch(&mut effects, &mut observer);
+        let mut batch = VecDeque::new();
         loop {
             let wait = next_tick.saturating_sub(self.clock.monotonic());
-            let mut batch = VecDeque::new();
-            match self.events.recv_timeout(wait) {
-                Ok(event) => batch.push_back(event),
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return,
+            if self.receive(wait, &mut batch).is_err() {
+                return;
             }
-            while batch.len() < CONSENSUS_BATCH_MAX
-                && let Ok(event) = self.events.try_recv()
-            {
-                batch.push_back(event);
-            }
-            for event in batch {
+            for event in batch.drain(..) {
                 if matches!(event, Event::Stop) {
                     stop_at = Some(self.clock.monotonic() + self.tick * self.election_ticks);
                 }
@@ -135,6 +137,26 @@ impl<C: Clock> ConsensusThread<C> {
                 return;
             }
         }
+    }
+
+    /// Waits for events and takes a batch of them, together with the applied index if that has come without an event.
+    fn receive(&self, wait: Duration, batch: &mut VecDeque<Event>) -> Result<(), RecvTimeoutError> {
+        let known = self.replica.applied();
+        if !self.applied.set_awaited(self.replica.awaits_applied(), known) {
+            match self.events.recv_timeout(wait) {
+                Ok(event) => batch.push_back(event),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(closed) => return Err(closed),
+            }
+        }
+        // Read before the queue is emptied, so that the batch has the changes of members up to this index.
+        let index = self.applied.get();
+        batch.extend(self.events.try_iter().take(CONSENSUS_BATCH_MAX));
+        // Events may be left in the queue after a full batch. The index then waits for the next one.
+        if index > known && batch.len() < CONSENSUS_BATCH_MAX {
+            applied_index::add_to(batch, index);
+        }
+        Ok(())
     }
 
     /// Brings the first election forward. A restarted member need not wait for a whole election timeout, only long
@@ -220,9 +242,10 @@ impl<C: Clock> ConsensusThread<C> {
             Effect::Persist(persist) => {
                 // In etcd, consensus itself waits for the disk, so a sleep at this point must delay consensus.
                 reach!(raftBeforeSave);
-                drop(self.disk.send(DiskInput::Persist(persist)));
+                self.persist(persist);
             }
             Effect::SaveSnapshot(snapshot) => {
+                self.write_unwritten();
                 drop(self.disk.send(DiskInput::SaveSnapshot(snapshot)));
             }
             Effect::Apply(entries) => drop(self.apply.send(apply::Input::Entries(entries))),
@@ -259,6 +282,24 @@ impl<C: Clock> ConsensusThread<C> {
             }
             Effect::ReadDelayed(_) => {}
             Effect::Log(lines) => lines.into_iter().for_each(log_line),
+        }
+    }
+
+    fn persist(&mut self, mut persist: Persist) {
+        let is_urgent = persist.must_sync || !persist.responses.is_empty();
+        if persist.snapshot.is_some() {
+            self.write_unwritten();
+        }
+        persist.hard_state = persist.hard_state.or(self.unwritten.hard_state);
+        self.unwritten = persist;
+        if is_urgent {
+            self.write_unwritten();
+        }
+    }
+
+    fn write_unwritten(&mut self) {
+        if !self.unwritten.is_empty() {
+            drop(self.disk.send(DiskInput::Persist(std::mem::take(&mut self.unwritten))));
         }
     }
 

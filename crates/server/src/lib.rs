@@ -24,6 +24,7 @@
 
 mod access_log;
 mod announce;
+mod applied_index;
 mod apply_thread;
 mod ask_leader;
 pub mod bind;

@@ -6,7 +6,7 @@
 /// Events for consensus. When it is full, the front door answers "too many requests", and the disk thread waits.
 pub(crate) const CONSENSUS_EVENTS_MAX: usize = 8192;
 
-/// How many events consensus takes before it performs their effects.
+/// About how many events consensus takes before it performs their effects.
 pub(crate) const CONSENSUS_BATCH_MAX: usize = 512;
 
 /// Inputs for apply. When it is full, the front door answers "too many requests", and consensus waits.

@@ -1,6 +1,7 @@
 //! What the threads of a member have in common, and how they are started and stopped.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread::{self, JoinHandle};
 
@@ -11,6 +12,7 @@ use tokio::runtime::{self, Runtime};
 use transport::Transport;
 
 use crate::access_log::AccessLogWriter;
+use crate::applied_index::AppliedIndex;
 use crate::error::StartError;
 use crate::heal::monitor::MonitorHandle;
 use crate::notices::Notices;
@@ -33,6 +35,9 @@ pub(crate) struct Shared<'a> {
     pub(crate) apply: SyncSender<apply::Input>,
     /// The queues of the front-door threads.
     pub(crate) inboxes: Arc<[Arc<Inbox>]>,
+    pub(crate) applied: Arc<AppliedIndex>,
+    /// Whether the watch hub has streams. Without them, apply does not wake the watch thread with events.
+    pub(crate) is_watched: Arc<AtomicBool>,
 }
 
 impl<'a> Shared<'a> {
@@ -58,6 +63,8 @@ impl<'a> Shared<'a> {
             consensus,
             apply,
             inboxes: cores.map(|_| Arc::new(Inbox::new())).collect(),
+            applied: Arc::default(),
+            is_watched: Arc::default(),
         };
         (shared, events, inputs)
     }

@@ -1,6 +1,7 @@
 //! The watch thread: passes events and requests to the hub, and the hub's responses to the cores.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -34,6 +35,7 @@ pub(crate) fn start(
         on_damage: DamageExit::new(shared.config),
         clock: shared.clock,
         inputs,
+        is_watched: Arc::clone(&shared.is_watched),
         inboxes: Arc::clone(&shared.inboxes),
         metrics: Arc::clone(&shared.metrics),
     };
@@ -45,6 +47,7 @@ struct WatchThread<C> {
     on_damage: DamageExit,
     clock: C,
     inputs: Receiver<WatchInput>,
+    is_watched: Arc<AtomicBool>,
     inboxes: Arc<[Arc<Inbox>]>,
     metrics: Arc<Metrics>,
 }
@@ -94,6 +97,10 @@ impl<C: Clock> WatchThread<C> {
                 let _ = answer.send(self.hub.watched_keys(from, key_bytes_max));
             }
             WatchInput::Commands(commands) => {
+                if !self.is_watched.swap(true, Ordering::SeqCst) {
+                    // Apply has left out events so far. Those after the store's present revision will come.
+                    self.hub.skip_to_store();
+                }
                 for command in commands {
                     #[cfg(feature = "failpoints")]
                     reach_command(&command);
@@ -105,6 +112,9 @@ impl<C: Clock> WatchThread<C> {
 
     fn publish(&self) {
         let stats = self.hub.stats();
+        if stats.streams == 0 {
+            self.is_watched.store(false, Ordering::SeqCst);
+        }
         self.metrics.debugging_mvcc_watch_stream_total.set(stats.streams as i64);
         self.metrics.debugging_mvcc_watcher_total.set(stats.watchers as i64);
         self.metrics.debugging_mvcc_slow_watcher_total.set(stats.slow_watchers as i64);

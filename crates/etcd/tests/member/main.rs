@@ -34,3 +34,4 @@ mod tls_ports;
 mod tls_rotation;
 mod tls_support;
 mod traces;
+mod watches;

@@ -7,6 +7,11 @@ use super::{Hub, Kind, Response};
 use crate::Reader;
 
 impl Hub {
+    /// Handles a gap up to the store's current revision.
+    pub fn skip_to_store(&mut self) {
+        self.handle_gap(self.reader.current_revision());
+    }
+
     /// Handles a gap: events up to `revision` may be missing because the queue from apply was full or a snapshot was
     /// installed. The watchers catch up from the store.
     pub fn handle_gap(&mut self, revision: i64) {

@@ -1,5 +1,6 @@
 //! What apply has to tell consensus.
 
+use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, TrySendError};
 
 use apply::Output;
@@ -8,11 +9,14 @@ use raft::ConfChangeV2;
 use replica::{Event, Proposal};
 use rpc::SERVER_CORE;
 
+use crate::applied_index::AppliedIndex;
+
 /// The messages for consensus. They are merged while the queue of consensus is full, because apply must not wait for
 /// consensus while consensus waits for apply.
 #[derive(Debug)]
 pub(super) struct ConsensusOutbox {
     queue: SyncSender<Event>,
+    applied: Arc<AppliedIndex>,
     /// The applied index that consensus was last told.
     told: u64,
     index: Option<u64>,
@@ -23,9 +27,10 @@ pub(super) struct ConsensusOutbox {
 }
 
 impl ConsensusOutbox {
-    pub(super) fn new(queue: SyncSender<Event>) -> Self {
+    pub(super) fn new(queue: SyncSender<Event>, applied: Arc<AppliedIndex>) -> Self {
         Self {
             queue,
+            applied,
             told: 0,
             index: None,
             conf_changes: Vec::new(),
@@ -58,6 +63,12 @@ impl ConsensusOutbox {
 
     /// Sends as much as the queue takes.
     pub(super) fn send(&mut self) {
+        let is_index_alone = self.conf_changes.is_empty() && self.snapshot.is_none();
+        if let Some(index) =
+            self.index.take_if(|index| is_index_alone && !self.applied.publish(*index))
+        {
+            self.told = index;
+        }
         if let Some(index) = self.index.take() {
             let event = Event::Applied {
                 index,

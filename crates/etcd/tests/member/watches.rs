@@ -1,0 +1,36 @@
+//! Tests watches on a member that has had no watch stream for a while, and so has not passed its events to the hub.
+
+use api::etcdserverpb as pb;
+use pb::watch_request::RequestUnion;
+
+use crate::cluster::eventually;
+use crate::support::{Launch, Scratch};
+
+#[test]
+fn a_first_watcher_gets_earlier_and_later_writes_once() {
+    let scratch = Scratch::new("first-watcher");
+    let server = Launch::new(&scratch.data()).start();
+    let writer = server.client();
+    for from_earlier in [false, true, true, false] {
+        let streams = || server.metrics()["etcd_debugging_mvcc_watch_stream_total"];
+        eventually("end of the last stream", || (streams() == 0.0).then_some(()));
+        let earlier = writer.put(b"key", b"earlier").expect("a put");
+        let start_revision = if from_earlier { earlier } else { 0 };
+        let create =
+            pb::WatchCreateRequest { key: "key".into(), start_revision, ..Default::default() };
+        let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let watcher = server.client();
+        let mut stream = watcher.stream("Watch/Watch", &request);
+        let mut next = || stream.next::<pb::WatchResponse>().expect("a response");
+        assert!(next().created);
+        let mut revisions = || -> Vec<_> {
+            next().events.into_iter().filter_map(|event| Some(event.kv?.mod_revision)).collect()
+        };
+        if from_earlier {
+            // No further write is needed to bring this event.
+            assert_eq!(revisions(), [earlier]);
+        }
+        let later = writer.put(b"key", b"later").expect("a put");
+        assert_eq!(revisions(), [later]);
+    }
+}
