@@ -19,8 +19,9 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::mpsc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
+use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use server::log::{Journal, List};
@@ -41,6 +42,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// A freed buffer of this many KiB returns to the system at once. With mimalloc's default of 32 MiB, a buffer that grows
 /// with a client's request leaves as much again behind for seconds.
 const RETURNED_BUFFER_KIB: std::ffi::c_long = 8 << 10;
+
+/// How often freed memory is returned to the system. mimalloc does that only while threads free more, so an idle member
+/// would keep what its last burst has needed.
+const PURGE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Go's exit code for an invalid command line.
 const EXIT_USAGE: u8 = 2;
@@ -206,7 +211,8 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
     mimalloc::collect(true);
     immediate_exit.disable();
     loop {
-        match waiting.recv() {
+        match waiting.recv_timeout(PURGE_INTERVAL) {
+            Err(RecvTimeoutError::Timeout) => mimalloc::collect(true),
             Ok(Event::Member(MemberNotice::Ready)) => systemd::ready(),
             Ok(Event::Signal(signal)) => {
                 info!(signal = signal.name(), "received signal; shutting down");
@@ -214,7 +220,7 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
                 member.stop();
                 return signal.raise();
             }
-            Ok(Event::Member(MemberNotice::Removed)) | Err(_) => {
+            Ok(Event::Member(MemberNotice::Removed)) | Err(RecvTimeoutError::Disconnected) => {
                 systemd::stopping();
                 member.stop();
                 return ExitCode::SUCCESS;
