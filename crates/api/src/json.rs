@@ -8,12 +8,14 @@ mod base64;
 mod decode;
 mod encode;
 mod number;
+mod parts;
 mod scan;
 mod string;
 
 pub use base64::{decode as decode_base64, encode as encode_base64};
 pub use decode::decode;
 pub use encode::{encode, encode_status};
+pub use parts::Parts;
 pub use scan::Values;
 
 /// How deep messages may be nested: as deep as transactions, and some more. Go's limit is [`VALUE_DEPTH_MAX`].

@@ -25,6 +25,9 @@ pub(crate) const PREFIX: &str = "/v3/";
 /// How many times longer than the largest message a JSON value may be, because JSON takes more room.
 const JSON_FACTOR: usize = 4;
 
+/// A long list is converted in parts of this size, as fast as its client reads.
+const PART_BYTES: usize = 128 << 10;
+
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 /// The header field that repeats the `content-type` of the gRPC call.
@@ -104,11 +107,19 @@ impl Gateway {
         body: impl Source,
     ) -> Result<Response<Body>, Status> {
         let request = self.request(route, body).await?;
-        let response = self.caller.unary(origin, request).await?;
-        let mut text = String::new();
-        json::encode(route.output, &response, false, &mut text)
-            .map_err(|error| Status::new(Code::Internal, error.to_string()))?;
-        let mut answer = Response::new(Body::from(text));
+        let response = match route.rpc {
+            Rpc::KvRange => self.caller.range(origin, request).await?,
+            _ => [self.caller.unary(origin, request).await?].into(),
+        };
+        let body = if response.len() > 1 {
+            Body::Parts(Box::new(json::Parts::new(route.output, response, PART_BYTES)), false)
+        } else {
+            let mut text = String::new();
+            json::encode(route.output, &response[0], false, &mut text)
+                .map_err(|error| Status::new(Code::Internal, error.to_string()))?;
+            Body::from(text)
+        };
+        let mut answer = Response::new(body);
         answer.headers_mut().insert(CONTENT_TYPE, JSON);
         answer.headers_mut().insert(CALL_CONTENT_TYPE, GRPC);
         Ok(answer)

@@ -3,6 +3,7 @@
 
 mod client;
 
+use api::service::Rpc;
 use api::{Code, Error, Status};
 use bytes::Bytes;
 use http2::StreamId;
@@ -267,12 +268,19 @@ impl CallOwner for InternalCalls {
         if call.is_counted {
             core.count_sent(call.info.rpc);
         }
-        let message = core.frame.take_message();
-        call.untaken += message.len();
+        let len = core.frame.message_len();
+        call.untaken += len;
         if let Some(request) = &mut call.kept {
-            request.bytes += message.len();
+            request.bytes += len;
         }
-        let _ = call.responses.send(Ok(message));
+        if call.is_counted && call.info.rpc == Rpc::KvRange {
+            // See `InternalClient::range`.
+            for piece in core.frame.take_message_pieces() {
+                let _ = call.responses.send(Ok(piece));
+            }
+        } else {
+            let _ = call.responses.send(Ok(core.frame.take_message()));
+        }
     }
 
     fn finish(&mut self, key: CallKey, status: Status, core: &mut CoreState) {

@@ -209,6 +209,15 @@ impl Frame {
         whole
     }
 
+    /// Removes and returns the single message, without its prefix, in pieces. A long one is not copied.
+    pub(crate) fn take_message_pieces(&mut self) -> Vec<Bytes> {
+        if self.is_borrowed || self.len() < ROWS_BYTES {
+            return vec![self.take_message()];
+        }
+        self.start += PREFIX_BYTES;
+        self.take().filter(|piece| !piece.is_empty()).collect()
+    }
+
     /// Whether the frame refers to memory that must be given back soon, because [`Row::lend`] has lent it.
     pub(crate) fn is_borrowed(&self) -> bool {
         self.is_borrowed

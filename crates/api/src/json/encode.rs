@@ -69,23 +69,30 @@ fn write_field(
         out.push(']');
     }
     let Some(value) = last else { return Ok(()) };
-    let is_shown = field.oneof.is_some() || matches!(field.kind, Kind::Message(_));
-    if is_shown || !matches!(value, Value::Varint(0) | Value::Bytes([])) {
+    if is_shown(field, value) {
         begin(field, is_first, out);
         write_value(field, value, for_html, out)?;
     }
     Ok(())
 }
 
-fn begin(field: &Field, is_first: &mut bool, out: &mut String) {
+/// Whether a field that is not a list is written. A default value is left out, unless its presence says something.
+pub(super) fn is_shown(field: &Field, value: Value<'_>) -> bool {
+    let has_presence = field.oneof.is_some() || matches!(field.kind, Kind::Message(_));
+    has_presence || !matches!(value, Value::Varint(0) | Value::Bytes([]))
+}
+
+pub(super) fn begin(field: &Field, is_first: &mut bool, out: &mut String) {
     if !std::mem::take(is_first) {
         out.push(',');
     }
-    let _ = write!(out, "\"{}\":", field.name);
+    out.push('"');
+    out.push_str(field.name);
+    out.push_str("\":");
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the wire has 64 bits for each integer")]
-fn write_value(
+pub(super) fn write_value(
     field: &Field,
     value: Value<'_>,
     for_html: bool,
@@ -95,7 +102,11 @@ fn write_value(
         (Kind::Bool, Value::Varint(value)) => write!(out, "{}", value != 0),
         (Kind::Int32, Value::Varint(value)) => write!(out, "{}", value as i32),
         (Kind::Uint32, Value::Varint(value)) => write!(out, "{}", value as u32),
-        (Kind::Int64, Value::Varint(value)) => write!(out, "\"{}\"", value.cast_signed()),
+        (Kind::Int64, Value::Varint(value)) => {
+            out.push('"');
+            out.push_str(itoa::Buffer::new().format(value.cast_signed()));
+            out.write_char('"')
+        }
         (Kind::Uint64, Value::Varint(value)) => write!(out, "\"{value}\""),
         (Kind::Enum(values), Value::Varint(value)) => {
             let value = value as i32;

@@ -1,4 +1,4 @@
-//! Bodies of HTTP responses: complete texts, and streams of lines.
+//! Bodies of HTTP responses: complete texts, long texts in parts, and streams of lines.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -20,6 +20,8 @@ pub(crate) enum Body {
     Full(Full<Bytes>),
     /// The body is produced line by line.
     Lines(Box<Lines>),
+    /// The body is one long text that is produced in parts. The flag says that a part was produced in this turn.
+    Parts(Box<json::Parts>, bool),
 }
 
 impl Default for Body {
@@ -45,20 +47,31 @@ impl HttpBody for Body {
         match self.get_mut() {
             Self::Full(full) => Pin::new(full).poll_frame(cx),
             Self::Lines(lines) => lines.poll_line(cx).map(|line| Some(Ok(Frame::data(line?)))),
+            Self::Parts(parts, has_produced) => {
+                // The other connections of the core have a turn between two parts.
+                if std::mem::take(has_produced) {
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+                *has_produced = true;
+                // Only a damaged row is an error. The text then ends early, and is not valid JSON.
+                let part = parts.next().and_then(Result::ok);
+                Poll::Ready(part.map(|part| Ok(Frame::data(part.into()))))
+            }
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Full(full) => full.is_end_stream(),
-            Self::Lines(_) => false,
+            Self::Lines(_) | Self::Parts(..) => false,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Full(full) => full.size_hint(),
-            Self::Lines(_) => SizeHint::default(),
+            Self::Lines(_) | Self::Parts(..) => SizeHint::default(),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The client with which tasks of a core make internal calls.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
@@ -84,6 +85,19 @@ impl InternalClient {
     pub(crate) async fn unary(&self, origin: Origin, request: Bytes) -> Result<Bytes, Status> {
         let mut responses = self.open(origin, Some(request));
         responses.next().await.unwrap_or(Err(Error::Stopped.into()))
+    }
+
+    /// Makes a client's `Range`. Its response comes in pieces, because joining them would double the memory of a long list.
+    pub(crate) async fn range(
+        &self,
+        origin: Origin,
+        request: Bytes,
+    ) -> Result<VecDeque<Bytes>, Status> {
+        let (mut responses, mut pieces) = (self.open(origin, Some(request)), VecDeque::new());
+        while let Some(piece) = responses.next().await {
+            pieces.push_back(piece?);
+        }
+        if pieces.is_empty() { Err(Error::Stopped.into()) } else { Ok(pieces) }
     }
 
     /// Makes a call with one request and many responses.

@@ -42,6 +42,30 @@ fn requests_are_calls() {
 }
 
 #[test]
+fn a_long_list_comes_in_chunks_and_is_complete() {
+    const KEYS: usize = 300;
+    let member = Member::start();
+    // Short rows are copied into the response, and long ones are spliced in.
+    let value = |number: usize| "dnZ2".repeat(if number.is_multiple_of(7) { 2000 } else { 300 });
+    for number in 0..KEYS {
+        let put = format!(r#"{{"key":"a{number:03}","value":"{}"}}"#, value(number));
+        assert!(ask(&member, "/v3/kv/put", &put).starts_with("200 "));
+    }
+    let answer = ask(&member, "/v3/kv/range", r#"{"key":"AA==","range_end":"AA=="}"#);
+    let lines = answer.strip_prefix("200 ").expect("success").split("\r\n");
+    let chunks: Vec<_> = lines.skip(1).step_by(2).filter(|chunk| !chunk.is_empty()).collect();
+    assert!(chunks.len() > 2, "{} chunks", chunks.len());
+    let list: serde_json::Value = serde_json::from_str(&chunks.concat()).expect("JSON");
+    assert_eq!(list["count"], KEYS.to_string());
+    let rows = list["kvs"].as_array().expect("rows");
+    assert_eq!(rows.len(), KEYS);
+    for (number, row) in rows.iter().enumerate() {
+        assert_eq!(row["key"], format!("a{number:03}"));
+        assert_eq!(row["value"], value(number));
+    }
+}
+
+#[test]
 fn a_value_without_end_is_refused() {
     let member = Member::start();
     let mut socket = member.connect();

@@ -1,0 +1,138 @@
+//! Converts a long message to JSON in parts, so that neither of them must be in memory as a whole.
+
+use std::collections::VecDeque;
+
+use bytes::{Buf as _, Bytes};
+
+use super::encode::{begin, is_shown, write_value};
+use crate::schema::Message;
+use crate::wire::{DecodeError, Reader};
+
+/// The JSON of a message, as [`super::encode`] writes it. The message's fields must be in the order of their declaration,
+/// and only those of lists may repeat.
+#[derive(Debug)]
+pub struct Parts {
+    message: &'static Message,
+    /// The bytes that are not converted yet. A field may span pieces.
+    pieces: VecDeque<Bytes>,
+    part_bytes: usize,
+    progress: Progress,
+    is_first_field: bool,
+    /// The number of the field whose list is open.
+    list: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    NotBegun,
+    Begun,
+    Finished,
+}
+
+impl Parts {
+    /// Converts the message that consists of `pieces`. Each part but the last has at least `part_bytes` bytes.
+    #[must_use]
+    pub fn new(message: &'static Message, pieces: VecDeque<Bytes>, part_bytes: usize) -> Self {
+        let progress = Progress::NotBegun;
+        Self { message, pieces, part_bytes, progress, is_first_field: true, list: None }
+    }
+
+    fn fill(&mut self, out: &mut String) -> Result<(), DecodeError> {
+        if std::mem::replace(&mut self.progress, Progress::Begun) == Progress::NotBegun {
+            out.push('{');
+        }
+        while out.len() < self.part_bytes {
+            let Some(mut piece) = self.pieces.pop_front() else {
+                out.push_str(if self.list.is_some() { "]}" } else { "}" });
+                self.progress = Progress::Finished;
+                break;
+            };
+            match self.write_field(&piece, out) {
+                Ok(len) => piece.advance(len),
+                Err(DecodeError::Truncated) if !self.pieces.is_empty() => {
+                    piece = [piece, self.pieces.pop_front().unwrap_or_default()].concat().into();
+                }
+                Err(error) => return Err(error),
+            }
+            if !piece.is_empty() {
+                self.pieces.push_front(piece);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the first field of `bytes`, and returns its length.
+    fn write_field(&mut self, bytes: &[u8], out: &mut String) -> Result<usize, DecodeError> {
+        let mut reader = Reader::new(bytes);
+        let Some(found) = reader.next_field()? else { return Ok(0) };
+        let len = bytes.len() - reader.remaining();
+        let Some(field) = self.message.fields.iter().find(|field| field.number == found.number)
+        else {
+            return Ok(len);
+        };
+        if self.list == Some(field.number) {
+            out.push(',');
+        } else {
+            out.push_str(if self.list.take().is_some() { "]" } else { "" });
+            if !field.is_list && !is_shown(field, found.value) {
+                return Ok(len);
+            }
+            begin(field, &mut self.is_first_field, out);
+            if field.is_list {
+                out.push('[');
+                self.list = Some(field.number);
+            }
+        }
+        // The field is complete, so more bytes would not mend an error inside it.
+        write_value(field, found.value, false, out).map_err(|_| DecodeError::Tag)?;
+        Ok(len)
+    }
+}
+
+impl Iterator for Parts {
+    type Item = Result<String, DecodeError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.progress == Progress::Finished {
+            return None;
+        }
+        // The last field of a part exceeds the size, which should not make the buffer grow.
+        let mut part = String::with_capacity(self.part_bytes + self.part_bytes / 4);
+        let result = self.fill(&mut part);
+        if result.is_err() {
+            self.progress = Progress::Finished;
+        }
+        Some(result.map(|()| part))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use prost::Message as _;
+
+    use super::*;
+    use crate::etcdserverpb::{RangeResponse, ResponseHeader};
+    use crate::mvccpb::KeyValue;
+
+    proptest! {
+        #[test]
+        fn the_parts_add_up_to_the_whole_text_wherever_the_message_is_cut(
+            rows in proptest::collection::vec(any::<(Vec<u8>, i64)>(), 0..5),
+            (has_header, more, count) in any::<(bool, bool, u8)>(),
+            piece_bytes in 1_usize..300,
+            part_bytes in 1_usize..300,
+        ) {
+            let row = |(key, version): (Vec<u8>, i64)| KeyValue { key: key.into(), version, ..KeyValue::default() };
+            let header = has_header.then(|| ResponseHeader { revision: 7, ..ResponseHeader::default() });
+            let kvs = rows.into_iter().map(row).collect();
+            let bytes = RangeResponse { header, kvs, more, count: count.into() }.encode_to_vec();
+            let message = crate::schema::route("/v3/kv/range").expect("a route").output;
+            let mut whole = String::new();
+            super::super::encode(message, &bytes, false, &mut whole).expect("a valid message");
+            let pieces = bytes.chunks(piece_bytes).map(Bytes::copy_from_slice).collect();
+            let parts: Result<String, _> = Parts::new(message, pieces, part_bytes).collect();
+            prop_assert_eq!(parts, Ok(whole));
+        }
+    }
+}
