@@ -21,7 +21,7 @@ const STEADY: Load = load(
     "3,000 puts a second of 1 KiB, 500 clients",
     [100, 500],
     "put --key-size 32 --val-size 1024 --key-space-size 1000000 --rate 3000 --total",
-    [6000, 6000],
+    [18_000, 18_000],
 );
 
 /// Measures three of our servers under two loads, judges the differences, and returns the table as Markdown.
@@ -34,11 +34,11 @@ pub(crate) fn run(
 ) -> Result<String, String> {
     let log = format!("--access-log={}", work.join("access.log").display());
     let flags: [&[&str]; 3] = [&["--enable-hot-spots=false"], &[], &[&log]];
-    let rounds = if quick { 12 } else { 45 };
+    let rounds = if quick { 4 } else { 20 };
     let mut table =
         "| server CPU each | neither, us | hot spots | access log |\n|---|---:|---:|---:|\n"
             .to_owned();
-    for load in [&STEADY, &PUT_1000] {
+    for load in [&STEADY, &Load { quick: 200_000, ..PUT_1000 }] {
         let measure = |round| {
             eprintln!("bench: {}, round {} of {rounds}", load.title, round + 1);
             measure(tools, ours, load, &flags, (work, round))

@@ -3,12 +3,14 @@
 //! The load comes from etcd's own benchmark tool. Measured are the tool's rate and percentiles, the
 //! CPU time of the server processes per operation, their anonymous memory with many keys, and the
 //! times of a first start and of a restart after SIGKILL. `tls` adds certificates and users, `echo`
-//! compares the front door alone with tonic, and `proxy` compares the gRPC proxies.
+//! compares the front door alone with tonic, `proxy` compares the gRPC proxies, and `limit` puts the limits of the
+//! machine beside both servers.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
 mod activity;
 mod echo;
+mod limit;
 mod proxy;
 mod scale;
 mod tls;
@@ -34,8 +36,12 @@ const USAGE: &str =
 type LongRun = fn(&Tools, &[Side; 2], &Path, bool, &mut Outcome) -> Result<String, String>;
 
 /// These take many minutes, so they run only if they are named.
-const LONG_RUNS: [(&str, LongRun); 3] =
-    [("upkeep", upkeep::run), ("scale", scale::run), ("activity", activity::run)];
+const LONG_RUNS: [(&str, LongRun); 4] = [
+    ("limit", limit::run),
+    ("upkeep", upkeep::run),
+    ("scale", scale::run),
+    ("activity", activity::run),
+];
 
 struct Options {
     ours: Option<PathBuf>,
@@ -136,6 +142,8 @@ struct Figures {
     rate: f64,
     p50_ms: f64,
     p99_ms: f64,
+    p999_ms: f64,
+    max_ms: f64,
     cpu_us: f64,
 }
 
@@ -260,17 +268,8 @@ impl Comparison<'_> {
     fn measure_loads(&mut self, loads: &[&Load]) -> Result<(), String> {
         let Self { tools, sides, work, quick, rows, outcome } = self;
         let Some(members) = loads.first().map(|load| load.members) else { return Ok(()) };
-        let mut clusters = Vec::new();
-        for side in &*sides {
-            let member = |number| {
-                let folder = work.join(format!("{}-{members}-{number}", side.name));
-                Member::named(&format!("n{number}"), folder)
-            };
-            let members: Vec<Member> = (1..=members).map(member).collect();
-            let cluster = Server::start_cluster(&side.binary, &members, &[])?;
-            put_key(tools, &endpoints(&cluster))?;
-            clusters.push(cluster);
-        }
+        let start = |side| start_cluster(tools, side, work, members);
+        let clusters = sides.iter().map(start).collect::<Result<Vec<_>, _>>()?;
         for load in loads {
             let mut both = Vec::new();
             for (side, cluster) in sides.iter().zip(&clusters) {
@@ -360,6 +359,23 @@ impl Comparison<'_> {
     }
 }
 
+/// Starts a cluster with this many members, which has the key that the loads of ranges read.
+fn start_cluster(
+    tools: &Tools,
+    side: &Side,
+    work: &Path,
+    members: usize,
+) -> Result<Vec<Server>, String> {
+    let member = |number| {
+        let folder = work.join(format!("{}-{members}-{number}", side.name));
+        Member::named(&format!("n{number}"), folder)
+    };
+    let members: Vec<Member> = (1..=members).map(member).collect();
+    let cluster = Server::start_cluster(&side.binary, &members, &[])?;
+    put_key(tools, &endpoints(&cluster))?;
+    Ok(cluster)
+}
+
 /// Writes the key that the loads of ranges read.
 fn put_key(tools: &Tools, endpoints: &str) -> Result<(), String> {
     let mut put = tools.etcdctl(endpoints);
@@ -415,9 +431,9 @@ fn read_report(text: &str) -> Result<Figures, String> {
         rest.split_whitespace().next()?.parse::<f64>().ok()
     };
     let rate = number_after("Requests/sec:").ok_or("no rate in the benchmark's report")?;
-    let p50 = number_after("50% in").unwrap_or_default();
-    let p99 = number_after("99% in").unwrap_or_default();
-    Ok(Figures { rate, p50_ms: p50 * 1e3, p99_ms: p99 * 1e3, cpu_us: 0.0 })
+    let [p50_ms, p99_ms, p999_ms, max_ms] = [" 50% in", " 99% in", " 99.9% in", "Slowest:"]
+        .map(|mark| number_after(mark).unwrap_or_default() * 1e3);
+    Ok(Figures { rate, p50_ms, p99_ms, p999_ms, max_ms, cpu_us: 0.0 })
 }
 
 fn median(values: &mut [f64]) -> f64 {
@@ -508,6 +524,7 @@ mod tests {
             Watch events received summary:\n  Requests/sec:\t1250.5\n  50% in 0.0005 secs.\n  99% in 0.002 secs.\n  99.9% in 0.1 secs.\n";
         let figures = read_report(text).expect("a report");
         assert_eq!((figures.rate, figures.p50_ms, figures.p99_ms), (1250.5, 0.5, 2.0));
+        assert_eq!(figures.p999_ms, 100.0);
         assert!(read_report("Requests/sec: 5\nError distribution:\n  [3] no").is_err());
     }
 }

@@ -28,6 +28,7 @@ const USAGE: &str = "usage: cargo xtask TASK
   cluster [--learner] three members on this machine, those of Procfile, and a learner beside them
   dist [...]          release archives, Debian packages and crates; `dist --help` has the options
   bench [...]         etcd and ours under the same load
+  cost [--record]     instructions and allocations per request, against recorded limits
   known-bugs CRATE [...]
                       reintroduce past bugs into a crate, and check that its tests fail
   known-bugs sim [--seeds N] [...]

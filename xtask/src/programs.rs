@@ -24,6 +24,14 @@ pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, Str
             cargo.args(["--release", "--package", "bench", "--bin", task]);
             args
         }
+        "cost" => {
+            // The counts depend on the profile. This one is that of CI, and without `--package` the features are, too.
+            cargo.args(["--release", "--bin", task]);
+            cargo.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_RELEASE_DEBUG", "0");
+            cargo.env("CARGO_PROFILE_RELEASE_LTO", "off");
+            cargo.env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16");
+            args
+        }
         "fuzz" => match args {
             [what, args @ ..] if what == "http2" => {
                 cargo.args(["--quiet", "--locked", "--package", "http2-fuzz"]);

@@ -20,6 +20,7 @@ const RANKS: &[&[&str]] = &[
         "bench",
         "cases",
         "conformance",
+        "cost",
         "dist",
         "faults",
         "kube",

@@ -1,0 +1,97 @@
+//! `cargo xtask cost`: counts the instructions and allocations that a request needs in each stage of a member, and compares
+//! them with `limits.txt`. Unlike times, the counts do not depend on the machine or its load.
+//!
+//! The program runs itself under callgrind, once for each load and stage, as a member with all stages on one thread.
+
+#![expect(clippy::print_stdout, reason = "reports for people to read")]
+
+mod callgrind;
+mod limits;
+mod load;
+mod member;
+mod stage;
+
+use std::fs;
+use std::process::{Command, ExitCode};
+use std::time::{Duration, Instant};
+
+use harness::{Outcome, process};
+use lexopt::prelude::{Long, ValueExt as _};
+
+use crate::limits::{Cost, Limits};
+use crate::load::{LOADS, REQUESTS};
+
+const USAGE: &str = "usage: cargo xtask cost [--record]";
+
+enum Task {
+    Check,
+    /// Write the present counts to `limits.txt`.
+    Record,
+    /// Serve the load of this name. Callgrind runs the program in this way.
+    Serve(String),
+}
+
+fn main() -> ExitCode {
+    harness::main(USAGE, parse, run)
+}
+
+fn parse(mut args: lexopt::Parser) -> Result<Task, lexopt::Error> {
+    let mut task = Task::Check;
+    while let Some(arg) = args.next()? {
+        task = match arg {
+            Long("record") => Task::Record,
+            Long("serve") => Task::Serve(args.value()?.string()?),
+            _ => return Err(arg.unexpected()),
+        };
+    }
+    Ok(task)
+}
+
+fn run(task: Task) -> Result<bool, String> {
+    let path = harness::root().join("tests/cost/limits.txt");
+    let failed = |error| format!("{}: {error}", path.display());
+    match task {
+        Task::Serve(name) => {
+            LOADS.iter().find(|load| load.name == name).ok_or("unknown load")?.run()?;
+            Ok(true)
+        }
+        Task::Record => {
+            fs::write(&path, measure()?.to_string()).map_err(failed)?;
+            println!("written to {}", path.display());
+            Ok(true)
+        }
+        Task::Check => {
+            let (begun, mut outcome) = (Instant::now(), Outcome::default());
+            let limits: Limits = fs::read_to_string(&path).map_err(failed)?.parse()?;
+            limits.judge(&measure()?, &mut outcome);
+            outcome.print_total("cost", begun);
+            Ok(outcome.success())
+        }
+    }
+}
+
+/// Counts all loads, and prints each result.
+fn measure() -> Result<Limits, String> {
+    let mut counts = Limits { compiler: compiler()?, costs: Vec::new() };
+    for load in &LOADS {
+        for stage in load.stages {
+            let total = callgrind::count(&["--serve", load.name], stage.function())?;
+            let cost = Cost {
+                name: format!("{}/{}", load.name, stage.name()),
+                instructions: total.instructions as f64 / REQUESTS as f64,
+                allocations: total.allocations as f64 / REQUESTS as f64,
+            };
+            println!("{cost}");
+            counts.costs.push(cost);
+        }
+    }
+    Ok(counts)
+}
+
+/// The release of the compiler and the architecture, on which the number of instructions depends.
+fn compiler() -> Result<String, String> {
+    let output = process::run(Command::new("rustc").arg("-V"), b"", Duration::from_secs(60))?;
+    let version = output.success("rustc -V")?;
+    let release = version.split_whitespace().nth(1).unwrap_or_default();
+    Ok(format!("{release} {}", std::env::consts::ARCH))
+}

@@ -1,0 +1,213 @@
+//! A member whose stages take turns on one thread, with a disk in memory, so that it does the same work in every run.
+
+use std::future::poll_fn;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::task::Poll;
+use std::time::Duration;
+
+use apply::{Applier, Input, Output};
+use backend::{Backend, Committer};
+use cluster::{Cluster, InitialCluster};
+use platform::MemDisk;
+use replica::{Boot, Effect, Event, LogWriter, Persist, Replica};
+use rpc::{
+    Activity, ConnectionPermit, Core, CoreMessage, Inbox, Limits, Link, Metrics, Port, RequestIds,
+    SERVER_CORE, Socket, State,
+};
+use wal::Wal;
+use wal::snap::Snapshotter;
+
+use crate::stage::{Runner, Stage, uncounted};
+
+const MEMORY: &str = "a disk in memory does not fail";
+/// How far the clock of apply advances in a turn. It decides how many rows a commit has.
+const TURN: Duration = Duration::from_millis(1);
+
+pub(crate) struct Member {
+    front_door: Pin<Box<dyn Future<Output = ()>>>,
+    inbox: Arc<Inbox>,
+    requests: Receiver<Event>,
+    machine: Machine,
+}
+
+/// The stages behind the front door, and the queues between them.
+struct Machine {
+    id: u64,
+    replica: Replica,
+    log: LogWriter<MemDisk>,
+    applier: Applier,
+    committer: Committer<MemDisk>,
+    events: Vec<Event>,
+    effects: Vec<Effect>,
+    writes: Vec<Persist>,
+    inputs: Vec<Input>,
+    output: Output,
+    now: Duration,
+}
+
+impl Member {
+    /// Starts a cluster of one member, which serves `socket`.
+    pub(crate) fn start(socket: UnixStream) -> Self {
+        let (mut machine, inbox) = (Machine::new(), Arc::new(Inbox::new()));
+        machine.run(&inbox, uncounted);
+        let state = State::new(1, machine.id, "3.7.4");
+        state.leader.store(machine.id, Ordering::Relaxed);
+        *state.cluster_version.write() = Some("3.7.0".to_owned());
+        let (consensus, requests) = sync_channel(16);
+        // Sampling and the warnings about slow requests depend on the time.
+        let never = Duration::from_secs(3600);
+        let limits = Limits {
+            enable_hot_spots: false,
+            warning_apply_duration: never,
+            warning_unary_request_duration: never,
+            ..Limits::default()
+        };
+        let link = Link {
+            consensus,
+            // Puts and ranges do not use these three queues.
+            apply: sync_channel(1).0,
+            watch: sync_channel(1).0,
+            leader: tokio::sync::mpsc::channel(1).0,
+            reader: machine.applier.reader(),
+            state: Arc::new(state),
+            limits: Arc::new(limits),
+            metrics: Arc::new(Metrics::new()),
+            tracer: None,
+            activity: Arc::new(Activity::new(None)),
+            settings: None,
+        };
+        let permit = ConnectionPermit::default();
+        inbox.push(CoreMessage::Socket(Socket::Unix(socket), permit, Port::Client));
+        let core =
+            Core::new(link, RequestIds::new(machine.id, 0, Duration::ZERO), Arc::clone(&inbox));
+        Self { front_door: Box::pin(core.serve()), inbox, requests, machine }
+    }
+
+    /// Runs one turn of the front door, and then the other stages until they have nothing to do.
+    pub(crate) async fn turn(&mut self, runner: Runner) {
+        // The runtime notices here that the socket is readable.
+        tokio::task::yield_now().await;
+        poll_fn(|cx| {
+            runner(Stage::FrontDoor, &mut || {
+                assert!(self.front_door.as_mut().poll(cx).is_pending(), "the front door runs");
+            });
+            Poll::Ready(())
+        })
+        .await;
+        self.machine.events.extend(self.requests.try_iter());
+        if !self.machine.events.is_empty() {
+            self.machine.run(&self.inbox, runner);
+        }
+    }
+}
+
+impl Machine {
+    fn new() -> Self {
+        let disk = MemDisk::new();
+        let initial = InitialCluster::parse("m=http://m:2380").expect("a URL");
+        let founders = Cluster::bootstrap(&initial, "cost").expect("a member");
+        let member = founders.members().next().expect("a member");
+        let (id, cluster_id) = (member.id, founders.id());
+        let boot = Boot::New(vec![raft::Peer { id, context: member.to_json().into() }]);
+        let options = replica::Options {
+            id,
+            election_ticks: 10,
+            pre_vote: true,
+            change_ticks: 70,
+            catchup_entries: 5000,
+            inflight_messages_max: replica::INFLIGHT_MESSAGES_MAX,
+            seed: 1,
+            log_level: None,
+        };
+        let replica = Replica::new(options, boot).expect("a new cluster");
+
+        let metadata = wal::Metadata { node_id: id, cluster_id };
+        let options = wal::Options { segment_bytes: 4 << 20, ..wal::Options::default() };
+        let log = Wal::create(disk.clone(), Path::new("/wal"), &metadata, options).expect(MEMORY);
+        let log = LogWriter { log, snapshotter: Snapshotter::new(disk.clone(), Path::new("/")) };
+
+        let options = backend::Options {
+            map_bytes: 64 << 20,
+            alloc_bytes: 64 << 10,
+            ..backend::Options::default()
+        };
+        let (backend, committer) = Backend::open(disk, Path::new("/db"), options).expect(MEMORY);
+        let mut cluster = Cluster::from_members(cluster_id, []);
+        cluster.set_ids(id, cluster_id);
+        let first_request_id = u64::from(SERVER_CORE) << 44;
+        let options = apply::Options { member_id: id, first_request_id, ..Default::default() };
+        let (voters, now) = (raft::ConfState::default(), Duration::ZERO);
+        let (applier, _) =
+            Applier::restore(backend, options, cluster, voters, 0, now).expect(MEMORY);
+        let (events, effects, writes, inputs, output) = Default::default();
+        Self { id, replica, log, applier, committer, events, effects, writes, inputs, output, now }
+    }
+
+    fn run(&mut self, inbox: &Inbox, runner: Runner) {
+        self.now += TURN;
+        loop {
+            runner(Stage::Consensus, &mut || self.decide(inbox));
+            if !self.writes.is_empty() {
+                runner(Stage::Log, &mut || self.write());
+            }
+            if !self.inputs.is_empty() {
+                runner(Stage::Apply, &mut || self.apply(inbox));
+            }
+            if self.events.is_empty() {
+                return;
+            }
+        }
+    }
+
+    fn decide(&mut self, inbox: &Inbox) {
+        for event in self.events.drain(..) {
+            self.replica.handle(event, &mut self.effects);
+        }
+        self.replica.flush(&mut self.effects);
+        for effect in self.effects.drain(..) {
+            match effect {
+                Effect::Persist(persist) => self.writes.push(persist),
+                Effect::Apply(entries) => self.inputs.push(Input::Entries(entries)),
+                Effect::ReadReady(ids) => {
+                    ids.into_iter()
+                        .for_each(|id| inbox.push(CoreMessage::ReadReady { id, result: Ok(()) }));
+                }
+                Effect::LeaderChanged { .. } => {}
+                other => unreachable!("a single member has no use for {other:?}"),
+            }
+        }
+    }
+
+    fn write(&mut self) {
+        for persist in self.writes.drain(..) {
+            let responses = self.log.append(persist).expect(MEMORY);
+            if !responses.is_empty() {
+                self.events.push(Event::Persisted(responses));
+            }
+        }
+    }
+
+    fn apply(&mut self, inbox: &Inbox) {
+        let Self { applier, output, now, .. } = self;
+        for input in self.inputs.drain(..) {
+            applier.handle(input, *now, output);
+        }
+        if applier.next_tick().is_some_and(|at| at <= *now) {
+            applier.tick(*now, output);
+        }
+        while let Some(batch) = output.commit.take() {
+            let done = self.committer.commit(batch).expect(MEMORY);
+            applier.handle(Input::Committed(done), *now, output);
+        }
+        output.events.clear();
+        inbox.push(CoreMessage::Replies(std::mem::take(&mut output.replies)));
+        let conf_changes = std::mem::take(&mut output.conf_changes);
+        let index = applier.applied_index();
+        self.events.push(Event::Applied { index, conf_changes, snapshot: None });
+    }
+}
