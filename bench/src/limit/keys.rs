@@ -15,6 +15,8 @@ use crate::{Side, anonymous_memory, benchmark, median, read_report};
 
 const KEY_BYTES: u64 = 32;
 const VALUE_BYTES: u64 = 256;
+/// The time that a server gets to commit and to give memory back, before its memory is measured.
+const SETTLE: Duration = Duration::from_secs(5);
 
 /// The figures of one server, or the least that the machine needs.
 #[derive(Clone, Copy, Debug)]
@@ -40,8 +42,8 @@ pub(super) fn measure(
         "--conns 100 --clients 1000 put --key-size {KEY_BYTES} --val-size {VALUE_BYTES} --sequential-keys --key-space-size {keys} --total {keys}"
     );
     read_report(&benchmark(tools, &server.endpoint(), &fill)?)?;
-    // Both servers get the same time to commit, and to give memory back.
-    thread::sleep(Duration::from_secs(3));
+
+    thread::sleep(SETTLE);
     let loaded_mb = anonymous_memory(server.pid())? / 1e6;
     let mut restarts = Vec::new();
     for _ in 0..3 {
@@ -49,6 +51,7 @@ pub(super) fn measure(
         server = Server::start_within(&side.binary, &member, &[], Duration::from_secs(120))?;
         restarts.push(server.started_in.as_secs_f64());
     }
+    thread::sleep(SETTLE);
     let restarted_mb = anonymous_memory(server.pid())? / 1e6;
     let (list_bytes, list_seconds, list_mb) = list(&server)?;
     if list_bytes < keys * VALUE_BYTES {
