@@ -106,7 +106,8 @@ mod tests {
         assert_eq!(limits.to_string().parse().as_ref(), Ok(&limits));
         let mut outcome = Outcome::default();
         limits.judge(&measured.parse().expect("counts"), &mut outcome);
-        outcome.success()
+        assert_eq!(outcome.skipped.is_empty(), measured.starts_with("compiler 1 x"));
+        outcome.failed == 0
     }
 
     #[test]
