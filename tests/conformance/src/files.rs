@@ -4,10 +4,12 @@
 //! Each time, the directory must contain every acknowledged write and have the same hash, leases and
 //! members as before. After a kill, a server that is known to read the directory correctly first opens
 //! a copy of it. Every database that ours leaves must pass bbolt's own check. Damaged directories are
-//! opened by both servers: both must start with the same content, or both must refuse.
+//! opened by both servers: both must start with the same content, or both must refuse. The exception is
+//! damage at which etcd silently drops acknowledged writes: ours must refuse it.
+
+mod damage;
 
 use std::fs::{self, File};
-use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
@@ -19,6 +21,7 @@ use harness::tools::Tools;
 use harness::{Outcome, run_parallel};
 
 use super::Setup;
+use damage::DAMAGES;
 
 type Cases = Vec<(String, Result<(), String>)>;
 
@@ -288,9 +291,13 @@ impl Exchange<'_> {
                 let file = harmed.file_name().unwrap_or_default().to_string_lossy().into_owned();
                 String::from_utf8_lossy(&log).contains(&file)
             };
-            match named {
-                true => self.same(name, &results[1], &results[0]),
-                false => self.case(name, Err("the refusal does not name the file".to_owned())),
+            let is_stricter = harm.is_missed_by_etcd() && self.ours != self.real;
+            if !named {
+                self.case(name, Err("the refusal does not name the file".to_owned()));
+            } else if is_stricter && !results[0].starts_with("hash ") {
+                self.case(name, Err(format!("etcd {}, but is known to start", results[0])));
+            } else {
+                self.same(name, &results[1], if is_stricter { "refuses" } else { &results[0] });
             }
         }
         Ok(())
@@ -387,98 +394,4 @@ fn copy_dir(from: &Path, to: &Path) -> Result<(), String> {
     // cp preserves the holes of the log and the database. A plain copy would write 64 MB per segment.
     let mut command = Command::new("cp");
     finish(command.args(["-a", "--sparse=always"]).arg(from).arg(to)).map(drop)
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Target {
-    /// The newest segment of the log.
-    Wal,
-    /// The newest `.snap` file.
-    Snap,
-    Db,
-}
-
-impl Target {
-    fn find(self, dir: &Path) -> Result<PathBuf, String> {
-        let (folder, end) = match self {
-            Self::Wal => ("member/wal", ".wal"),
-            Self::Snap => ("member/snap", ".snap"),
-            Self::Db => return Ok(dir.join("member/snap/db")),
-        };
-        let folder = dir.join(folder);
-        let entries = fs::read_dir(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-        let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
-        let newest = paths.filter(|path| path.to_string_lossy().ends_with(end)).max();
-        newest.ok_or_else(|| format!("no {end} file in {}", folder.display()))
-    }
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Harm {
-    /// The file ends this many bytes before the end of its data.
-    Truncate(u64),
-    /// One bit changes, this many bytes before the end of the data.
-    FlipBeforeEnd(u64),
-    /// One bit changes at an offset.
-    Flip(u64),
-    /// A range, given by its offset and length, becomes zero.
-    Zero(u64, u64),
-    /// Zeros replace this many bytes at the end of the data, and the bytes after them.
-    ZeroTail(u64),
-    Remove,
-}
-
-const DAMAGES: &[(&str, Target, Harm)] = &[
-    ("log cut in its last record", Target::Wal, Harm::Truncate(5)),
-    ("log cut at 300 bytes before the end", Target::Wal, Harm::Truncate(300)),
-    ("log with a zero tail", Target::Wal, Harm::ZeroTail(1500)),
-    ("log with a flipped bit in the last record", Target::Wal, Harm::FlipBeforeEnd(12)),
-    ("log with a flipped bit 3,000 bytes before the end", Target::Wal, Harm::FlipBeforeEnd(3_000)),
-    (
-        "log with a flipped bit 20,001 bytes before the end",
-        Target::Wal,
-        Harm::FlipBeforeEnd(20_001),
-    ),
-    ("log with a flipped bit in its first record", Target::Wal, Harm::Flip(9)),
-    ("log with its metadata flipped", Target::Wal, Harm::Flip(30)),
-    ("log of no bytes", Target::Wal, Harm::Truncate(u64::MAX)),
-    ("snapshot file with a flipped bit", Target::Snap, Harm::FlipBeforeEnd(40)),
-    ("snapshot file of no bytes", Target::Snap, Harm::Truncate(u64::MAX)),
-    ("newest snapshot file missing", Target::Snap, Harm::Remove),
-    ("db with its first meta page zeroed", Target::Db, Harm::Zero(0, 4096)),
-    ("db with its second meta page zeroed", Target::Db, Harm::Zero(4096, 4096)),
-    ("db with both meta pages zeroed", Target::Db, Harm::Zero(0, 8192)),
-    ("db of no bytes", Target::Db, Harm::Truncate(u64::MAX)),
-];
-
-impl Harm {
-    fn apply(self, path: &Path) -> Result<(), String> {
-        self.write(path).map_err(|e| format!("{}: {e}", path.display()))
-    }
-
-    fn write(self, path: &Path) -> std::io::Result<()> {
-        if matches!(self, Self::Remove) {
-            return fs::remove_file(path);
-        }
-        let mut bytes = Vec::new();
-        let mut file = File::options().read(true).write(true).open(path)?;
-        file.read_to_end(&mut bytes)?;
-        let written = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last as u64 + 1);
-        let mut put = |at: u64, bytes: &[u8]| {
-            file.seek(SeekFrom::Start(at))?;
-            file.write_all(bytes)
-        };
-        let flipped = |at: u64| [bytes.get(at as usize).copied().unwrap_or_default() ^ 0x10];
-        match self {
-            Self::Truncate(back) => file.set_len(written.saturating_sub(back)),
-            Self::FlipBeforeEnd(back) => {
-                let at = written.saturating_sub(back);
-                put(at, &flipped(at))
-            }
-            Self::Flip(at) => put(at, &flipped(at)),
-            Self::Zero(at, length) => put(at, &vec![0; length as usize]),
-            Self::ZeroTail(back) => put(written.saturating_sub(back), &vec![0; back as usize]),
-            Self::Remove => Ok(()),
-        }
-    }
 }
