@@ -19,6 +19,8 @@ pub(crate) struct Scenario {
     ended: Option<Verdict>,
     seconds: String,
     reasons: Vec<String>,
+    /// The lines that the suite marks as different when it prints two values, without their signs.
+    differences: Vec<String>,
 }
 
 impl Scenario {
@@ -39,28 +41,33 @@ impl Scenario {
 }
 
 impl Scenario {
-    /// Whether the scenario ended without a verdict. There are three reasons: the clients made fewer
+    /// Whether the scenario ended without a verdict. There are four reasons: the clients made fewer
     /// operations per second than the suite requires for a sound verdict; the search for an order of
-    /// the operations exceeded its limit of five minutes; or the member that was to be isolated until
-    /// it needs a snapshot kept up for a minute, because its own streams bypass the suite's proxy.
+    /// the operations exceeded its limit of five minutes; the member that was to be isolated until
+    /// it needs a snapshot kept up for a minute, because its own streams bypass the suite's proxy; or the suite
+    /// could not merge the logs, because etcd 3.6 encodes the id 0 in the first entry and 3.7 does not.
     pub(crate) fn is_undecided(&self) -> bool {
         const SEARCH: &str = ": linearization: Timeout";
         const NOT_STRUCK: &str = ": failed triggering failpoint, err: context deadline exceeded";
+        const FIRST_ENTRY: &str = ": mismatching entries on raft index 1, diff:";
+        const ID_ZERO: &str = r#""\b\x00","#;
         // These errors follow if the load is ended because no failpoint was triggered.
         const ENDED_EARLY: [&str; 2] =
             [": client didn't collect all events, max revision not set", ": context canceled"];
         let has = |what: &str| self.reasons.iter().any(|line| line.contains(what));
         let kept_up = has("blackholedMemberRevision: ") && has(NOT_STRUCK);
+        let has_two_encodings = has(FIRST_ENTRY) && self.differences == [ID_ZERO];
         // Findings of the validators, the failpoint and the comparison of the members are reported
         // by main_test.go.
         let is_finding = |line: &String| {
             let ends_early = ENDED_EARLY.iter().any(|text| line.ends_with(text));
-            let is_known =
-                line.ends_with(SEARCH) || (kept_up && (ends_early || line.ends_with(NOT_STRUCK)));
+            let is_known = line.ends_with(SEARCH)
+                || (kept_up && (ends_early || line.ends_with(NOT_STRUCK)))
+                || (has_two_encodings && line.contains(FIRST_ENTRY));
             line.starts_with("main_test.go:") && !is_known
         };
         self.ended == Some(Verdict::Fail)
-            && (has("Requiring minimal") || has(SEARCH) || kept_up)
+            && (has("Requiring minimal") || has(SEARCH) || kept_up || has_two_encodings)
             && !self.reasons.iter().any(is_finding)
             && !has("panic: ")
     }
@@ -109,6 +116,10 @@ fn note(scenario: &mut Scenario, line: &str, text: &str) {
         scenario.failpoint = field(line, "failpoint").map(str::to_owned);
     } else if message("Finished triggering failpoint") {
         scenario.is_struck = true;
+    } else if let Some(difference) = difference(text) {
+        if scenario.differences.len() < REASONS_MAX {
+            scenario.differences.push(difference.to_owned());
+        }
     } else if is_reason(text) {
         // A test that waits repeats the same message, of which only the last one is kept.
         let place = |line: &str| line.split_once(": ").map(|(place, _)| place.to_owned());
@@ -119,6 +130,11 @@ fn note(scenario: &mut Scenario, line: &str, text: &str) {
             scenario.reasons.push(text.to_owned());
         }
     }
+}
+
+/// Returns the text of a line that go-cmp marks with `-` or `+`. After the sign it prints either a space or a no-break space.
+fn difference(text: &str) -> Option<&str> {
+    Some(text.strip_prefix(['-', '+'])?.strip_prefix([' ', '\u{a0}'])?.trim())
 }
 
 /// Whether a line was written by a test itself, like `traffic.go:134: ...`, or by a panic in Go.
@@ -250,14 +266,36 @@ mod tests {
             ),
         ];
         for (reasons, expected) in cases {
-            let log = format!(
-                "=== RUN   TestRobustnessRegression/Issue1\n{STRUCK}    {reasons}\n    --- FAIL: \
-                 TestRobustnessRegression/Issue1 (1.00s)\n"
-            );
-            let scenarios = read(&log);
-            let found: Vec<bool> = scenarios.iter().map(Scenario::is_undecided).collect();
-            assert_eq!(found, [expected], "{reasons}");
+            assert_undecided(reasons, expected);
         }
+    }
+
+    #[test]
+    fn logs_that_differ_in_more_than_the_encoded_id_are_a_failure() {
+        let id = "- \t\t\"\\b\\x00\",";
+        let cases = [
+            (1, id.to_owned(), true),
+            (1, id.replace("- ", "+\u{a0}"), true),
+            (12, id.to_owned(), false),
+            (1, id.replace("x00", "x01"), false),
+            (1, format!("{id}\n+ \t\"Term\": uint64(2),"), false),
+            (1, format!("{id}\nmain_test.go:118: linearization: Failed"), false),
+            (1, String::new(), false),
+        ];
+        for (index, lines, expected) in cases {
+            let head =
+                format!("main_test.go:113: mismatching entries on raft index {index}, diff: {{");
+            assert_undecided(&format!("{head}\n{lines}"), expected);
+        }
+    }
+
+    fn assert_undecided(reasons: &str, expected: bool) {
+        let log = format!(
+            "=== RUN   TestRobustnessRegression/Issue1\n{STRUCK}    {reasons}\n    --- FAIL: \
+             TestRobustnessRegression/Issue1 (1.00s)\n"
+        );
+        let found: Vec<bool> = read(&log).iter().map(Scenario::is_undecided).collect();
+        assert_eq!(found, [expected], "{reasons}");
     }
 
     #[test]
