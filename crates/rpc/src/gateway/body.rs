@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 
 use api::json;
 use api::schema::Message;
+use api::wire::DecodeError;
 use api::{Code, Status};
 use bytes::Bytes;
 use http_body_util::Full;
@@ -27,6 +28,18 @@ pub(crate) enum Body {
 impl Default for Body {
     fn default() -> Self {
         Self::Full(Full::default())
+    }
+}
+
+impl Body {
+    /// Joins the parts of a long text, for a receiver that needs it in one piece.
+    pub(crate) fn joined(self) -> Self {
+        match self {
+            Self::Parts(parts, _) => {
+                parts.collect::<Result<String, _>>().unwrap_or_else(damage_line).into()
+            }
+            other => other,
+        }
     }
 }
 
@@ -54,8 +67,10 @@ impl HttpBody for Body {
                     return Poll::Pending;
                 }
                 *has_produced = true;
-                // Only a damaged row is an error. The text then ends early, and is not valid JSON.
-                let part = parts.next().and_then(Result::ok);
+                // Only a damaged row is an error. The status has been sent, so the unfinished text is followed by the cause.
+                let part = parts
+                    .next()
+                    .map(|part| part.unwrap_or_else(|error| format!("\n{}", damage_line(error))));
                 Poll::Ready(part.map(|part| Ok(Frame::data(part.into()))))
             }
         }
@@ -133,7 +148,7 @@ impl Lines {
             }
             Err(error) => {
                 self.is_over = true;
-                error_line(&Status::new(Code::Internal, error.to_string())).into()
+                damage_line(error).into()
             }
         }
     }
@@ -147,6 +162,11 @@ pub(super) fn error_line(status: &Status) -> String {
     line
 }
 
+/// The last line of a body whose message cannot be converted.
+fn damage_line(error: DecodeError) -> String {
+    error_line(&Status::new(Code::Internal, error.to_string()))
+}
+
 /// Aborts the task when this is dropped.
 #[derive(Debug)]
 pub(crate) struct AbortOnDrop(pub(crate) tokio::task::JoinHandle<()>);
@@ -154,5 +174,46 @@ pub(crate) struct AbortOnDrop(pub(crate) tokio::task::JoinHandle<()>);
 impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt as _;
+
+    use super::*;
+
+    /// A list with the key `a`, and then the row `last`, in two pieces.
+    fn list(last: &'static [u8]) -> Body {
+        let output = api::schema::route("/v3/kv/range").expect("a route").output;
+        let pieces = [Bytes::from_static(b"\x12\x03\x0a\x01a"), Bytes::from_static(last)];
+        Body::Parts(Box::new(json::Parts::new(output, pieces.into(), 1)), false)
+    }
+
+    async fn frames(mut body: Body) -> Vec<String> {
+        let mut frames = Vec::new();
+        while let Some(Ok(frame)) = body.frame().await {
+            frames.push(String::from_utf8_lossy(&frame.into_data().expect("data")).into_owned());
+        }
+        frames
+    }
+
+    #[tokio::test]
+    async fn a_joined_list_is_one_frame() {
+        let (row, whole) = (b"\x12\x03\x0a\x01b", r#"{"kvs":[{"key":"YQ=="},{"key":"Yg=="}]}"#);
+        let parts = frames(list(row)).await;
+        assert!(parts.len() > 1, "{parts:?}");
+        assert_eq!(parts.concat(), whole);
+        assert_eq!(frames(list(row).joined()).await, [whole]);
+    }
+
+    #[tokio::test]
+    async fn a_damaged_row_ends_a_list_with_an_error() {
+        let row = b"\x12\x03\x0a\x09b";
+        let text = frames(list(row)).await.concat();
+        let (begun, error) = text.split_once('\n').expect("two lines");
+        assert_eq!(begun, r#"{"kvs":[{"key":"YQ=="}"#);
+        assert!(error.starts_with(r#"{"error":{"code":13,"#), "{error}");
+        assert_eq!(frames(list(row).joined()).await, [error]);
     }
 }

@@ -88,6 +88,7 @@ impl InternalClient {
     }
 
     /// Makes a client's `Range`. Its response comes in pieces, because joining them would double the memory of a long list.
+    /// A transaction would gain nothing from pieces: its lists are nested in one field, which is converted as a whole.
     pub(crate) async fn range(
         &self,
         origin: Origin,

@@ -128,11 +128,8 @@ impl Source for Messages {
 
 /// Passes on the lines of a response.
 async fn forward(response: Response<Body>, lines: &mpsc::Sender<Bytes>) {
-    let mut body = response.into_body();
-    if let Body::Parts(parts, _) = body {
-        // One response is one message.
-        body = Body::from(parts.map_while(Result::ok).collect::<String>());
-    }
+    // One response is one message.
+    let mut body = response.into_body().joined();
     while let Some(Ok(frame)) = body.frame().await {
         let Ok(data) = frame.into_data() else { continue };
         for line in data.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
