@@ -82,7 +82,7 @@ op_table! {
 }
 
 /// The field that holds the header.
-const HEADER: u32 = 100;
+pub const HEADER: u32 = 100;
 
 /// An [`crate::etcdserverpb::InternalRaftRequest`] around borrowed bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -90,12 +90,14 @@ pub(super) fn revision(response: &[u8]) -> u64 {
     messages(response, 1).next().map_or(0, |header| number(header, &[3]))
 }
 
-/// The request in a log entry that this member has encoded: its first field.
+/// The request in a log entry that this member has encoded: the one field besides the header.
 #[inline]
 pub(super) fn operation_of_entry(entry: &[u8]) -> &[u8] {
-    let message =
-        |field| if let Field { value: Value::Bytes(it), .. } = field { Some(it) } else { None };
-    fields(entry).find_map(message).unwrap_or_default()
+    let operation = fields(entry).find_map(|field| match field.value {
+        Value::Bytes(request) if field.number != api::internal::HEADER => Some(request),
+        _ => None,
+    });
+    operation.unwrap_or_default()
 }
 
 /// Whether a request changes something. A method that is not listed does, so that a new one is logged.
@@ -259,6 +261,7 @@ fn last<'a, T>(message: &'a [u8], path: &[u32], pick: fn(Value<'a>) -> Option<T>
     last
 }
 
+/// The recursive part of [`last`], which is separate so that the common case can be inlined.
 fn last_nested<'a, T>(
     message: &'a [u8],
     path: &[u32],
