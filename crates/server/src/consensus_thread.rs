@@ -285,13 +285,12 @@ impl<C: Clock> ConsensusThread<C> {
         }
     }
 
-    fn persist(&mut self, mut persist: Persist) {
+    fn persist(&mut self, persist: Persist) {
         let is_urgent = persist.must_sync || !persist.responses.is_empty();
-        if persist.snapshot.is_some() {
+        if let Some(alone) = self.unwritten.merge(persist) {
             self.write_unwritten();
+            self.unwritten = alone;
         }
-        persist.hard_state = persist.hard_state.or(self.unwritten.hard_state);
-        self.unwritten = persist;
         if is_urgent {
             self.write_unwritten();
         }
