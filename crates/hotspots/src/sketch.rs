@@ -103,6 +103,7 @@ mod tests {
             sketch.add(format!("{number:<1000}").as_bytes(), Load::of_sample(10, 10, 1));
             assert!(sketch.loads.len() <= NAMES_MAX);
         }
+        assert!(sketch.iter().all(|(name, _)| name.len() <= NAME_BYTES_MAX + 1));
         assert!(sketch.names.len() <= NAMES_MAX * (NAME_BYTES_MAX + 1));
         let first = |measure| sketch.ranking(measure)[0];
         assert_eq!(first(Measure::Requests), (&b"frequent"[..], Load::of_sample(0, 0, 1000)));
