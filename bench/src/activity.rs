@@ -9,7 +9,7 @@ use harness::Outcome;
 use harness::server::{Member, Server};
 use harness::tools::Tools;
 
-use crate::{Load, PUT_1000, Side, digits, drive, load, median, put_key};
+use crate::{Load, PUT_1000, Side, digits, drive, load, median};
 
 /// The most that each may add, as a fraction.
 const HOT_SPOTS_MAX: f64 = 0.01;
@@ -74,8 +74,7 @@ fn measure(
 ) -> Result<Vec<f64>, String> {
     let start = |turn: usize| {
         let member = Member::new(work.join(format!("activity-{turn}")));
-        let server = Server::start(&ours.binary, &member, flags[(turn + round) % flags.len()])?;
-        put_key(tools, &server.endpoint()).map(|()| server)
+        Server::start(&ours.binary, &member, flags[(turn + round) % flags.len()])
     };
     let servers = (0..flags.len()).map(start).collect::<Result<Vec<_>, _>>()?;
     let mut costs = thread::scope(|scope| {

@@ -189,8 +189,7 @@ impl Run<'_> {
     fn keys(&mut self) -> Result<(), String> {
         let (count, name) =
             if self.quick { (100_000, "100,000") } else { (1_000_000, "a million") };
-        let [etcd, _] = keys::measure(self.tools, &self.sides[0], self.work, count)?;
-        let [ours, limits] = keys::measure(self.tools, &self.sides[1], self.work, count)?;
+        let [etcd, ours, limits] = keys::measure(self.tools, self.sides, self.work, count)?;
         let mut row = |what: &str, figure: fn(&keys::Figures) -> f64, goal| {
             let both = [figure(&etcd), figure(&ours)];
             self.table.row(

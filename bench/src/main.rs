@@ -10,6 +10,7 @@
 
 mod activity;
 mod echo;
+mod filled;
 mod limit;
 mod proxy;
 mod scale;
@@ -327,27 +328,13 @@ impl Comparison<'_> {
         let keys = if *quick { 100_000 } else { 1_000_000 };
         let (mut memory, mut restart) = (Vec::new(), Vec::new());
         for side in &*sides {
-            eprintln!("bench: {keys} keys in {}", side.name);
-            let member = Member::new(work.join(format!("keys-{}", side.name)));
-            let mut server = Server::start(&side.binary, &member, &[])?;
-            let fill = format!(
-                "--conns 100 --clients 1000 put --key-size 32 --val-size 256 --sequential-keys --key-space-size {keys} --total {keys}"
-            );
-            let filled =
-                benchmark(tools, &server.endpoint(), &fill).and_then(|text| read_report(&text));
-            outcome.case(&format!("{keys} keys in {}", side.name), filled.map(drop));
+            let filled = filled::Filled::start(tools, side, work, keys)?;
+            outcome.case(&format!("{keys} keys in {}", side.name), Ok(()));
             thread::sleep(Duration::from_secs(1));
-            memory.push(anonymous_memory(server.pid())? / 1e6);
-            let mut times = Vec::new();
-            for _ in 0..3 {
-                server.kill();
-                let limit = Duration::from_secs(120);
-                server = Server::start_within(&side.binary, &member, &[], limit)?;
-                times.push(server.started_in.as_secs_f64());
-            }
-            restart.push(median(&mut times));
-            server.kill();
-            let _ = fs::remove_dir_all(&member.dir);
+            memory.push(filled.memory_mb()?);
+            let (filled, seconds) = filled.restart()?;
+            restart.push(seconds);
+            filled.remove();
         }
         let mut row = |what: &str, unit, values: &[f64]| {
             let what = format!("{keys} keys of 32+256 bytes: {what}");

@@ -1,20 +1,17 @@
 //! A member with many keys: its memory, its restart, and all keys in one answer of the JSON gateway.
 
-use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use harness::server::{Member, Server};
 use harness::tools::Tools;
 
 use super::machine;
-use crate::{Side, anonymous_memory, benchmark, median, read_report};
+use crate::Side;
+use crate::filled::{Filled, KEY_BYTES, VALUE_BYTES};
 
-const KEY_BYTES: u64 = 32;
-const VALUE_BYTES: u64 = 256;
 /// The time that a server gets to commit and to give memory back, before its memory is measured.
 const SETTLE: Duration = Duration::from_secs(5);
 
@@ -28,53 +25,47 @@ pub(super) struct Figures {
     pub(super) list_mb: f64,
 }
 
-/// Returns the figures of a server with this many keys, and the machine's limits for them.
+/// Returns the figures of etcd and of ours with this many keys, and the machine's limits for our file and our answer.
 pub(super) fn measure(
     tools: &Tools,
-    side: &Side,
+    [etcd, ours]: &[Side; 2],
     work: &Path,
     keys: u64,
-) -> Result<[Figures; 2], String> {
-    eprintln!("bench: {keys} keys in {}", side.name);
-    let member = Member::new(work.join(format!("keys-{}", side.name)));
-    let mut server = Server::start(&side.binary, &member, &[])?;
-    let fill = format!(
-        "--conns 100 --clients 1000 put --key-size {KEY_BYTES} --val-size {VALUE_BYTES} --sequential-keys --key-space-size {keys} --total {keys}"
-    );
-    read_report(&benchmark(tools, &server.endpoint(), &fill)?)?;
-
-    thread::sleep(SETTLE);
-    let loaded_mb = anonymous_memory(server.pid())? / 1e6;
-    let mut restarts = Vec::new();
-    for _ in 0..3 {
-        server.kill();
-        server = Server::start_within(&side.binary, &member, &[], Duration::from_secs(120))?;
-        restarts.push(server.started_in.as_secs_f64());
-    }
-    thread::sleep(SETTLE);
-    let restarted_mb = anonymous_memory(server.pid())? / 1e6;
-    let (list_bytes, list_seconds, list_mb) = list(&server)?;
-    if list_bytes < keys * VALUE_BYTES {
-        return Err(format!("{}: the list has only {list_bytes} bytes", side.name));
-    }
-    server.kill();
+) -> Result<[Figures; 3], String> {
+    let (filled, etcd, _) = measure_server(Filled::start(tools, etcd, work, keys)?, keys)?;
+    filled.remove();
+    let (filled, ours, list_bytes) = measure_server(Filled::start(tools, ours, work, keys)?, keys)?;
+    let read = machine::read_seconds(&filled.member.dir.join("member/snap/db"));
+    filled.remove();
     let keys_mb = (keys * KEY_BYTES) as f64 / 1e6;
     let limits = Figures {
         loaded_mb: keys_mb,
         restarted_mb: keys_mb,
-        restart_seconds: machine::read_seconds(&member.dir.join("member/snap/db"))
-            .map_err(|e| e.to_string())?,
+        restart_seconds: read.map_err(|e| e.to_string())?,
         list_seconds: machine::transfer_seconds(list_bytes).map_err(|e| e.to_string())?,
         list_mb: keys_mb,
     };
-    let _ = fs::remove_dir_all(&member.dir);
-    let restart_seconds = median(&mut restarts);
-    Ok([Figures { loaded_mb, restarted_mb, restart_seconds, list_seconds, list_mb }, limits])
+    Ok([etcd, ours, limits])
+}
+
+/// Returns the restarted member, its figures, and the bytes of its list.
+fn measure_server(filled: Filled<'_>, keys: u64) -> Result<(Filled<'_>, Figures, u64), String> {
+    thread::sleep(SETTLE);
+    let loaded_mb = filled.memory_mb()?;
+    let (filled, restart_seconds) = filled.restart()?;
+    thread::sleep(SETTLE);
+    let restarted_mb = filled.memory_mb()?;
+    let (list_bytes, list_seconds, list_mb) = list(&filled)?;
+    if list_bytes < keys * VALUE_BYTES {
+        return Err(format!("the list of {keys} keys has only {list_bytes} bytes"));
+    }
+    let figures = Figures { loaded_mb, restarted_mb, restart_seconds, list_seconds, list_mb };
+    Ok((filled, figures, list_bytes))
 }
 
 /// Asks for all keys as JSON. Returns the answer's bytes, its seconds, and the server's most memory meanwhile in MB.
-fn list(server: &Server) -> Result<(u64, f64, f64), String> {
-    let endpoint = server.endpoint();
+fn list(filled: &Filled<'_>) -> Result<(u64, f64, f64), String> {
+    let endpoint = filled.server.endpoint();
     let request = move || {
         let (begun, body) = (Instant::now(), r#"{"key":"AA==","range_end":"AA=="}"#);
         let mut socket = TcpStream::connect(&endpoint)?;
@@ -92,10 +83,10 @@ fn list(server: &Server) -> Result<(u64, f64, f64), String> {
     };
     let (request, mut peak) = (thread::spawn(request), 0.0_f64);
     while !request.is_finished() {
-        peak = peak.max(anonymous_memory(server.pid())?);
+        peak = peak.max(filled.memory_mb()?);
         thread::sleep(Duration::from_millis(10));
     }
     let answer = request.join().expect("the request does not panic");
     let (bytes, seconds) = answer.map_err(|e| format!("the list of all keys: {e}"))?;
-    Ok((bytes, seconds, peak / 1e6))
+    Ok((bytes, seconds, peak))
 }
