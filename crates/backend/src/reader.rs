@@ -10,6 +10,9 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use crate::overlay::Overlay;
 use crate::{Bucket, Error};
 
+/// From this many rows on, they are looked up in the file together, which needs a few allocations.
+const TOGETHER_ROWS_MIN: usize = 8;
+
 /// The layers that a read combines, newest first.
 #[derive(Debug)]
 pub(crate) struct Layers {
@@ -73,10 +76,15 @@ impl Reader {
         };
         let below = layers.below();
         drop(layers);
+        let in_file = below.find_together(keys)?;
         for (index, (bucket, key)) in keys.iter().enumerate() {
-            let flow = match open.get(index) {
-                Some(Some(row)) => visit(index, row.as_ref().map(Row::Memory)),
-                _ => visit(index, below.get(*bucket, key.as_ref())?),
+            let flow = match (open.get(index), in_file.get(index)) {
+                (Some(Some(row)), _) => visit(index, row.as_ref().map(Row::Memory)),
+                (_, Some(value)) => {
+                    let row = below.get_frozen(*bucket, key.as_ref());
+                    visit(index, row.unwrap_or(value.map(|value| Row::File(value, &below.file))))
+                }
+                (_, None) => visit(index, below.get(*bucket, key.as_ref())?),
             };
             if flow.is_break() {
                 break;
@@ -184,10 +192,29 @@ impl Layers {
 
 impl Below {
     fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
-        if let Some(row) = self.frozen.as_ref().and_then(|frozen| frozen.rows(bucket).get(key)) {
-            return Ok(row.map(Row::Memory));
+        if let Some(row) = self.get_frozen(bucket, key) {
+            return Ok(row);
         }
         Ok(self.file.get(bucket.name(), key)?.map(|value| Row::File(value, &self.file)))
+    }
+
+    /// What the frozen batch says about a row: nothing, that it is deleted, or its value.
+    fn get_frozen(&self, bucket: Bucket, key: &[u8]) -> Option<Option<Row<'_>>> {
+        Some(self.frozen.as_ref()?.rows(bucket).get(key)?.map(Row::Memory))
+    }
+
+    /// The values that the file has for `keys`. The list is empty unless there are many keys, and all of one bucket.
+    fn find_together<K: AsRef<[u8]>>(
+        &self,
+        keys: &[(Bucket, K)],
+    ) -> Result<Vec<Option<&[u8]>>, Error> {
+        if keys.len() >= TOGETHER_ROWS_MIN
+            && keys.iter().all(|(bucket, _)| *bucket == keys[0].0)
+            && let Some(bucket) = self.file.bucket(keys[0].0.name())?
+        {
+            return Ok(bucket.get_many(keys.iter().map(|(_, key)| key.as_ref()))?);
+        }
+        Ok(Vec::new())
     }
 }
 

@@ -190,8 +190,16 @@ fn verify(backend: &Backend, model: &Model) {
     for bucket in BUCKETS {
         verify_scan(&reader, model, bucket, 0, 0, 0);
     }
-    let keys: Vec<(Bucket, Vec<u8>)> =
-        (0..500).step_by(9).map(|key| (BUCKETS[usize::from(key) % 3], key_bytes(key))).collect();
+    let keys = |bucket_of: &dyn Fn(u16) -> Bucket| -> Vec<_> {
+        (0..500).rev().step_by(7).map(|key| (bucket_of(key), key_bytes(key))).collect()
+    };
+    verify_rows(backend, model, &keys(&|key| BUCKETS[usize::from(key) % 3]));
+    for bucket in BUCKETS {
+        verify_rows(backend, model, &keys(&|_| bucket));
+    }
+}
+
+fn verify_rows(backend: &Backend, model: &Model, keys: &[(Bucket, Vec<u8>)]) {
     let mut next = 0;
     let visit = |index: usize, value: Option<Row<'_>>| {
         assert_eq!(index, next, "in order");
@@ -199,9 +207,9 @@ fn verify(backend: &Backend, model: &Model) {
         assert_eq!(value.as_deref(), model.get(&keys[index]).map(|value| &value[..]));
         ControlFlow::Continue(())
     };
-    reader.get_many(&keys, visit).expect("get many");
+    backend.reader().get_many(keys, visit).expect("get many");
     assert_eq!(next, keys.len());
-    for (bucket, key) in &keys {
+    for (bucket, key) in keys {
         let value = backend.get(*bucket, key).expect("get");
         assert_eq!(value.as_ref(), model.get(&(*bucket, key.clone())));
     }

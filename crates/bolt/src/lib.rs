@@ -29,6 +29,7 @@ mod compact;
 mod cursor;
 mod db;
 mod error;
+mod find_many;
 mod freelist;
 mod layout;
 mod node;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use platform::{File, Map};
 
 use crate::cursor::Cursor;
+use crate::find_many::find_many;
 use crate::layout::{BucketHeader, LeafRow, META_BYTES, Meta, Page, PageHeader};
 use crate::{Error, Item};
 
@@ -76,6 +77,19 @@ impl Pages {
     pub(crate) fn page(&self, id: u64) -> Result<Page<'_>, Error> {
         let (_, bytes) = self.raw(id)?;
         Page::new(id, bytes).map_err(|what| self.damaged(id, what))
+    }
+
+    /// Reads the beginning of each page, with nothing in between, so that the processor waits for many of them at once.
+    pub(crate) fn prefetch(&self, ids: impl Iterator<Item = u64>) {
+        const CACHE_LINE_BYTES: usize = 64;
+        const LINES: usize = 3;
+        let (map, page_size) = (self.source.map(), u64::from(self.meta.page_size));
+        let heads: Vec<_> = ids
+            .filter(|id| (2..self.meta.high_water).contains(id))
+            .map(|id| map.slice(id * page_size, LINES * CACHE_LINE_BYTES))
+            .collect();
+        let bytes = heads.iter().flat_map(|head| head.iter().step_by(CACHE_LINE_BYTES));
+        std::hint::black_box(bytes.fold(0, |sum, byte| sum ^ byte));
     }
 
     pub(crate) fn damaged(&self, page: u64, what: impl Into<String>) -> Error {
@@ -319,6 +333,14 @@ impl<'tx> Bucket<'tx> {
     pub fn get(&self, key: &[u8]) -> Result<Option<&'tx [u8]>, Error> {
         let row = self.pages.find(self.root, key)?;
         Ok(row.and_then(|row| (!row.bucket).then_some(row.value)))
+    }
+
+    /// What [`Bucket::get`] returns for each of `keys`, which may be in any order. For many keys this is faster.
+    pub fn get_many<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k [u8]>,
+    ) -> Result<Vec<Option<&'tx [u8]>>, Error> {
+        find_many(self.pages, self.root, keys)
     }
 
     /// The bucket `name` inside this one; `None` if it is missing or if the name belongs to a value.

@@ -95,6 +95,8 @@ fn walk(tx: &ReadTx) -> Result<(), Error> {
             let _ = bucket.get(&key(number));
             let _ = bucket.cursor().seek(&key(number));
         }
+        let keys: Vec<_> = (0..1300).step_by(13).map(key).collect();
+        let _ = bucket.get_many(keys.iter().map(|key| &key[..]));
         let mut cursor = bucket.cursor();
         let mut rows = 0;
         while cursor.next()?.is_some() {
@@ -386,6 +388,8 @@ fn traversal_of_a_cyclic_tree_terminates() {
     let bucket = tx.bucket(b"b").expect("bucket").expect("bucket");
     let text = bucket.get(b"d").expect_err("cycle").to_string();
     assert_eq!(text, "/d/db: page 4: tree too deep");
+    let many = bucket.get_many([&b"a"[..], b"d"].into_iter());
+    assert_eq!(many.expect_err("cycle").to_string(), text);
     let mut cursor = bucket.cursor();
     let text = loop {
         match cursor.next() {

@@ -200,6 +200,12 @@ fn compare(bucket: &Bucket<'_>, model: &Model) {
         assert_eq!(cursor.prev().expect("prev").map(read), row.map(item));
         assert_eq!(bucket.get(&key).expect("get"), model.values.get(&key).map(|v| &v[..]));
     }
+    // Unsorted keys, some of which repeat, are missing, or belong to buckets.
+    for count in [0, 1, 30, 1200] {
+        let keys: Vec<_> = (0..count).map(|number| key_bytes(number * 37 % 1000)).collect();
+        let values: Vec<_> = keys.iter().map(|key| model.values.get(key).map(|v| &v[..])).collect();
+        assert_eq!(bucket.get_many(keys.iter().map(|key| &key[..])).expect("get many"), values);
+    }
     assert_eq!(bucket.sequence(), model.sequence);
 }
 

@@ -1,0 +1,71 @@
+//! Looks up many keys in one descent of a tree.
+//!
+//! A single lookup mostly waits for memory, one page after the other. Here the keys are sorted and go down one level at a
+//! time, so a page is opened once for all its keys, and the processor fetches the pages of a level at the same time.
+
+use crate::Error;
+use crate::layout::Page;
+use crate::read::{DEPTH_MAX, Pages};
+
+/// Keys in ascending order, each with its position in the caller's list.
+type Keys<'k> = &'k [(&'k [u8], usize)];
+
+/// Returns the value of each key in the tree under `root`; `None` if the key is missing or belongs to a bucket.
+pub(crate) fn find_many<'a, 'k>(
+    pages: &'a Pages,
+    root: Page<'a>,
+    keys: impl Iterator<Item = &'k [u8]>,
+) -> Result<Vec<Option<&'a [u8]>>, Error> {
+    let mut sorted: Vec<_> = keys.zip(0..).collect();
+    sorted.sort_unstable();
+    let mut values = vec![None; sorted.len()];
+    let (mut level, mut children) = (vec![(root, &sorted[..])], Vec::new());
+    for _ in 0..DEPTH_MAX {
+        for (page, keys) in level.drain(..) {
+            let read = match page.is_leaf() {
+                true => read_leaf(page, keys, &mut values),
+                false => distribute(page, keys, &mut children),
+            };
+            read.ok_or_else(|| pages.damaged(page.id, "a row lies outside the page"))?;
+        }
+        if children.is_empty() {
+            return Ok(values);
+        }
+        pages.prefetch(children.iter().map(|(child, _)| *child));
+        for (child, keys) in children.drain(..) {
+            level.push((pages.page(child)?, keys));
+        }
+    }
+    Err(pages.damaged(level[0].0.id, "tree too deep"))
+}
+
+/// Divides keys among the children of a branch. Returns `None` if a row is invalid.
+fn distribute<'k>(
+    branch: Page<'_>,
+    mut keys: Keys<'k>,
+    children: &mut Vec<(u64, Keys<'k>)>,
+) -> Option<()> {
+    while let Some(((first, _), later)) = keys.split_first() {
+        let at = branch.search_branch(first)?;
+        let mut count = keys.len();
+        if !later.is_empty() && at + 1 < branch.count() {
+            let next_child = branch.key(at + 1)?;
+            count = 1 + later.iter().take_while(|(key, _)| *key < next_child).count();
+        }
+        let (taken, rest) = keys.split_at(count);
+        children.push((branch.branch_row(at)?.1, taken));
+        keys = rest;
+    }
+    Some(())
+}
+
+/// Notes the values of the keys that a leaf has. Returns `None` if a row is invalid.
+fn read_leaf<'a>(leaf: Page<'a>, keys: Keys<'_>, values: &mut [Option<&'a [u8]>]) -> Option<()> {
+    for (key, position) in keys {
+        if let Ok(at) = leaf.search(key)? {
+            let row = leaf.leaf_row(at)?;
+            values[*position] = (!row.bucket).then_some(row.value);
+        }
+    }
+    Some(())
+}
