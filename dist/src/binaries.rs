@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::command::{cargo, find, output, run, tool};
 use crate::options::Options;
 use crate::release::Release;
-use crate::{Result, files};
+use crate::{Result, files, pgo};
 
 pub(crate) const PROGRAMS: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
 
@@ -88,7 +88,14 @@ pub(crate) fn prepare(options: &Options, release: &Release) -> Result<Vec<Binari
     let arches = options.arch.map_or(Arch::ALL.to_vec(), |arch| vec![arch]);
     // A build takes minutes, so a missing tool is reported before the first one.
     arches.iter().copied().try_for_each(require_toolchain)?;
-    arches.into_iter().map(|arch| strip(release, &compile(arch)?)).collect()
+    if options.pgo {
+        pgo::profdata()?;
+    }
+    let build = |arch: Arch| match options.pgo && arch.is_native() {
+        true => compile_with_profile(release, arch),
+        false => compile(arch, &PROGRAMS),
+    };
+    arches.into_iter().map(|arch| strip(release, &build(arch)?)).collect()
 }
 
 pub(crate) fn rustc(args: &[&str]) -> Result<String> {
@@ -110,14 +117,36 @@ fn require_toolchain(arch: Arch) -> Result {
     Ok(())
 }
 
-fn compile(arch: Arch) -> Result<PathBuf> {
+/// Builds programs, and returns their folder.
+fn compile(arch: Arch, programs: &[&str]) -> Result<PathBuf> {
+    run(&mut static_build(arch, &harness::target_dir(), programs))?;
+    Ok(built_in(arch, &harness::target_dir()))
+}
+
+/// Builds the server with a profile and the tools without, and returns a folder with all of them.
+fn compile_with_profile(release: &Release, arch: Arch) -> Result<PathBuf> {
+    let [server, tools @ ..] = PROGRAMS;
+    let folder = release.scratch("pgo-programs")?;
+    files::copy(&pgo::build(release, arch)?, &folder.join(server))?;
+    let built = compile(arch, &tools)?;
+    tools.iter().try_for_each(|name| files::copy(&built.join(name), &folder.join(name)))?;
+    Ok(folder)
+}
+
+/// The command that builds static programs in a target folder of cargo.
+pub(crate) fn static_build(arch: Arch, folder: &Path, programs: &[&str]) -> Command {
     let target = arch.target("musl");
     let mut build = cargo(&harness::root());
-    build.args(["build", "--locked", "--release", "--target", &target]);
+    build.args(["build", "--locked", "--release", "--target", &target, "--target-dir"]).arg(folder);
     // Rust's own linker serves all architectures, and links the musl that comes with the target.
     build.arg("--config").arg(format!("target.{target}.linker='rust-lld'"));
-    run(build.args(PROGRAMS.map(|name| format!("--package={name}"))))?;
-    Ok(harness::target_dir().join(target).join("release"))
+    build.args(programs.iter().map(|name| format!("--package={name}")));
+    build
+}
+
+/// Where [`static_build`] leaves its programs.
+pub(crate) fn built_in(arch: Arch, folder: &Path) -> PathBuf {
+    folder.join(arch.target("musl")).join("release")
 }
 
 fn strip(release: &Release, built: &Path) -> Result<Binaries> {
@@ -141,15 +170,23 @@ fn strip(release: &Release, built: &Path) -> Result<Binaries> {
 
 /// Prefers the objcopy that rustup installs, because that of binutils reads only one architecture.
 fn objcopy() -> Result<Command> {
-    let libraries = PathBuf::from(rustc(&["--print", "target-libdir"])?);
-    let bundled = libraries.with_file_name("bin").join("rust-objcopy");
-    if !bundled.exists() {
-        return find("objcopy", "binutils-multiarch").map(Command::new);
+    match llvm_tool("rust-objcopy")? {
+        Some(objcopy) => Ok(objcopy),
+        None => find("objcopy", "binutils-multiarch").map(Command::new),
     }
-    let mut objcopy = Command::new(bundled);
+}
+
+/// A tool of LLVM that rustup has installed beside the compiler, if there is one of this name.
+pub(crate) fn llvm_tool(name: &str) -> Result<Option<Command>> {
+    let libraries = PathBuf::from(rustc(&["--print", "target-libdir"])?);
+    let path = libraries.with_file_name("bin").join(name);
+    if !path.exists() {
+        return Ok(None);
+    }
+    let mut tool = Command::new(path);
     // It uses the compiler's LLVM.
-    objcopy.env("LD_LIBRARY_PATH", rustc(&["--print", "sysroot"])? + "/lib");
-    Ok(objcopy)
+    tool.env("LD_LIBRARY_PATH", rustc(&["--print", "sysroot"])? + "/lib");
+    Ok(Some(tool))
 }
 
 /// Reads the architecture of the programs in a folder, and the glibc that they need.

@@ -22,6 +22,7 @@ mod help;
 mod man;
 mod metadata;
 mod options;
+mod pgo;
 mod release;
 mod sbom;
 mod stage;

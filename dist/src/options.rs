@@ -20,6 +20,7 @@ Options:
   --check             try each part as a user would; deb, image and static binaries need root
   --arch amd64|arm64  build static binaries for this architecture, not for both
   --binaries DIR      package the etcd, etcdctl and etcdutl in DIR instead of building them
+  --pgo               train the server of this machine's architecture, and optimise it for that profile
   --suite NAME        the Debian release in which the package is checked (default: trixie)
   --repository URL    the project's address in packages (default: git's origin)
   --maintainer TEXT   'NAME <EMAIL>' in the Debian package (default: the author of the last commit)";
@@ -53,6 +54,7 @@ pub(crate) struct Options {
     parts: Vec<Part>,
     pub(crate) help: bool,
     pub(crate) check: bool,
+    pub(crate) pgo: bool,
     pub(crate) arch: Option<Arch>,
     pub(crate) binaries: Option<PathBuf>,
     pub(crate) suite: String,
@@ -67,6 +69,7 @@ impl Options {
             match arg {
                 Long("help") | Short('h') => options.help = true,
                 Long("check") => options.check = true,
+                Long("pgo") => options.pgo = true,
                 Long("arch") => options.arch = Some(parser.value()?.parse_with(Arch::parse)?),
                 Long("binaries") => options.binaries = Some(parser.value()?.into()),
                 Long("suite") => options.suite = parser.value()?.string()?,
@@ -79,6 +82,14 @@ impl Options {
         if options.arch.is_some() && options.binaries.is_some() {
             return Err("leave out --arch: the files of --binaries have an architecture".into());
         }
+        if options.pgo
+            && (options.binaries.is_some() || options.arch.is_some_and(|arch| !arch.is_native()))
+        {
+            return Err(
+                "--pgo builds and runs a server for this machine: leave out --binaries and --arch"
+                    .into(),
+            );
+        }
         if !options.check
             && options.parts.iter().any(|part| matches!(part, Part::Git | Part::Publish))
         {
@@ -89,5 +100,21 @@ impl Options {
 
     pub(crate) fn has(&self, part: Part) -> bool {
         self.parts.is_empty() || self.parts.contains(&part)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pgo_is_refused_where_no_server_is_built_for_this_machine() {
+        let parse = |args: &[&str]| Options::parse(lexopt::Parser::from_args(args));
+        assert!(parse(&["--pgo"]).expect("valid").pgo);
+        assert!(parse(&["--pgo", "--binaries", "folder"]).is_err());
+        for name in ["amd64", "arm64"] {
+            let is_native = Arch::parse(name).expect("known").is_native();
+            assert_eq!(parse(&["--pgo", "--arch", name]).is_ok(), is_native, "{name}");
+        }
     }
 }
