@@ -139,12 +139,18 @@ fn ask_for_large(stream: u32) -> Vec<u8> {
     [call(stream, "KV/Range"), message(stream, &range(b"large"), END_STREAM)].concat()
 }
 
-/// Writes rows of 1 MiB whose keys begin with `large`.
-pub(crate) fn put_large_rows(server: &Server, rows: u64) {
+/// Starts a server that has rows of 1 MiB whose keys begin with `large`. It is restarted after the puts: the commit that
+/// follows them needs tens of MiB, which would count as the cost of whatever a test does next.
+pub(crate) fn start_with_large_rows(scratch: &Scratch, rows: u64) -> Server {
+    let launch = Launch::new(&scratch.data());
+    let server = launch.start();
     let client = server.client();
     for row in 0..rows {
         client.put(format!("large {row:02}").as_bytes(), &vec![b'x'; 1 << 20]).expect("a put");
     }
+    drop(client);
+    server.terminate();
+    launch.start()
 }
 
 fn withstand_all(name: &str, attacks: &[Attack]) {
@@ -562,8 +568,7 @@ fn a_small_answer_does_not_wait_for_a_large_one() {
     const ROWS: usize = 100;
     const WINDOW: usize = 65_535;
     let scratch = Scratch::new("fair");
-    let server = Launch::new(&scratch.data()).start();
-    put_large_rows(&server, ROWS as u64);
+    let server = start_with_large_rows(&scratch, ROWS as u64);
     let mut asker = Attacker::deaf(&server.address, &[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]);
     let all = pb::RangeRequest { range_end: "largf".into(), ..range(b"large") };
     asker.say(&[call(1, "KV/Range"), message(1, &all, END_STREAM)].concat());

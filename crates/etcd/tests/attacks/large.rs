@@ -8,7 +8,7 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 
-use crate::attacks::{CPU_BASE, put_large_rows, range, watch_create};
+use crate::attacks::{CPU_BASE, range, start_with_large_rows, watch_create};
 use crate::client::Client;
 use crate::frames::{
     Attacker, DATA, END_STREAM, INITIAL_WINDOW_SIZE, call, message, window_update,
@@ -73,8 +73,7 @@ fn answers_of_large_rows() {
     const ROWS: u64 = 64;
     const ASKERS: u64 = 4;
     let scratch = Scratch::new("rows");
-    let server = Launch::new(&scratch.data()).start();
-    put_large_rows(&server, ROWS);
+    let server = start_with_large_rows(&scratch, ROWS);
     let all = pb::RangeRequest { range_end: "largf".into(), ..range(b"large") };
     let cost = beside_the_honest(&server, "64 MiB for each of 4 who do not read", |address| {
         let askers = (0..ASKERS).map(|_| {
