@@ -1,9 +1,10 @@
 //! The load of the busiest among any number of names.
 
 use std::cmp::Reverse;
-use std::hash::{BuildHasher as _, RandomState};
+use std::hash::BuildHasher as _;
 use std::ops::Range;
 
+use foldhash::fast::RandomState;
 use rustc_hash::FxHashMap;
 
 use crate::names::cut;
@@ -22,7 +23,7 @@ pub struct Sketch {
     names: Vec<u8>,
     /// The place in `names` and the load, by the hash of the name.
     loads: FxHashMap<u64, (Range<usize>, Load)>,
-    /// Clients choose the names, so the hash function has a secret key.
+    /// Clients choose the names, so the hash function has a random seed.
     hasher: RandomState,
 }
 
