@@ -14,7 +14,7 @@ mod window;
 
 pub use load::{Load, Measure};
 pub use names::{NAME_BYTES_MAX, prefix};
-pub use sampler::Sampler;
+pub use sampler::{Cost, Sampler};
 pub use sketch::Sketch;
 pub use slowest::Slowest;
 pub use window::{Summary, Window};

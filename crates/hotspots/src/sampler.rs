@@ -3,18 +3,36 @@
 use std::time::Duration;
 
 /// Up to this many requests a second, all are counted.
-const EXACT_RATE: u64 = 1000;
-/// The distance between samples from 10,000 to 100,000 requests a second.
-const INTERVAL_USUAL: f64 = 10.0;
-/// The rate is measured again after this time, or after this many requests.
+const EXACT_RATE: f64 = 1000.0;
+/// The most samples a second. A minute of these ranks the busiest keys reliably, whatever the rate of requests.
+const SAMPLE_RATE_MAX: f64 = 5000.0;
+/// The rate is measured again after this time, or after this many samples.
 const PERIOD: Duration = Duration::from_millis(250);
-const PERIOD_REQUESTS: u64 = 4096;
+const PERIOD_SAMPLES: u64 = 4096;
 
-/// Samples requests at random, so that counting stays a small part of their cost. It takes 1,000 samples a second
-/// until that is every tenth request. Beyond 100,000 requests a second, where each gets cheaper because they share system
-/// calls, the distance between samples grows with the square root of the rate.
+/// How much CPU time a kind of request needs. Counting must stay a small part of it, so cheap requests are sampled less often.
+#[derive(Clone, Copy, Debug)]
+pub enum Cost {
+    /// As much as reading a key. Usually every thirtieth request is sampled.
+    Low,
+    /// At least as much as writing a key. Usually every tenth request is sampled.
+    High,
+}
+
+impl Cost {
+    fn usual_interval(self) -> f64 {
+        match self {
+            Self::Low => 30.0,
+            Self::High => 10.0,
+        }
+    }
+}
+
+/// Samples requests of one [`Cost`] at random. It takes 1,000 samples a second until their distance is the usual one for
+/// that cost, and never more than 5,000.
 #[derive(Debug)]
 pub struct Sampler {
+    cost: Cost,
     /// The requests until the next sample.
     left: u64,
     /// The mean distance between two samples.
@@ -28,9 +46,17 @@ pub struct Sampler {
 impl Sampler {
     /// A sampler that counts every request until it has seen a high rate.
     #[must_use]
-    pub fn new(seed: u64) -> Self {
+    pub fn new(cost: Cost, seed: u64) -> Self {
         let random = fastrand::Rng::with_seed(seed);
-        Self { left: 1, interval: 1, requests: 0, period_begin: Duration::ZERO, random }
+        Self { cost, left: 1, interval: 1, requests: 0, period_begin: Duration::ZERO, random }
+    }
+
+    /// Passes over one request, unless it is the next sample. In that case, call [`Sampler::sample`] for it.
+    #[inline]
+    pub fn skip(&mut self) -> bool {
+        let is_skipped = self.left > 1;
+        self.left -= u64::from(is_skipped);
+        is_skipped
     }
 
     /// Decides about one request. If it is to be counted, returns how many requests it stands for. Only then is `now`
@@ -38,26 +64,29 @@ impl Sampler {
     #[inline]
     pub fn sample(&mut self, now: impl FnOnce() -> Duration) -> Option<u64> {
         self.left -= 1;
-        if self.left > 0 {
-            return None;
-        }
+        (self.left == 0).then(|| self.take(now()))
+    }
+
+    /// Returns the weight of a sample, and chooses the next one.
+    fn take(&mut self, now: Duration) -> u64 {
         let weight = self.interval;
         self.requests += weight;
-        self.adapt(now());
+        self.adapt(now);
         self.left = self.random.u64(1..2 * self.interval);
-        Some(weight)
+        weight
     }
 
     /// Follows the rate of requests. Call it about once a second, so that all requests are counted again after a burst.
     pub fn adapt(&mut self, now: Duration) {
         let elapsed = now.saturating_sub(self.period_begin);
-        if elapsed < PERIOD && self.requests < PERIOD_REQUESTS {
+        if elapsed < PERIOD && self.requests < PERIOD_SAMPLES * self.interval {
             return;
         }
-        // Many requests can arrive at one moment, which says nothing about the rate.
-        let seconds = elapsed.max(Duration::from_millis(1)).as_secs_f64();
-        let multiple = self.requests as f64 / seconds / EXACT_RATE as f64;
-        self.interval = (multiple.min(INTERVAL_USUAL).max(multiple.sqrt()).round() as u64).max(1);
+        // A short burst must not look like a high rate, or too few of the following requests would be sampled.
+        let rate = self.requests as f64 / elapsed.max(PERIOD).as_secs_f64();
+        let interval =
+            (rate / EXACT_RATE).min(self.cost.usual_interval()).max(rate / SAMPLE_RATE_MAX);
+        self.interval = (interval.round() as u64).max(1);
         self.left = self.left.min(2 * self.interval - 1);
         (self.requests, self.period_begin) = (0, now);
     }
@@ -72,21 +101,31 @@ mod tests {
         let begin = Duration::from_secs(number);
         sampler.adapt(begin);
         let times = (0..rate).map(|request| begin + Duration::from_secs(1) * request / rate);
-        let weights = times.filter_map(|now| sampler.sample(|| now));
+        let weights =
+            times.filter_map(|now| if sampler.skip() { None } else { sampler.sample(|| now) });
         weights.fold((0, 0), |(samples, sum), weight| (samples + 1, sum + weight))
     }
 
     #[test]
     fn few_requests_are_all_counted_and_many_are_estimated() {
-        let mut sampler = Sampler::new(1);
+        let mut sampler = Sampler::new(Cost::High, 1);
         assert_eq!(second(&mut sampler, 0, 1000), (1000, 1000));
         second(&mut sampler, 1, 400_000);
         let (samples, requests) = second(&mut sampler, 2, 400_000);
-        assert!(samples.abs_diff(20_000) < 1000, "{samples}");
+        assert!(samples.abs_diff(5000) < 250, "{samples}");
         assert!(requests.abs_diff(400_000) < 8000, "{requests}");
         // The period that ends in the first quiet second still has the last requests of the burst.
         second(&mut sampler, 3, 0);
         second(&mut sampler, 4, 0);
         assert_eq!(second(&mut sampler, 5, 7), (7, 7));
+    }
+
+    #[test]
+    fn requests_in_bursts_are_sampled_as_often_as_steady_ones() {
+        let mut sampler = Sampler::new(Cost::High, 1);
+        // 50,000 requests a second, of which 10,000 arrive at one moment.
+        let times = (0..500_000).map(|request| Duration::from_millis(request / 10_000 * 200));
+        let samples = times.filter_map(|now| sampler.sample(|| now)).count();
+        assert!((45_000..60_000).contains(&samples), "{samples}");
     }
 }

@@ -12,7 +12,7 @@ const SLICE_SECONDS: u64 = 5;
 const SLICES: u64 = 12;
 
 /// Samples enter the sketches in batches of this size. One at a time, each would find them outside the processor's cache.
-const BATCH_SAMPLES: usize = 256;
+const BATCH_SAMPLES: usize = 1024;
 
 /// The load of some time, in total and by name.
 #[derive(Clone, Debug, Default)]

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use hotspots::{Load, Measure, Sampler, Summary, Window};
+use hotspots::{Cost, Load, Measure, Sampler, Summary, Window};
 
 const KEYS: usize = 1_000_000;
-const REQUESTS_PER_SECOND: u32 = 50_000;
 
 /// Zipf's law: the key of rank n gets 1/n of the requests of the busiest. The tenth key gets 0.7 % of all requests, and
 /// only a tenth more than the eleventh.
@@ -28,13 +27,17 @@ impl Zipf {
     }
 }
 
-fn ten_busiest(zipf: &Zipf, seed: u64) -> Vec<Vec<u8>> {
-    let (mut sampler, mut window) = (Sampler::new(seed), Window::default());
+fn ten_busiest(zipf: &Zipf, cost: Cost, rate: u32, seed: u64) -> Vec<Vec<u8>> {
+    let (mut sampler, mut window) = (Sampler::new(cost, seed), Window::default());
     let mut random = fastrand::Rng::with_seed(!seed);
     let mut now = Duration::ZERO;
-    for _ in 1..60 * REQUESTS_PER_SECOND {
-        now += Duration::from_secs(1) / REQUESTS_PER_SECOND;
-        if let Some(weight) = sampler.sample(|| now) {
+    for request in 1..60 * rate {
+        if sampler.skip() {
+            continue;
+        }
+        let time = || Duration::from_secs(request.into()) / rate;
+        if let Some(weight) = sampler.sample(time) {
+            now = time();
             let key = zipf.draw(&mut random).to_be_bytes();
             window.add(now, &key, b"client", Load::of_sample(300, 1000, weight));
         }
@@ -47,6 +50,10 @@ fn ten_busiest(zipf: &Zipf, seed: u64) -> Vec<Vec<u8>> {
 fn the_ten_busiest_of_a_million_keys_are_in_order_in_99_of_100_runs() {
     let zipf = Zipf::new();
     let expected: Vec<_> = (0..10_usize).map(|rank| rank.to_be_bytes().to_vec()).collect();
-    let right = (0..100).filter(|seed| ten_busiest(&zipf, *seed) == expected).count();
-    assert!(right >= 99, "{right} of 100");
+    // Both loads need about as much CPU time.
+    for (cost, rate) in [(Cost::High, 50_000), (Cost::Low, 150_000)] {
+        let right =
+            (0..100).filter(|seed| ten_busiest(&zipf, cost, rate, *seed) == expected).count();
+        assert!(right >= 99, "{cost:?}: {right} of 100");
+    }
 }

@@ -6,6 +6,7 @@
 mod access_log;
 mod fields;
 mod line;
+mod quick_calls;
 mod recorder;
 mod text;
 
@@ -19,7 +20,7 @@ use tokio::time::Instant;
 
 pub use access_log::{AccessLog, Lines, Requester};
 pub(crate) use fields::is_recorded_on_stream;
-pub(crate) use recorder::{KeptRequest, Recorder};
+pub(crate) use recorder::{KeptMessage, KeptRequest, Recorder};
 pub(crate) use text::name_text;
 
 /// What the clients of a member do. All cores share it.

@@ -3,6 +3,7 @@
 use api::Status;
 use mvcc::watch::Response;
 
+use crate::activity::KeptMessage;
 use crate::call::{CallInfo, CallState, CallStream, Next, StreamProgress};
 use crate::core_state::{CoreState, PendingRead};
 use crate::service::maintenance::SnapshotCursor;
@@ -13,6 +14,8 @@ use crate::task::Job;
 pub(crate) enum CallEvent<'a> {
     /// The answer of another part of the member, as a handler has processed it.
     Result(Result<Next, Status>),
+    /// The same from consensus for a unary call, with the request that the core has held until now.
+    Outcome(Result<Next, Status>, KeptMessage),
     /// This member's state is now fresh enough for a linearizable read. Its request is in the batch's arena.
     ReadReady(PendingRead, &'a [u8]),
     /// Another thread has read more of a snapshot.
@@ -58,6 +61,17 @@ pub(crate) trait CallOwner {
     /// Sends responses of the watch hub on a watch stream.
     fn on_watch_responses(&mut self, id: Self::Id, responses: &[Response], core: &mut CoreState);
 
+    /// Like [`CallOwner::on_result`], for a unary call whose request the core has held until now.
+    fn on_outcome(
+        &mut self,
+        id: Self::Id,
+        result: Result<Next, Status>,
+        _request: impl AsRef<[u8]>,
+        core: &mut CoreState,
+    ) {
+        self.on_result(id, result, core);
+    }
+
     /// Starts the job that computes a call's response, now or when there is room for the response.
     fn start_job(&mut self, _id: Self::Id, job: Job, _core: &CoreState) {
         job.start();
@@ -67,6 +81,7 @@ pub(crate) trait CallOwner {
     fn on_event(&mut self, id: Self::Id, event: CallEvent<'_>, core: &mut CoreState) {
         match event {
             CallEvent::Result(result) => self.on_result(id, result, core),
+            CallEvent::Outcome(result, request) => self.on_outcome(id, result, request, core),
             CallEvent::ReadReady(read, arena) => self.on_read_ready(id, read, arena, core),
             CallEvent::Snapshot(result) => self.on_snapshot(id, result, core),
             CallEvent::Watch(responses) => self.on_watch_responses(id, responses, core),

@@ -255,8 +255,11 @@ impl EventLoop {
     fn end_turn(&mut self) {
         self.end_incomplete();
         self.core.hand_over();
-        for (call, status) in self.core.take_failures() {
-            self.complete(call, Err(status));
+        for (call, status, request) in self.core.take_failures() {
+            match request {
+                Some(request) => self.complete_with(call, Err(status), request),
+                None => self.complete(call, Err(status)),
+            }
         }
         let mut dirty_next_turn = std::mem::take(&mut self.dirty_next_turn);
         for key in dirty_next_turn.drain(..) {

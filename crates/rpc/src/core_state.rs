@@ -27,7 +27,8 @@ use rustc_hash::FxHashMap;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::activity::Recorder;
+pub(crate) use self::activity::RequestPlace;
+use crate::activity::{KeptMessage, Recorder};
 use crate::call::{CallInfo, CallKey, Next};
 use crate::grpc::Head;
 use crate::internal_calls::InternalClient;
@@ -49,8 +50,8 @@ pub(crate) use users::{
 };
 use versions::Versions;
 
-/// A call that ends with an error.
-pub(crate) type Failure = (CallKey, Status);
+/// A call that ends with an error, and its request if that has left its [`RequestPlace`].
+pub(crate) type Failure = (CallKey, Status, Option<KeptMessage>);
 
 /// What all calls of a core share. Handlers write responses into `frame`, and ask other threads with `propose`, `read`,
 /// `command` and `watch`. At the end of the turn [`CoreState::hand_over`] sends all of these requests.
@@ -85,6 +86,8 @@ pub(crate) struct CoreState {
     // The requests of this turn. `hand_over` sends them to the other threads.
     proposals: Vec<replica::Proposal>,
     reads: ReadBatch,
+    /// The id under which the read index for `reads` is going to be requested.
+    reads_id: u64,
     commands: VecDeque<(u64, apply::Command)>,
     watch_commands: Vec<mvcc::watch::Command>,
 
@@ -96,6 +99,8 @@ pub(crate) struct CoreState {
     pending_leased_keys: FxHashMap<u64, LeasedKeysSender>,
     watch_streams: FxHashMap<u64, CallKey>,
     transfers: Vec<Transfer>,
+    /// Where the latest request that waits for consensus is, with its call.
+    last_place: Option<(CallKey, RequestPlace)>,
     /// Calls that end with an error in this turn.
     failures: Vec<Failure>,
 
@@ -114,6 +119,7 @@ impl CoreState {
         local: mpsc::UnboundedSender<TaskMessage>,
         now: Instant,
     ) -> Self {
+        let first_token = Token::start(ids.core()).next();
         Self {
             counters: link.metrics.core(),
             durations: Durations::new(&link.metrics),
@@ -126,7 +132,7 @@ impl CoreState {
             load: Load::default(),
             users: Users::new(&link.state, now),
             recorder: Recorder::new(&link.activity, u64::from(ids.core())),
-            last_token: Token::start(ids.core()),
+            last_token: first_token,
             ids,
             is_capable: false,
             versions: Versions::new(&link.metrics),
@@ -135,6 +141,7 @@ impl CoreState {
             sent_bytes: 0,
             proposals: Vec::new(),
             reads: ReadBatch::default(),
+            reads_id: first_token.0,
             commands: VecDeque::new(),
             watch_commands: Vec::new(),
             leaderless: LeaderlessProposals::default(),
@@ -144,6 +151,7 @@ impl CoreState {
             pending_leased_keys: FxHashMap::default(),
             watch_streams: FxHashMap::default(),
             transfers: Vec::new(),
+            last_place: None,
             failures: Vec::new(),
             round_end: now,
             spare_reads: Vec::new(),
@@ -255,7 +263,12 @@ impl CoreState {
 
     /// Ends a call with an error, at the end of the turn.
     pub(crate) fn fail(&mut self, call: CallKey, status: Status) {
-        self.failures.push((call, status));
+        self.failures.push((call, status, None));
+    }
+
+    /// Like [`CoreState::fail`], for a call whose proposal was removed.
+    fn fail_proposal(&mut self, proposal: PendingProposal, status: Status) {
+        self.failures.push((proposal.call.key, status, Some(KeptMessage::Entry(proposal.data))));
     }
 
     /// Whether there are calls that have failed and do not know it yet.

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use smallvec::SmallVec;
 use tls::{Acceptor, Refused};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
@@ -15,7 +16,11 @@ use crate::{ConnectionPermit, Socket};
 
 /// The client of a connection, for logs and hot spots. The texts are made once for each connection.
 #[derive(Clone, Debug)]
-pub(crate) struct Remote(Arc<RemoteTexts>);
+pub(crate) struct Remote {
+    texts: Arc<RemoteTexts>,
+    /// Inline, because following a pointer to it would be a cache miss for each request that the hot spots sample.
+    name: SmallVec<[u8; 40]>,
+}
 
 #[derive(Debug)]
 struct RemoteTexts {
@@ -29,27 +34,32 @@ impl Remote {
     fn new(address: Option<SocketAddr>, common_name: Option<&str>) -> Self {
         // On a port for IPv4 and IPv6, an IPv4 client has a mapped IPv6 address.
         let address = address.map(|it| SocketAddr::new(it.ip().to_canonical(), it.port()));
-        Self(Arc::new(RemoteTexts {
-            // Go writes an unnamed Unix socket like this.
-            address: address.map_or("@".to_owned(), |address| address.to_string()),
-            host: address.map_or("unix".to_owned(), |address| address.ip().to_string()),
-            common_name: common_name.map(str::to_owned),
-        }))
+        let host = address.map_or("unix".to_owned(), |address| address.ip().to_string());
+        let name = common_name.map_or(host.clone(), |name| format!("{name}@{host}"));
+        // Go writes an unnamed Unix socket like this.
+        let address = address.map_or("@".to_owned(), |address| address.to_string());
+        let texts = RemoteTexts { address, host, common_name: common_name.map(str::to_owned) };
+        Self { texts: Arc::new(texts), name: SmallVec::from_slice(name.as_bytes()) }
+    }
+
+    /// How the hot spots name the client if it has no user: `host`, or `certificate@host`.
+    pub(crate) fn name(&self) -> &[u8] {
+        &self.name
     }
 
     /// The address with its port.
     pub(crate) fn address(&self) -> &str {
-        &self.0.address
+        &self.texts.address
     }
 
     /// The address without its port.
     pub(crate) fn host(&self) -> &str {
-        &self.0.host
+        &self.texts.host
     }
 
     /// See [`Transport::common_name`].
     pub(crate) fn common_name(&self) -> Option<&str> {
-        self.0.common_name.as_deref()
+        self.texts.common_name.as_deref()
     }
 }
 

@@ -155,6 +155,15 @@ pub(super) fn range(rpc: Rpc, request: &[u8]) -> (&[u8], &[u8]) {
     (key, range_end)
 }
 
+/// The first part of [`range`], with less work for the most frequent requests.
+#[inline]
+pub(super) fn key(rpc: Rpc, request: &[u8]) -> &[u8] {
+    match rpc {
+        Rpc::KvRange | Rpc::KvPut => bytes(request, KEY.1),
+        _ => range(rpc, request).0,
+    }
+}
+
 /// Appends to `out` a request with the same recorded fields, and without most others. `is_logged` says whether all
 /// operations of a transaction are needed.
 pub(super) fn keep(rpc: Rpc, request: &[u8], is_logged: bool, out: &mut Vec<u8>) {

@@ -6,13 +6,14 @@ use std::time::Duration;
 use api::Status;
 use api::service::{Kind, Rpc};
 use bytes::{Bytes, BytesMut};
-use hotspots::{Load, Sampler};
+use hotspots::{Cost, Load, Sampler};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
 use super::line::{Line, LogTime, time_now};
+use super::quick_calls::QuickCalls;
 use super::{Activity, HotSpots, SlowRequest, fields, name_text, text};
 use crate::Limits;
 use crate::call::{CallInfo, CallKey};
@@ -40,6 +41,14 @@ pub(crate) struct KeptRequest<M = KeptMessage> {
     is_write: bool,
 }
 
+impl<M> KeptRequest<M> {
+    /// A request of this size that counts for the hot spots, and is not logged.
+    #[inline]
+    pub(crate) fn counted(message: M, bytes: usize) -> Self {
+        Self { message, bytes, user: None, is_counted: true, is_logged: false, is_write: false }
+    }
+}
+
 /// The message of a request whose call goes on.
 #[derive(Debug)]
 pub(crate) enum KeptMessage {
@@ -47,6 +56,13 @@ pub(crate) enum KeptMessage {
     Stripped(Bytes),
     /// The log entry that contains it. The proposal holds that in any case, so nothing is copied.
     Entry(Bytes),
+}
+
+impl KeptMessage {
+    /// Copies the message of a read, which has no values.
+    pub(crate) fn copy_of(read: &[u8]) -> Self {
+        Self::Stripped(Bytes::copy_from_slice(read))
+    }
 }
 
 impl AsRef<[u8]> for KeptMessage {
@@ -73,9 +89,12 @@ struct Abandoned {
 pub(crate) struct Recorder {
     activity: Arc<Activity>,
     hot_spots: Arc<Mutex<HotSpots>>,
-    sampler: Sampler,
+    /// One for each [`Cost`].
+    samplers: [Sampler; 2],
     /// A copy of [`hotspots::Slowest::threshold`], which spares most calls the lock.
     slow_threshold: Duration,
+    quick: QuickCalls,
+    has_log: bool,
     /// The log entry that was made last, with its call.
     last_entry: Option<(CallKey, Bytes)>,
     /// The room for further kept requests.
@@ -95,8 +114,10 @@ impl Recorder {
         Self {
             activity: Arc::clone(activity),
             hot_spots: activity.add_core(),
-            sampler: Sampler::new(seed),
+            samplers: [Sampler::new(Cost::Low, seed), Sampler::new(Cost::High, !seed)],
             slow_threshold: Duration::ZERO,
+            quick: QuickCalls::new(activity.origin, Duration::ZERO),
+            has_log: activity.access_log.is_some(),
             last_entry: None,
             arena: BytesMut::new(),
             stripped: Vec::new(),
@@ -115,20 +136,23 @@ impl Recorder {
         message: &'a [u8],
         limits: &Limits,
     ) -> Option<KeptRequest<&'a [u8]>> {
-        let has_log = self.activity.access_log.is_some();
-        let is_write = has_log && fields::is_write(rpc, message);
-        let is_logged = is_write || has_log && limits.access_log_reads;
+        let is_write = self.has_log && fields::is_write(rpc, message);
+        let is_logged = is_write || self.has_log && limits.access_log_reads;
         let (is_counted, bytes) = (limits.enable_hot_spots, message.len());
         let request = KeptRequest { message, bytes, user: None, is_counted, is_logged, is_write };
         (is_logged || is_counted).then_some(request)
     }
 
+    /// Whether a write, or else a read, counts for the hot spots and is not logged.
+    #[inline]
+    pub(crate) fn only_counts(&self, is_write: bool, limits: &Limits) -> bool {
+        limits.enable_hot_spots && !(self.has_log && (is_write || limits.access_log_reads))
+    }
+
     /// Notes the log entry that a handler has made of a request, for [`Recorder::keep`].
     #[inline]
-    pub(crate) fn on_proposed(&mut self, call: &CallInfo, entry: &Bytes, limits: &Limits) {
-        // Other entries differ from their requests.
-        let has_request = matches!(call.rpc, Rpc::KvPut | Rpc::KvDeleteRange | Rpc::KvTxn);
-        if has_request && (limits.enable_hot_spots || self.activity.access_log.is_some()) {
+    pub(crate) fn on_proposed(&mut self, call: &CallInfo, entry: &Bytes) {
+        if self.has_log {
             self.last_entry = Some((call.key, entry.clone()));
         }
     }
@@ -157,6 +181,24 @@ impl Recorder {
         self.arena.split().freeze()
     }
 
+    /// Passes over an answered call that is not logged, unless it is the next sample or may be slow or large. In that case
+    /// it must be given to [`Recorder::record`].
+    #[inline]
+    pub(crate) fn skip(
+        &mut self,
+        call: &CallInfo,
+        request_bytes: usize,
+        response: &Frame,
+        now: Instant,
+    ) -> bool {
+        if self.quick.now != now {
+            self.quick = QuickCalls::new(now, self.slow_threshold.min(LONG_TIME));
+        }
+        self.quick.contains(call.begun, response.took)
+            && request_bytes + response.message_len() < LARGE_BYTES
+            && self.samplers[cost(call.rpc) as usize].skip()
+    }
+
     /// Records a call that has ended at `now`, with a response or with an error. `user` is only called if the user is
     /// needed and was not known when the request arrived.
     #[inline]
@@ -178,7 +220,7 @@ impl Recorder {
         let weight = match request.bytes >= LARGE_BYTES || busy >= LONG_TIME {
             _ if !request.is_counted => None,
             true => Some(1),
-            false => self.sampler.sample(|| self.activity.time(now)),
+            false => self.samplers[cost(call.rpc) as usize].sample(|| self.activity.time(now)),
         };
         let is_slow = request.is_counted && busy > self.slow_threshold;
         if weight.is_some() || is_slow || request.is_logged {
@@ -214,14 +256,17 @@ impl Recorder {
         (took, weight): (Duration, u64),
         now: Instant,
     ) {
-        self.client_name.clear();
-        if let Some(name) = request.user.as_deref().or(remote.common_name()) {
-            self.client_name.extend([name, "@"]);
-        }
-        self.client_name.push_str(remote.host());
+        let client = match request.user.as_deref() {
+            Some(user) => {
+                self.client_name.clear();
+                self.client_name.extend([user, "@", remote.host()]);
+                self.client_name.as_bytes()
+            }
+            None => remote.name(),
+        };
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         let load = Load::of_sample(request.bytes as u64, nanos, weight);
-        let (key, client) = (fields::range(rpc, request.message).0, self.client_name.as_bytes());
+        let key = fields::key(rpc, request.message);
         self.hot_spots.lock().window.add(self.activity.time(now), key, client, load);
     }
 
@@ -309,7 +354,7 @@ impl Recorder {
     /// about once a second.
     pub(crate) fn tick(&mut self, now: Instant, patience: Duration) {
         let time = self.activity.time(now);
-        self.sampler.adapt(time);
+        self.samplers.iter_mut().for_each(|sampler| sampler.adapt(time));
         self.slow_threshold = self.hot_spots.lock().slowest.threshold(time);
         let overdue = self.abandoned.extract_if(|_, write| write.since + patience <= now);
         for (_, Abandoned { call, request, remote, status, .. }) in overdue.collect::<Vec<_>>() {
@@ -327,6 +372,11 @@ impl Recorder {
             self.lines.shrink_to(LINES_BYTES_KEPT);
         }
     }
+}
+
+#[inline]
+fn cost(rpc: Rpc) -> Cost {
+    if matches!(rpc, Rpc::KvRange | Rpc::LeaseKeepAlive) { Cost::Low } else { Cost::High }
 }
 
 /// Whether a call lasts until other clients do something, so that its time says nothing about the member.

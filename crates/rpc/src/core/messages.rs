@@ -6,6 +6,7 @@ use api::service::Rpc;
 use api::{Error, Status};
 
 use super::EventLoop;
+use crate::activity::KeptMessage;
 use crate::call::{CallInfo, CallKey, Next};
 use crate::call_owner::{CallEvent, CallOwner as _};
 use crate::connection::Connection;
@@ -68,7 +69,7 @@ impl EventLoop {
                     Err(error.into())
                 }
             };
-            self.complete(call.key, result);
+            self.complete_with(call.key, result, KeptMessage::Entry(proposal.data));
         }
         self.core.link.metrics.server_proposals_pending.sub(known);
     }
@@ -83,7 +84,7 @@ impl EventLoop {
             self.core.durations.record_failed(call.rpc, took);
             service::cluster::on_failed(&self.core, &call, error);
             self.core.link.metrics.server_proposals_pending.dec();
-            self.complete(call.key, Err(error.into()));
+            self.complete_with(call.key, Err(error.into()), KeptMessage::Entry(proposal.data));
         }
     }
 
@@ -210,6 +211,17 @@ impl EventLoop {
     pub(super) fn complete(&mut self, call: CallKey, result: Result<Next, Status>) {
         self.core.record_late(call, &result);
         self.continue_call(call, CallEvent::Result(result));
+    }
+
+    /// Like [`Self::complete`], for a call whose request has left its [place](crate::core_state::RequestPlace).
+    pub(super) fn complete_with(
+        &mut self,
+        call: CallKey,
+        result: Result<Next, Status>,
+        request: KeptMessage,
+    ) {
+        self.core.record_late(call, &result);
+        self.continue_call(call, CallEvent::Outcome(result, request));
     }
 
     /// Passes an event to the owner of a call: its connection, or the internal calls.

@@ -1,17 +1,71 @@
 //! Tells the core's [`Recorder`](crate::activity::Recorder) about calls, with their users and their responses.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::service::Rpc;
 use api::{Code, Status};
+use bytes::Bytes;
 
 use super::{CoreState, Users};
-use crate::activity::KeptRequest;
+use crate::activity::{KeptMessage, KeptRequest};
 use crate::call::{CallInfo, CallKey, Next};
 use crate::transport::Remote;
 
+/// Where the core has a request while it waits for consensus. The hot spots look at few requests, so a copy of each would
+/// be most of their cost. The owner of the call keeps the place instead, and gets the request together with the outcome.
+#[derive(Debug)]
+pub(crate) enum RequestPlace {
+    /// In the log entry of the proposal with this id.
+    Proposal(u64),
+    /// In this part of the arena of the batch of reads with this id.
+    Reads(u64, Range<usize>),
+}
+
 impl CoreState {
+    /// Notes that a call's request is in the log entry of a new proposal.
+    #[inline]
+    pub(super) fn note_proposal(&mut self, call: &CallInfo, id: u64, entry: &Bytes) {
+        // Other entries differ from their requests.
+        if matches!(call.rpc, Rpc::KvPut | Rpc::KvDeleteRange | Rpc::KvTxn) {
+            self.recorder.on_proposed(call, entry);
+            if self.recorder.only_counts(true, &self.link.limits) {
+                self.last_place = Some((call.key, RequestPlace::Proposal(id)));
+            }
+        }
+    }
+
+    /// Notes that a call's request is in this part of the arena of the turn's reads.
+    #[inline]
+    pub(super) fn note_read(&mut self, call: &CallInfo, part: Range<usize>) {
+        if call.rpc == Rpc::KvRange && self.recorder.only_counts(false, &self.link.limits) {
+            self.last_place = Some((call.key, RequestPlace::Reads(self.reads_id, part)));
+        }
+    }
+
+    /// The place of a request that a handler has just taken, if that is all that its owner has to keep.
+    #[inline]
+    pub(crate) fn take_place(&mut self, call: CallKey) -> Option<RequestPlace> {
+        self.last_place.take_if(|(key, _)| *key == call).map(|(_, place)| place)
+    }
+
+    /// Keeps the request at a place, because its call ends before the outcome.
+    pub(crate) fn keep_from(&mut self, place: RequestPlace, bytes: usize) -> KeptRequest {
+        let message = match place {
+            RequestPlace::Proposal(id) => {
+                self.pending_proposals.get(&id).map(|it| KeptMessage::Entry(it.data.clone()))
+            }
+            RequestPlace::Reads(id, part) => {
+                let batch =
+                    self.pending_reads.get(&id).or((id == self.reads_id).then_some(&self.reads));
+                batch.and_then(|batch| batch.arena.get(part)).map(KeptMessage::copy_of)
+            }
+        };
+        // The request is gone if the call has failed earlier in this turn. The call then counts without its key.
+        KeptRequest::counted(message.unwrap_or(KeptMessage::copy_of(b"")), bytes)
+    }
+
     /// Keeps what is recorded of a client's request. The owner of the call gives it back when the call ends.
     #[inline]
     pub(crate) fn keep_request(&mut self, call: &CallInfo, request: &[u8]) -> Option<KeptRequest> {
@@ -25,7 +79,6 @@ impl CoreState {
     }
 
     /// Records a unary call whose response is in the frame.
-    #[inline]
     pub(crate) fn record_answer(
         &mut self,
         call: &CallInfo,
@@ -36,10 +89,26 @@ impl CoreState {
         self.recorder.record((call, remote), request, Ok(Some(&self.frame)), self.now, user);
     }
 
+    /// Like [`CoreState::record_answer`], for a request of this size that is counted and not logged.
+    #[inline]
+    pub(crate) fn count_answer(
+        &mut self,
+        call: &CallInfo,
+        remote: &Remote,
+        request: impl AsRef<[u8]>,
+        bytes: usize,
+    ) {
+        if !self.recorder.skip(call, bytes, &self.frame, self.now) {
+            self.record_answer(call, remote, KeptRequest::counted(request, bytes));
+        }
+    }
+
     /// Records a unary call that its handler has answered at once, without a copy of the request.
     #[inline]
     pub(crate) fn record_immediate(&mut self, call: &CallInfo, remote: &Remote, request: &[u8]) {
-        if let Some(request) = self.recorder.classify(call.rpc, request, &self.link.limits) {
+        if call.rpc == Rpc::KvRange && self.recorder.only_counts(false, &self.link.limits) {
+            self.count_answer(call, remote, request, request.len());
+        } else if let Some(request) = self.recorder.classify(call.rpc, request, &self.link.limits) {
             self.record_answer(call, remote, request);
         }
     }

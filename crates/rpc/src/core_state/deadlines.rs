@@ -38,7 +38,7 @@ impl CoreState {
         let expired =
             |transfer: &mut Transfer| transfer.deadline <= now && transfer.target != leader;
         for transfer in self.transfers.extract_if(.., expired) {
-            failures.push((transfer.call.key, Error::TimeoutLeaderTransfer.into()));
+            failures.push((transfer.call.key, Error::TimeoutLeaderTransfer.into(), None));
         }
     }
 
@@ -82,7 +82,7 @@ impl CoreState {
             }
             self.link.metrics.server_proposals_failed_total.inc();
             self.durations.record_failed(call.rpc, now - call.begun);
-            self.fail(call.key, error.into());
+            self.fail_proposal(proposed, error.into());
         }
     }
 

@@ -24,7 +24,7 @@ pub(crate) struct PendingProposal {
     /// When the call times out; `None` if it waits as long as its client does.
     pub(super) deadline: Option<Instant>,
     /// The data of the log entry, which the log of slow requests shows.
-    pub(super) data: Bytes,
+    pub(crate) data: Bytes,
     /// The revision of a physical compaction. Its response is sent when the compaction is finished.
     pub(super) purge: Option<i64>,
     /// The new member, for a `MemberAdd`.
@@ -79,7 +79,7 @@ impl CoreState {
             return Err(Error::RequestTooLarge.into());
         }
         let proposal = replica::Proposal { id, data: data.clone() };
-        self.recorder.on_proposed(call, &data, &self.link.limits);
+        self.note_proposal(call, id, &data);
         if self.link.state.has_leader() {
             self.proposals.push(proposal);
         } else {
@@ -153,7 +153,7 @@ impl CoreState {
         let ids = proposals.into_iter().map(|proposal| proposal.id);
         for id in ids.chain(changes.into_iter().map(|proposal| proposal.change.id)) {
             if let Some(proposed) = self.pending_proposals.remove(&id) {
-                self.fail(proposed.call.key, error.into());
+                self.fail_proposal(proposed, error.into());
             }
         }
     }
@@ -168,7 +168,7 @@ impl CoreState {
             if let Err(error) = self.hand_over_change(change)
                 && let Some(proposed) = self.pending_proposals.remove(&id)
             {
-                self.fail(proposed.call.key, error.into());
+                self.fail_proposal(proposed, error.into());
             }
         }
     }
@@ -201,7 +201,7 @@ impl CoreState {
         let replica::Event::Propose(refused) = refused else { return };
         for proposal in refused {
             if let Some(proposed) = self.pending_proposals.remove(&proposal.id) {
-                self.fail(proposed.call.key, error.into());
+                self.fail_proposal(proposed, error.into());
             }
         }
     }

@@ -4,10 +4,12 @@ use std::ops::Range;
 
 use api::Error;
 use api::etcdserverpb::TxnRequest;
+use api::service::Rpc;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::CoreState;
+use crate::activity::KeptMessage;
 use crate::call::{CallInfo, Next};
 use crate::service;
 
@@ -44,6 +46,17 @@ pub(crate) struct PendingRead {
 }
 
 impl PendingRead {
+    /// The request in the batch's arena, if the call is a `Range`.
+    #[inline]
+    pub(crate) fn range_request<'a>(&self, arena: &'a [u8]) -> Option<&'a [u8]> {
+        match &self.op {
+            ReadOp::Range(part) | ReadOp::Again(part) if self.call.rpc == Rpc::KvRange => {
+                arena.get(part.clone())
+            }
+            _ => None,
+        }
+    }
+
     /// Copies the request out of the batch's arena, so that the read can wait longer than the batch.
     pub(crate) fn detach(mut self, arena: &[u8]) -> (Self, Vec<u8>) {
         let (ReadOp::Range(part)
@@ -94,6 +107,7 @@ impl CoreState {
         let start = self.reads.arena.len();
         self.reads.arena.extend_from_slice(request);
         let end = self.reads.arena.len();
+        self.note_read(call, start..end);
         self.read(call, op(start..end))
     }
 
@@ -106,7 +120,8 @@ impl CoreState {
     pub(super) fn hand_over_reads(&mut self) {
         let spare = self.spare_reads.pop().unwrap_or_default();
         let mut batch = std::mem::replace(&mut self.reads, spare);
-        let id = self.next_token();
+        let next_id = self.next_token();
+        let id = std::mem::replace(&mut self.reads_id, next_id);
         batch.deadline = Some(self.read_deadline(batch.has_leases));
         match self.tell_consensus(replica::Event::Read { id }) {
             Ok(()) => drop(self.pending_reads.insert(id, batch)),
@@ -147,7 +162,8 @@ impl CoreState {
             };
             self.durations.record_read_failed(&waiter.op, self.now - waiter.call.begun);
             self.record_failed_read(&waiter, &batch.arena, &error.into());
-            self.fail(waiter.call.key, error.into());
+            let request = waiter.range_request(&batch.arena).map(KeptMessage::copy_of);
+            self.failures.push((waiter.call.key, error.into(), request));
         }
         for page in batch.pages.drain(..) {
             let _ = page.send(Err(error));

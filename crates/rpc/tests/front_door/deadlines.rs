@@ -9,7 +9,7 @@ use crate::member::Member;
 use crate::pages::page;
 
 const LATE: &str = "4 context deadline exceeded";
-const SOON: [(&str, &str); 1] = [("grpc-timeout", "50m")];
+pub(crate) const SOON: [(&str, &str); 1] = [("grpc-timeout", "50m")];
 
 /// The number of ranges that were not read to their end.
 const FAILED: &str = "etcd_server_range_duration_seconds_count{success=\"false\"}";
@@ -17,11 +17,11 @@ const FAILED: &str = "etcd_server_range_duration_seconds_count{success=\"false\"
 const ROWS: usize = 12_000;
 
 /// A range of all keys from `k` to `l`.
-fn get_all() -> pb::RangeRequest {
+pub(crate) fn get_all() -> pb::RangeRequest {
     pb::RangeRequest { range_end: "l".into(), serializable: true, ..get() }
 }
 
-async fn fill(client: &Client) {
+pub(crate) async fn fill(client: &Client) {
     let keys: Vec<usize> = (0..ROWS).collect();
     for keys in keys.chunks(100) {
         let put = |key: &usize| {
@@ -43,7 +43,7 @@ fn sum(member: &Member, name: &str) -> f64 {
 }
 
 /// Waits until every call that the member has received has ended, and no proposal is pending.
-async fn settle(member: &Member) {
+pub(crate) async fn settle(member: &Member) {
     let is_settled = || {
         sum(member, "grpc_server_started_total") == sum(member, "grpc_server_handled_total")
             && sum(member, "etcd_server_proposals_pending") == 0.0

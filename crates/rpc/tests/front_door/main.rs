@@ -7,6 +7,7 @@ mod deadlines;
 mod gateway;
 mod health;
 mod hostile;
+mod hot_spots;
 mod leaderless;
 mod limits;
 mod locks;

@@ -384,7 +384,9 @@ impl Machine {
                     panic!("the front door sends no events")
                 }
                 Err(RecvTimeoutError::Timeout) => self.lock().tick(inbox),
-                Ok(WatchInput::WatchedKeys { .. }) => unreachable!("no test asks for /debug/busy"),
+                Ok(WatchInput::WatchedKeys { from, key_bytes_max, answer }) => {
+                    let _ = answer.send(self.lock().hub.watched_keys(from, key_bytes_max));
+                }
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         }

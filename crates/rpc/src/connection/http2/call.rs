@@ -4,7 +4,7 @@ use tokio::time::Instant;
 
 use crate::activity::KeptRequest;
 use crate::call::{CallInfo, CallKey, CallState};
-use crate::core_state::{CoreState, CredentialsId, PendingRead};
+use crate::core_state::{CoreState, CredentialsId, PendingRead, RequestPlace};
 use crate::grpc::Head;
 use crate::message::MessageReader;
 use crate::response_writer::ResponseWriter;
@@ -16,7 +16,7 @@ pub(super) struct Call {
     pub(super) input: MessageReader,
     pub(super) state: CallState,
     /// What is recorded when the call ends; `None` until the one request has arrived.
-    pub(super) kept: Option<KeptRequest>,
+    pub(super) kept: Option<Kept>,
     pub(super) response: ResponseWriter,
     /// Whether the response's head is sent.
     pub(super) head_sent: bool,
@@ -26,6 +26,14 @@ pub(super) struct Call {
     pub(super) queued_request: Option<QueuedRequest>,
     /// Bytes of an incomplete or queued request, as the connection has counted them.
     pub(super) incomplete_bytes: usize,
+}
+
+/// What a call has of its request, for the hot spots and the access log.
+#[derive(Debug)]
+pub(super) enum Kept {
+    Request(KeptRequest),
+    /// Its place in the core, and its size.
+    Place(RequestPlace, usize),
 }
 
 /// A request that waits until the client has read earlier responses, with its bytes.

@@ -5,7 +5,7 @@ use api::{Code, Error, Status};
 use http2::{Field, StreamId};
 
 use super::Http2;
-use super::call::{Call, QueuedRequest};
+use super::call::{Call, Kept, QueuedRequest};
 use crate::call::{CallKey, CallState, Next};
 use crate::call_owner::CallOwner as _;
 use crate::core_state::{CoreState, CredentialsId};
@@ -91,18 +91,21 @@ impl Http2 {
             }
             match &mut call.state {
                 CallState::Request if is_full => {
-                    call.kept = core.keep_request(&call.info, message);
+                    call.kept = core.keep_request(&call.info, message).map(Kept::Request);
                     let request = QueuedRequest::Request(message.to_vec());
                     call.state = CallState::Waiting;
                     return self.queue_request(stream, request, core);
                 }
                 CallState::Request => {
                     let result = service::dispatch(core, &call.info, message);
-                    match result {
-                        Ok(Next::Answer) if call.info.is_unary() => {
+                    match (&result, core.take_place(call.info.key)) {
+                        (Ok(Next::Wait), Some(place)) => {
+                            call.kept = Some(Kept::Place(place, message.len()))
+                        }
+                        (Ok(Next::Answer), _) if call.info.is_unary() => {
                             core.record_immediate(&call.info, &self.remote, message)
                         }
-                        _ => call.kept = core.keep_request(&call.info, message),
+                        _ => call.kept = core.keep_request(&call.info, message).map(Kept::Request),
                     }
                     self.has_pending_request |= matches!(result, Ok(Next::Wait));
                     call.input = MessageReader::default();

@@ -5,9 +5,9 @@ use http2::{Field, StreamId};
 use mvcc::watch::Response;
 
 use super::back_pressure::RESPONSES_MAX;
-use super::call::{Call, QueuedRequest};
+use super::call::{Call, Kept, QueuedRequest};
 use super::{Http2, UNSENT_MAX};
-use crate::call::{CallInfo, CallState, CallStream};
+use crate::call::{CallInfo, CallState, CallStream, Next};
 use crate::call_owner::CallOwner;
 use crate::core_state::{CoreState, PendingRead};
 use crate::grpc::StatusFields;
@@ -26,37 +26,27 @@ impl CallOwner for Http2 {
     }
 
     fn answer(&mut self, stream: StreamId, core: &mut CoreState) {
-        let Some(call) = self.calls.remove(&stream) else { return };
-        if let Some(request) = call.kept {
-            core.record_answer(&call.info, &self.remote, request);
+        self.answer_request(stream, &[][..], core);
+    }
+
+    fn on_outcome(
+        &mut self,
+        stream: StreamId,
+        result: Result<Next, Status>,
+        request: impl AsRef<[u8]>,
+        core: &mut CoreState,
+    ) {
+        if matches!(result, Ok(Next::Answer)) {
+            return self.answer_request(stream, request, core);
         }
-        core.load.calls -= 1;
-        core.users.release(call.info.credentials);
-        core.count_sent(call.info.rpc);
-        core.count_handled(&call.info, Code::Ok);
-        core.traces.end_call(call.info.key, &Status::OK);
-        core.log_call(&call.info, &self.remote);
-        self.keepalive.on_send();
-        if core.frame.message_len() > RESPONSES_MAX
-            && self.oversized_response.is_none_or(|earlier| self.engine.unsent(earlier) == 0)
-        {
-            self.oversized_response = Some(stream);
-        }
-        call.response.send_head(&mut self.engine, stream);
-        if core.frame.is_borrowed() {
-            self.borrowed_responses.push(stream);
-        }
-        call.response.send_message(&mut self.engine, stream, &mut core.frame);
-        call.response.send_end(&mut self.engine, stream);
-        if self.engine.unsent_total() > 0 {
-            self.count_unwritten(core);
-        }
+        self.replace_place(stream, request.as_ref(), core);
+        self.on_result(stream, result, core);
     }
 
     fn send(&mut self, stream: StreamId, core: &mut CoreState) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         core.count_sent(call.info.rpc);
-        if let Some(request) = &mut call.kept {
+        if let Some(Kept::Request(request)) = &mut call.kept {
             request.bytes += core.frame.message_len();
         }
         self.send_frame(stream, core);
@@ -110,12 +100,17 @@ impl CallOwner for Http2 {
         if !self.calls.contains_key(&stream) {
             return;
         }
+        let request = read.range_request(arena);
         if self.is_full(core) {
+            self.replace_place(stream, request.unwrap_or_default(), core);
             let (read, request) = read.detach(arena);
             return self.queue_request(stream, QueuedRequest::Read(read, request), core);
         }
         let result = service::read_ready(core, read, arena);
-        self.on_result(stream, result, core);
+        match request {
+            Some(request) => self.on_outcome(stream, result, request, core),
+            None => self.on_result(stream, result, core),
+        }
     }
 
     fn start_job(&mut self, stream: StreamId, job: Job, core: &CoreState) {
@@ -134,6 +129,53 @@ impl CallOwner for Http2 {
 }
 
 impl Http2 {
+    /// Sends the core's frame as the response of a unary call. `request` is only used if the call has kept just its place.
+    fn answer_request(
+        &mut self,
+        stream: StreamId,
+        request: impl AsRef<[u8]>,
+        core: &mut CoreState,
+    ) {
+        let Some(call) = self.calls.remove(&stream) else { return };
+        match call.kept {
+            Some(Kept::Request(request)) => core.record_answer(&call.info, &self.remote, request),
+            Some(Kept::Place(_, bytes)) => {
+                core.count_answer(&call.info, &self.remote, request, bytes);
+            }
+            None => {}
+        }
+        core.load.calls -= 1;
+        core.users.release(call.info.credentials);
+        core.count_sent(call.info.rpc);
+        core.count_handled(&call.info, Code::Ok);
+        core.traces.end_call(call.info.key, &Status::OK);
+        core.log_call(&call.info, &self.remote);
+        self.keepalive.on_send();
+        if core.frame.message_len() > RESPONSES_MAX
+            && self.oversized_response.is_none_or(|earlier| self.engine.unsent(earlier) == 0)
+        {
+            self.oversized_response = Some(stream);
+        }
+        call.response.send_head(&mut self.engine, stream);
+        if core.frame.is_borrowed() {
+            self.borrowed_responses.push(stream);
+        }
+        call.response.send_message(&mut self.engine, stream, &mut core.frame);
+        call.response.send_end(&mut self.engine, stream);
+        if self.engine.unsent_total() > 0 {
+            self.count_unwritten(core);
+        }
+    }
+
+    /// Keeps a call's request if the call has kept only its place, which the request has left now.
+    fn replace_place(&mut self, stream: StreamId, request: &[u8], core: &mut CoreState) {
+        if let Some(call) = self.calls.get_mut(&stream)
+            && matches!(call.kept, Some(Kept::Place(..)))
+        {
+            call.kept = core.keep_request(&call.info, request).map(Kept::Request);
+        }
+    }
+
     /// Sends the core's frame on a stream, after the response's head if that was not sent yet.
     pub(super) fn send_frame(&mut self, stream: StreamId, core: &mut CoreState) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
@@ -156,7 +198,11 @@ impl Http2 {
     ) -> Option<Call> {
         let mut call = self.calls.remove(&stream)?;
         self.incomplete_bytes -= call.uncount(core);
-        if let Some(request) = call.kept.take() {
+        if let Some(kept) = call.kept.take() {
+            let request = match kept {
+                Kept::Request(request) => request,
+                Kept::Place(place, bytes) => core.keep_from(place, bytes),
+            };
             let was_waiting = matches!(call.state, CallState::Waiting);
             core.record_end((&call.info, &self.remote), request, status, was_waiting);
         }

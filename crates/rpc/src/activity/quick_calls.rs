@@ -1,0 +1,46 @@
+//! Tells with two comparisons that a call is not slow. Computing how long each call has taken would cost more than all
+//! other work for a call that is not sampled.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Calls that end in one turn and have certainly taken less than a limit.
+#[derive(Debug)]
+pub(super) struct QuickCalls {
+    /// When the turn has begun.
+    pub(super) now: Instant,
+    earliest_begin: Instant,
+    work_limit: Duration,
+}
+
+impl QuickCalls {
+    /// Divides `limit` between the waiting until `now`, and the work on the response.
+    pub(super) fn new(now: Instant, limit: Duration) -> Self {
+        let work_limit = limit / 8;
+        Self { now, earliest_begin: now.checked_sub(limit - work_limit).unwrap_or(now), work_limit }
+    }
+
+    #[inline]
+    pub(super) fn contains(&self, begun: Instant, work: Duration) -> bool {
+        begun >= self.earliest_begin && work < self.work_limit
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_slow_call_is_taken_for_quick() {
+        let (now, millis) = (Instant::now() + Duration::from_secs(1), Duration::from_millis);
+        for limit in [0, 1, 8, 50] {
+            let quick = QuickCalls::new(now, millis(limit));
+            for (waited, work) in (0..60).flat_map(|it| (0..60).map(move |work| (it, work))) {
+                let is_quick = quick.contains(now - millis(waited), millis(work));
+                assert!(!is_quick || waited + work < limit, "{waited} + {work} of {limit}");
+                assert!(is_quick || 8 * (waited + work) >= limit, "{waited} + {work} of {limit}");
+            }
+        }
+    }
+}
