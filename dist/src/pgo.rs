@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use harness::server::{Member, Server, http_post, initial_cluster};
+use harness::server::{Member, Server, http_post};
 
 use crate::binaries::{self, Arch};
 use crate::command::{output, run};
@@ -104,10 +104,11 @@ fn train(server: &Path, benchmark: &Path, members: &[Member], counts: &Path) -> 
 fn start(server: &Path, members: &[Member], counts: &Path) -> Result<Vec<Server>> {
     // %p is the id of the process, and %c keeps the file up to date.
     let pattern = counts.join("%p%c.profraw").display().to_string();
-    let flags = ["--initial-cluster", &initial_cluster(members)];
-    let launch =
-        |member| Server::launch_with(server, member, &flags, &[("LLVM_PROFILE_FILE", &pattern)]);
-    let mut cluster = members.iter().map(launch).collect::<Result<Vec<_>>>()?;
-    cluster.iter_mut().try_for_each(|server| server.wait_healthy(START_LIMIT))?;
-    Ok(cluster)
+    Server::start_cluster_with(
+        server,
+        members,
+        &[],
+        &[("LLVM_PROFILE_FILE", &pattern)],
+        START_LIMIT,
+    )
 }

@@ -153,14 +153,25 @@ impl Server {
         members: &[Member],
         extra: &[String],
     ) -> Result<Vec<Self>, String> {
+        Self::start_cluster_with(binary, members, extra, &[], Duration::from_secs(40))
+    }
+
+    /// Like [`Server::start_cluster`], with additional environment variables and a limit for the wait.
+    pub fn start_cluster_with(
+        binary: &Path,
+        members: &[Member],
+        extra: &[String],
+        variables: &[(&str, &str)],
+        limit: Duration,
+    ) -> Result<Vec<Self>, String> {
         let list = initial_cluster(members);
         let mut flags = vec!["--initial-cluster", &list];
         flags.extend(extra.iter().map(String::as_str));
-        let launch = |member: &Member| Self::launch(binary, member, &flags);
+        let launch = |member: &Member| Self::launch_with(binary, member, &flags, variables);
         let servers: Result<Vec<Self>, String> = members.iter().map(launch).collect();
         let mut servers = servers?;
         for server in &mut servers {
-            server.wait_healthy(Duration::from_secs(40))?;
+            server.wait_healthy(limit)?;
         }
         Ok(servers)
     }
