@@ -324,12 +324,11 @@ impl Comparison<'_> {
 
     /// Measures the memory with many keys, and the time from SIGKILL until the server is healthy again.
     fn measure_keys(&mut self) -> Result<(), String> {
-        let Self { tools, sides, work, quick, rows, outcome } = self;
+        let Self { tools, sides, work, quick, rows, .. } = self;
         let keys = if *quick { 100_000 } else { 1_000_000 };
         let (mut memory, mut restart) = (Vec::new(), Vec::new());
         for side in &*sides {
             let filled = filled::Filled::start(tools, side, work, keys)?;
-            outcome.case(&format!("{keys} keys in {}", side.name), Ok(()));
             thread::sleep(Duration::from_secs(1));
             memory.push(filled.memory_mb()?);
             let (filled, seconds) = filled.restart()?;
