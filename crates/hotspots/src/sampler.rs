@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 /// Up to this many requests a second, all are counted.
-const EXACT_RATE: f64 = 1000.0;
-/// The most samples a second. A minute of these ranks the busiest keys reliably, whatever the rate of requests.
-const SAMPLE_RATE_MAX: f64 = 5000.0;
+const EXACT_RATE: f64 = 500.0;
+/// The most samples a second. A minute of these is just enough to rank the ten busiest of a million keys reliably.
+const SAMPLE_RATE_MAX: f64 = 3600.0;
 /// The rate is measured again after this time, or after this many samples.
 const PERIOD: Duration = Duration::from_millis(250);
 const PERIOD_SAMPLES: u64 = 4096;
@@ -13,23 +13,23 @@ const PERIOD_SAMPLES: u64 = 4096;
 /// How much CPU time a kind of request needs. Counting must stay a small part of it, so cheap requests are sampled less often.
 #[derive(Clone, Copy, Debug)]
 pub enum Cost {
-    /// As much as reading a key. Usually every thirtieth request is sampled.
+    /// As much as reading a key.
     Low,
-    /// At least as much as writing a key. Usually every tenth request is sampled.
+    /// At least as much as writing a key.
     High,
 }
 
 impl Cost {
     fn usual_interval(self) -> f64 {
         match self {
-            Self::Low => 30.0,
-            Self::High => 10.0,
+            Self::Low => 42.0,
+            Self::High => 14.0,
         }
     }
 }
 
-/// Samples requests of one [`Cost`] at random. It takes 1,000 samples a second until their distance is the usual one for
-/// that cost, and never more than 5,000.
+/// Samples requests of one [`Cost`] at random. It takes 500 samples a second until their distance is the usual one for
+/// that cost, and never more than 3,600.
 #[derive(Debug)]
 pub struct Sampler {
     cost: Cost,
@@ -109,10 +109,10 @@ mod tests {
     #[test]
     fn few_requests_are_all_counted_and_many_are_estimated() {
         let mut sampler = Sampler::new(Cost::High, 1);
-        assert_eq!(second(&mut sampler, 0, 1000), (1000, 1000));
+        assert_eq!(second(&mut sampler, 0, 500), (500, 500));
         second(&mut sampler, 1, 400_000);
         let (samples, requests) = second(&mut sampler, 2, 400_000);
-        assert!(samples.abs_diff(5000) < 250, "{samples}");
+        assert!(samples.abs_diff(3600) < 180, "{samples}");
         assert!(requests.abs_diff(400_000) < 8000, "{requests}");
         // The period that ends in the first quiet second still has the last requests of the burst.
         second(&mut sampler, 3, 0);
@@ -126,6 +126,6 @@ mod tests {
         // 50,000 requests a second, of which 10,000 arrive at one moment.
         let times = (0..500_000).map(|request| Duration::from_millis(request / 10_000 * 200));
         let samples = times.filter_map(|now| sampler.sample(|| now)).count();
-        assert!((45_000..60_000).contains(&samples), "{samples}");
+        assert!((32_000..43_000).contains(&samples), "{samples}");
     }
 }
