@@ -1,32 +1,72 @@
 //! `--only activity`: what the hot spots and the access log add to the CPU time of a request.
+//!
+//! The differences are far smaller than the changes of the machine's speed, and than the effect of how requests happen to
+//! fall into batches. So three servers run side by side, and get the same bursts of requests in turn.
 
+mod clients;
+
+use std::error::Error;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 use std::thread;
+use std::time::{Duration, Instant};
 
 use harness::Outcome;
 use harness::server::{Member, Server};
 use harness::tools::Tools;
 
-use crate::{Load, PUT_1000, Side, digits, drive, load, median};
+use self::clients::{Clients, Request};
+use crate::{Side, digits, median};
 
 /// The most that each may add, as a fraction.
 const HOT_SPOTS_MAX: f64 = 0.01;
 const ACCESS_LOG_MAX: f64 = 0.03;
 
-/// A busy cluster in production: a steady rate, and values as large as Kubernetes' objects.
-const STEADY: Load = load(
-    "steady",
-    "3,000 puts a second of 1 KiB, 500 clients",
-    [100, 500],
-    "put --key-size 32 --val-size 1024 --key-space-size 1000000 --rate 3000 --total",
-    [18_000, 18_000],
-);
+const SHORT_PUT: Request = Request::Put { value: &[b'v'; 256] };
+/// Each server has this many keys before a load begins.
+const KEYS: usize = 10_000;
+/// The requests of a burst at full load.
+const FULL: usize = 1000;
 
-/// Measures three of our servers under two loads, judges the differences, and returns the table as Markdown.
+/// Bursts of requests.
+struct Load {
+    title: &'static str,
+    request: Request,
+    burst_requests: usize,
+    bursts: u32,
+    /// The time from one burst to the next. With zero, a burst follows as soon as all servers have answered.
+    interval: Duration,
+}
+
+const LOADS: [Load; 3] = [
+    // A busy cluster in production: a steady rate, and values as large as Kubernetes' objects.
+    Load {
+        title: "put of 1 KiB, 3,000 a second",
+        request: Request::Put { value: &[b'v'; 1024] },
+        burst_requests: 12,
+        bursts: 500,
+        interval: Duration::from_millis(4),
+    },
+    Load {
+        title: "put of 256 bytes, 1,000 at once",
+        request: SHORT_PUT,
+        burst_requests: FULL,
+        bursts: 100,
+        interval: Duration::ZERO,
+    },
+    Load {
+        title: "linearizable range, 1,000 at once",
+        request: Request::LinearizableRange,
+        burst_requests: FULL,
+        bursts: 100,
+        interval: Duration::ZERO,
+    },
+];
+
+/// Measures three of our servers under each load, judges the differences, and returns the table as Markdown.
 pub(crate) fn run(
-    tools: &Tools,
+    _: &Tools,
     [_, ours]: &[Side; 2],
     work: &Path,
     quick: bool,
@@ -34,14 +74,14 @@ pub(crate) fn run(
 ) -> Result<String, String> {
     let log = format!("--access-log={}", work.join("access.log").display());
     let flags: [&[&str]; 3] = [&["--enable-hot-spots=false"], &[], &[&log]];
-    let rounds = if quick { 4 } else { 20 };
+    let rounds = flags.len() * if quick { 6 } else { 20 };
     let mut table =
         "| server CPU each | neither, us | hot spots | access log |\n|---|---:|---:|---:|\n"
             .to_owned();
-    for load in [&STEADY, &Load { quick: 200_000, ..PUT_1000 }] {
+    for load in &LOADS {
         let measure = |round| {
             eprintln!("bench: {}, round {} of {rounds}", load.title, round + 1);
-            measure(tools, ours, load, &flags, (work, round))
+            measure(ours, load, &flags, work, round).map_err(|e| format!("{}: {e}", load.title))
         };
         let costs = (0..rounds).map(measure).collect::<Result<Vec<_>, _>>()?;
         let neither = median(&mut costs.iter().map(|it| it[0]).collect::<Vec<_>>());
@@ -53,7 +93,7 @@ pub(crate) fn run(
             let shown = format!("{:+.1} ± {:.1} %", mean * 100.0, error * 100.0);
             let _ = write!(table, " {shown} |");
             // The limit of the access log is for production, not for a member that is driven as fast as possible.
-            if at == 1 || load.name == STEADY.name {
+            if at == 1 || !load.interval.is_zero() {
                 let case = format!("{}: {name} at most {} % more CPU", load.title, max * 100.0);
                 outcome.case(&case, if mean <= max { Ok(()) } else { Err(shown) });
             }
@@ -63,30 +103,58 @@ pub(crate) fn run(
     Ok(table)
 }
 
-/// The CPU time per request of a new server with each set of flags. All run at the same time, because changes of the
-/// machine's speed are larger than their differences. The order of their starts changes with `round`.
+/// The CPU time per request of a new server with each set of flags, in microseconds. Their order changes with `round`.
 fn measure(
-    tools: &Tools,
     ours: &Side,
     load: &Load,
     flags: &[&[&str]],
-    (work, round): (&Path, usize),
-) -> Result<Vec<f64>, String> {
-    let start = |turn: usize| {
+    work: &Path,
+    round: usize,
+) -> Result<Vec<f64>, Box<dyn Error>> {
+    let (mut servers, mut clients) = (Vec::new(), Vec::new());
+    for turn in 0..flags.len() {
         let member = Member::new(work.join(format!("activity-{turn}")));
-        Server::start(&ours.binary, &member, flags[(turn + round) % flags.len()])
-    };
-    let servers = (0..flags.len()).map(start).collect::<Result<Vec<_>, _>>()?;
-    let mut costs = thread::scope(|scope| {
-        let drive = |server| scope.spawn(move || drive(tools, server, load, "", true));
-        let runs: Vec<_> = servers.chunks(1).map(drive).collect();
-        let figures = runs.into_iter().map(|run| run.join().expect("a load does not panic"));
-        figures.map(|figures| Ok(figures?.cpu_us)).collect::<Result<Vec<_>, String>>()
-    })?;
+        servers.push(Server::start(&ours.binary, &member, flags[(turn + round) % flags.len()])?);
+        clients.push(Clients::connect(&member.endpoint(), KEYS)?);
+    }
+    for clients in &mut clients {
+        (0..KEYS / FULL).try_for_each(|_| clients.burst(SHORT_PUT, FULL))?;
+    }
+    // The sampling of the hot spots needs some time to adapt to a load.
+    send(&mut clients, load, load.bursts / 4)?;
+    let spent = || servers.iter().map(|it| cpu_nanos(it.pid())).collect::<Result<Vec<_>, _>>();
+    let before = spent()?;
+    send(&mut clients, load, load.bursts)?;
+    let requests = f64::from(load.bursts) * load.burst_requests as f64;
+    let cost = |(after, before): (u64, u64)| (after - before) as f64 / 1e3 / requests;
+    let mut costs: Vec<f64> = spent()?.into_iter().zip(before).map(cost).collect();
     costs.rotate_right(round % flags.len());
     servers.into_iter().for_each(Server::kill);
     let _ = fs::remove_dir_all(work);
     Ok(costs)
+}
+
+/// Sends this many bursts to each server, one server at a time.
+fn send(clients: &mut [Clients], load: &Load, bursts: u32) -> std::io::Result<()> {
+    let begun = Instant::now();
+    for burst in 0..bursts {
+        thread::sleep((load.interval * burst).saturating_sub(begun.elapsed()));
+        for turn in 0..clients.len() {
+            let at = (burst as usize + turn) % clients.len();
+            clients[at].burst(load.request, load.burst_requests)?;
+        }
+    }
+    Ok(())
+}
+
+/// The CPU time that the threads of a process have used so far. `/proc/PID/stat` is too coarse: it counts in steps of 10 ms.
+fn cpu_nanos(pid: u32) -> Result<u64, Box<dyn Error>> {
+    let mut nanos = 0;
+    for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+        let text = fs::read_to_string(thread?.path().join("schedstat"))?;
+        nanos += text.split(' ').next().unwrap_or_default().parse::<u64>()?;
+    }
+    Ok(nanos)
 }
 
 /// The mean of at least two values, and its standard error.
