@@ -17,6 +17,8 @@ pub(super) struct Run {
 const UNITS: [&str; 9] = ["ns", "µs", "us", "ms", "s", "B", "kB", "MB", "GB"];
 /// A number or id with at least this many digits is a port, an id or a size, which differ between runs.
 const LONG_NUMBER: usize = 5;
+/// etcdctl pads the ids of members and clusters with spaces to this width.
+const ID_WIDTH: usize = 16;
 
 /// Replaces the servers' paths by names.
 pub(super) fn rename(text: &str, names: &[(String, &str)]) -> String {
@@ -162,7 +164,7 @@ fn normalise(line: &str) -> Option<String> {
     (!is_noise).then(|| varying(&line.replace(", \"", ",\"")))
 }
 
-/// Replaces numbers with a unit, long numbers and ids with `~`.
+/// Replaces numbers with a unit, long numbers, and ids with their padding, with `~`.
 fn varying(line: &str) -> String {
     let is_part = |c: char| c.is_alphanumeric() || c == '.';
     let mut out = String::with_capacity(line.len());
@@ -170,19 +172,27 @@ fn varying(line: &str) -> String {
     while let Some(c) = rest.chars().next() {
         let end = rest.find(|c| !is_part(c)).unwrap_or(rest.len()).max(c.len_utf8());
         let (word, behind) = rest.split_at(end);
-        out.push_str(if varies(word) { "~" } else { word });
+        if is_id(word) {
+            let padding = ID_WIDTH.saturating_sub(word.len());
+            if out.ends_with(&" ".repeat(1 + padding)) {
+                out.truncate(out.len() - padding);
+            }
+        }
+        out.push_str(if is_id(word) || is_measured(word) { "~" } else { word });
         rest = behind;
     }
     out
 }
 
-fn varies(word: &str) -> bool {
+fn is_measured(word: &str) -> bool {
     let unit = word.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
-    let is_measured = word.starts_with(|c: char| c.is_ascii_digit()) && UNITS.contains(&unit);
-    let is_id = word.len() >= LONG_NUMBER
+    word.starts_with(|c: char| c.is_ascii_digit()) && UNITS.contains(&unit)
+}
+
+fn is_id(word: &str) -> bool {
+    word.len() >= LONG_NUMBER
         && word.bytes().all(|b| b.is_ascii_hexdigit())
-        && word.bytes().any(|b| b.is_ascii_digit());
-    is_measured || is_id
+        && word.bytes().any(|b| b.is_ascii_digit())
 }
 
 #[cfg(test)]
@@ -202,6 +212,20 @@ mod tests {
         let expected = "lease ~ granted after ~ with TTL(~), 1 of 20 at 127.0.0.1:~, 12 kB";
         assert_eq!(varying(line), expected);
         assert_eq!(varying("added and faced"), "added and faced");
+    }
+
+    #[test]
+    fn ids_are_alike_whatever_their_width() {
+        let ids = || (0..12).map(|zeros| 0x9b12_0d03_154d_1ade_u64 >> (4 * zeros));
+        for (member, cluster) in ids().flat_map(|it| ids().map(move |other| (it, other))) {
+            let padded = format!("Member {member:16x} added to cluster {cluster:16x}");
+            assert_eq!(varying(&padded), "Member ~ added to cluster ~", "{padded}");
+            let plain = format!("member {member:x}, lease {cluster:016x}");
+            assert_eq!(varying(&plain), "member ~, lease ~", "{plain}");
+        }
+        // Other spaces are still a difference.
+        assert_eq!(varying("Member  9b120d03154d1ade"), "Member  ~");
+        assert_eq!(varying("Member   b120d03154d1ade"), "Member  ~");
     }
 
     #[test]
