@@ -12,10 +12,9 @@ use crate::task::Job;
 /// What a call has waited for.
 #[derive(Debug)]
 pub(crate) enum CallEvent<'a> {
-    /// The answer of another part of the member, as a handler has processed it.
-    Result(Result<Next, Status>),
-    /// The same from consensus for a unary call, with the request that the core has held until now.
-    Outcome(Result<Next, Status>, KeptMessage),
+    /// The answer of another part of the member, as a handler has processed it. The request comes with it if the core has
+    /// held that until now.
+    Result(Result<Next, Status>, Option<KeptMessage>),
     /// This member's state is now fresh enough for a linearizable read. Its request is in the batch's arena.
     ReadReady(PendingRead, &'a [u8]),
     /// Another thread has read more of a snapshot.
@@ -80,8 +79,8 @@ pub(crate) trait CallOwner {
     /// Continues a call with what it has waited for.
     fn on_event(&mut self, id: Self::Id, event: CallEvent<'_>, core: &mut CoreState) {
         match event {
-            CallEvent::Result(result) => self.on_result(id, result, core),
-            CallEvent::Outcome(result, request) => self.on_outcome(id, result, request, core),
+            CallEvent::Result(result, None) => self.on_result(id, result, core),
+            CallEvent::Result(result, Some(request)) => self.on_outcome(id, result, request, core),
             CallEvent::ReadReady(read, arena) => self.on_read_ready(id, read, arena, core),
             CallEvent::Snapshot(result) => self.on_snapshot(id, result, core),
             CallEvent::Watch(responses) => self.on_watch_responses(id, responses, core),

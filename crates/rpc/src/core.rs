@@ -239,7 +239,7 @@ impl EventLoop {
         self.core.tick();
         for call in self.core.take_transferred() {
             let result = service::maintenance::on_leader_moved(&mut self.core);
-            self.complete(call.key, result);
+            self.complete(call.key, result, None);
         }
         if self.core.now >= self.next_long_tick {
             self.next_long_tick = self.core.now + TICK_LONG;
@@ -256,10 +256,7 @@ impl EventLoop {
         self.end_incomplete();
         self.core.hand_over();
         for (call, status, request) in self.core.take_failures() {
-            match request {
-                Some(request) => self.complete_with(call, Err(status), request),
-                None => self.complete(call, Err(status)),
-            }
+            self.complete(call, Err(status), request);
         }
         let mut dirty_next_turn = std::mem::take(&mut self.dirty_next_turn);
         for key in dirty_next_turn.drain(..) {

@@ -95,8 +95,6 @@ pub(crate) struct Recorder {
     slow_threshold: Duration,
     quick: QuickCalls,
     has_log: bool,
-    /// The log entry that was made last, with its call.
-    last_entry: Option<(CallKey, Bytes)>,
     /// The room for further kept requests.
     arena: BytesMut,
     /// A request on its way into the arena.
@@ -118,7 +116,6 @@ impl Recorder {
             slow_threshold: Duration::ZERO,
             quick: QuickCalls::new(activity.origin, Duration::ZERO),
             has_log: activity.access_log.is_some(),
-            last_entry: None,
             arena: BytesMut::new(),
             stripped: Vec::new(),
             client_name: String::new(),
@@ -143,28 +140,29 @@ impl Recorder {
         (is_logged || is_counted).then_some(request)
     }
 
+    /// Whether any request is recorded.
+    #[inline]
+    pub(crate) fn is_on(&self, limits: &Limits) -> bool {
+        limits.enable_hot_spots || self.has_log
+    }
+
     /// Whether a write, or else a read, counts for the hot spots and is not logged.
     #[inline]
     pub(crate) fn only_counts(&self, is_write: bool, limits: &Limits) -> bool {
         limits.enable_hot_spots && !(self.has_log && (is_write || limits.access_log_reads))
     }
 
-    /// Notes the log entry that a handler has made of a request, for [`Recorder::keep`].
+    /// Keeps what is needed of a request whose call goes on: its log entry if it has one, or else a copy.
     #[inline]
-    pub(crate) fn on_proposed(&mut self, call: &CallInfo, entry: &Bytes) {
-        if self.has_log {
-            self.last_entry = Some((call.key, entry.clone()));
-        }
-    }
-
-    /// Keeps what is needed of a request whose call goes on.
-    #[inline]
-    pub(crate) fn keep(&mut self, call: &CallInfo, request: KeptRequest<&[u8]>) -> KeptRequest {
+    pub(crate) fn keep(
+        &mut self,
+        rpc: Rpc,
+        request: KeptRequest<&[u8]>,
+        entry: Option<KeptMessage>,
+    ) -> KeptRequest {
         let KeptRequest { message, bytes, user, is_counted, is_logged, is_write } = request;
-        let message = match self.last_entry.take() {
-            Some((key, entry)) if key == call.key => KeptMessage::Entry(entry),
-            _ => KeptMessage::Stripped(self.strip(call.rpc, message, is_logged)),
-        };
+        let message =
+            entry.unwrap_or_else(|| KeptMessage::Stripped(self.strip(rpc, message, is_logged)));
         KeptRequest { message, bytes, user, is_counted, is_logged, is_write }
     }
 
@@ -181,10 +179,28 @@ impl Recorder {
         self.arena.split().freeze()
     }
 
-    /// Passes over an answered call that is not logged, unless it is the next sample or may be slow or large. In that case
-    /// it must be given to [`Recorder::record`].
+    /// Records a call that has ended at `now`, with a response or with an error. `user` is only called if the user is
+    /// needed and was not known when the request arrived.
     #[inline]
-    pub(crate) fn skip(
+    pub(crate) fn record(
+        &mut self,
+        (call, remote): (&CallInfo, &Remote),
+        request: KeptRequest<impl AsRef<[u8]>>,
+        result: Result<Option<&Frame>, &Status>,
+        now: Instant,
+        user: impl FnOnce() -> Option<Arc<str>>,
+    ) {
+        // Most calls end here, so this part is kept small enough to be inlined.
+        let is_skipped = !request.is_logged
+            && matches!(result, Ok(Some(response)) if self.skip(call, request.bytes, response, now));
+        if !is_skipped {
+            self.examine((call, remote), request, result, now, user);
+        }
+    }
+
+    /// Passes over an answered call, unless it is the next sample or may be slow or large.
+    #[inline]
+    fn skip(
         &mut self,
         call: &CallInfo,
         request_bytes: usize,
@@ -199,10 +215,9 @@ impl Recorder {
             && self.samplers[cost(call.rpc) as usize].skip()
     }
 
-    /// Records a call that has ended at `now`, with a response or with an error. `user` is only called if the user is
-    /// needed and was not known when the request arrived.
-    #[inline]
-    pub(crate) fn record(
+    /// Measures a call, and gives it to those of the sketch, the slowest requests and the access log that need it.
+    #[inline(never)]
+    fn examine(
         &mut self,
         (call, remote): (&CallInfo, &Remote),
         mut request: KeptRequest<impl AsRef<[u8]>>,

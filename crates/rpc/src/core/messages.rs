@@ -69,7 +69,7 @@ impl EventLoop {
                     Err(error.into())
                 }
             };
-            self.complete_with(call.key, result, KeptMessage::Entry(proposal.data));
+            self.complete(call.key, result, Some(KeptMessage::Entry(proposal.data)));
         }
         self.core.link.metrics.server_proposals_pending.sub(known);
     }
@@ -84,7 +84,7 @@ impl EventLoop {
             self.core.durations.record_failed(call.rpc, took);
             service::cluster::on_failed(&self.core, &call, error);
             self.core.link.metrics.server_proposals_pending.dec();
-            self.complete_with(call.key, Err(error.into()), KeptMessage::Entry(proposal.data));
+            self.complete(call.key, Err(error.into()), Some(KeptMessage::Entry(proposal.data)));
         }
     }
 
@@ -109,7 +109,7 @@ impl EventLoop {
     fn take_pending_command(&mut self, token: u64) -> Option<(CallInfo, i64)> {
         let PendingCommand { call, lease, checked_at } = self.core.take_pending_command(token)?;
         if self.core.is_check_old(checked_at) {
-            self.complete(call.key, Err(Error::AuthOldRevision.into()));
+            self.complete(call.key, Err(Error::AuthOldRevision.into()), None);
             return None;
         }
         Some((call, lease))
@@ -137,7 +137,7 @@ impl EventLoop {
             apply::Answer::LeasedKeys(_) => unreachable!("only pages ask for leased keys"),
             apply::Answer::NotPrimary => service::lease::on_not_primary(core, &call, id),
         };
-        self.complete(call.key, result);
+        self.complete(call.key, result, None);
     }
 
     /// The same for the answer of the leader, which is another member.
@@ -153,7 +153,7 @@ impl EventLoop {
             Ok(LeaderAnswer::Members(members)) => service::cluster::on_promoted(core, &members),
             Err(error) => Err(error.into()),
         };
-        self.complete(call.key, result);
+        self.complete(call.key, result, None);
     }
 
     /// Handles a message of a task or a worker thread of this core.
@@ -165,7 +165,7 @@ impl EventLoop {
             TaskMessage::Password(password) => {
                 let call = password.call.key;
                 let result = service::auth::on_password(&mut self.core, *password);
-                self.complete(call, result);
+                self.complete(call, result, None);
             }
             TaskMessage::Snapshot(call, result) => {
                 self.continue_call(call, CallEvent::Snapshot(result));
@@ -175,7 +175,7 @@ impl EventLoop {
                     self.core.frame = frame;
                     Next::Answer
                 });
-                self.complete(call, result);
+                self.complete(call, result, None);
             }
             TaskMessage::StreamReady(call) => self.continue_call(call, CallEvent::StreamReady),
             TaskMessage::InternalCall(command) => {
@@ -204,24 +204,19 @@ impl EventLoop {
         });
         let found = self.core.frame.found;
         self.core.record_range(&call, &request, Duration::ZERO, result.as_ref().map(|()| found));
-        self.complete(call.key, result.map(|()| Next::Answer));
+        self.complete(call.key, result.map(|()| Next::Answer), None);
     }
 
-    /// Continues a call with a handler's decision, or with the answer that it has waited for.
-    pub(super) fn complete(&mut self, call: CallKey, result: Result<Next, Status>) {
-        self.core.record_late(call, &result);
-        self.continue_call(call, CallEvent::Result(result));
-    }
-
-    /// Like [`Self::complete`], for a call whose request has left its [place](crate::core_state::RequestPlace).
-    pub(super) fn complete_with(
+    /// Continues a call with a handler's decision, or with the answer that it has waited for. `request` is the call's
+    /// request if that has just left its [place](crate::core_state::RequestPlace).
+    pub(super) fn complete(
         &mut self,
         call: CallKey,
         result: Result<Next, Status>,
-        request: KeptMessage,
+        request: Option<KeptMessage>,
     ) {
         self.core.record_late(call, &result);
-        self.continue_call(call, CallEvent::Outcome(result, request));
+        self.continue_call(call, CallEvent::Result(result, request));
     }
 
     /// Passes an event to the owner of a call: its connection, or the internal calls.

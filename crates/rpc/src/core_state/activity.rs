@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use api::service::Rpc;
 use api::{Code, Status};
-use bytes::Bytes;
 
 use super::{CoreState, Users};
 use crate::activity::{KeptMessage, KeptRequest};
@@ -26,36 +25,47 @@ pub(crate) enum RequestPlace {
 impl CoreState {
     /// Notes that a call's request is in the log entry of a new proposal.
     #[inline]
-    pub(super) fn note_proposal(&mut self, call: &CallInfo, id: u64, entry: &Bytes) {
+    pub(super) fn note_proposal(&mut self, call: &CallInfo, id: u64) {
         // Other entries differ from their requests.
         if matches!(call.rpc, Rpc::KvPut | Rpc::KvDeleteRange | Rpc::KvTxn) {
-            self.recorder.on_proposed(call, entry);
-            if self.recorder.only_counts(true, &self.link.limits) {
-                self.last_place = Some((call.key, RequestPlace::Proposal(id)));
-            }
+            self.note_place(call, RequestPlace::Proposal(id));
         }
     }
 
     /// Notes that a call's request is in this part of the arena of the turn's reads.
     #[inline]
     pub(super) fn note_read(&mut self, call: &CallInfo, part: Range<usize>) {
-        if call.rpc == Rpc::KvRange && self.recorder.only_counts(false, &self.link.limits) {
-            self.last_place = Some((call.key, RequestPlace::Reads(self.reads_id, part)));
+        if call.rpc == Rpc::KvRange {
+            self.note_place(call, RequestPlace::Reads(self.reads_id, part));
+        }
+    }
+
+    #[inline]
+    fn note_place(&mut self, call: &CallInfo, place: RequestPlace) {
+        if self.recorder.is_on(&self.link.limits) {
+            self.last_place = Some((call.key, place));
         }
     }
 
     /// The place of a request that a handler has just taken, if that is all that its owner has to keep.
     #[inline]
     pub(crate) fn take_place(&mut self, call: CallKey) -> Option<RequestPlace> {
-        self.last_place.take_if(|(key, _)| *key == call).map(|(_, place)| place)
+        let suffices = |(key, place): &mut (CallKey, RequestPlace)| {
+            let is_write = matches!(place, RequestPlace::Proposal(_));
+            *key == call && self.recorder.only_counts(is_write, &self.link.limits)
+        };
+        self.last_place.take_if(suffices).map(|(_, place)| place)
+    }
+
+    /// Shares the log entry of a pending proposal.
+    fn entry_of(&self, proposal_id: u64) -> Option<KeptMessage> {
+        self.pending_proposals.get(&proposal_id).map(|it| KeptMessage::Entry(it.data.clone()))
     }
 
     /// Keeps the request at a place, because its call ends before the outcome.
     pub(crate) fn keep_from(&mut self, place: RequestPlace, bytes: usize) -> KeptRequest {
         let message = match place {
-            RequestPlace::Proposal(id) => {
-                self.pending_proposals.get(&id).map(|it| KeptMessage::Entry(it.data.clone()))
-            }
+            RequestPlace::Proposal(id) => self.entry_of(id),
             RequestPlace::Reads(id, part) => {
                 let batch =
                     self.pending_reads.get(&id).or((id == self.reads_id).then_some(&self.reads));
@@ -70,7 +80,11 @@ impl CoreState {
     #[inline]
     pub(crate) fn keep_request(&mut self, call: &CallInfo, request: &[u8]) -> Option<KeptRequest> {
         let request = self.recorder.classify(call.rpc, request, &self.link.limits)?;
-        let mut kept = self.recorder.keep(call, request);
+        let entry = match self.last_place.take() {
+            Some((key, RequestPlace::Proposal(id))) if key == call.key => self.entry_of(id),
+            _ => None,
+        };
+        let mut kept = self.recorder.keep(call.rpc, request, entry);
         if kept.is_logged {
             // The request itself may remove its user, or turn authentication off.
             kept.user = user_name(&mut self.users, call);
@@ -79,6 +93,7 @@ impl CoreState {
     }
 
     /// Records a unary call whose response is in the frame.
+    #[inline]
     pub(crate) fn record_answer(
         &mut self,
         call: &CallInfo,
@@ -89,26 +104,10 @@ impl CoreState {
         self.recorder.record((call, remote), request, Ok(Some(&self.frame)), self.now, user);
     }
 
-    /// Like [`CoreState::record_answer`], for a request of this size that is counted and not logged.
-    #[inline]
-    pub(crate) fn count_answer(
-        &mut self,
-        call: &CallInfo,
-        remote: &Remote,
-        request: impl AsRef<[u8]>,
-        bytes: usize,
-    ) {
-        if !self.recorder.skip(call, bytes, &self.frame, self.now) {
-            self.record_answer(call, remote, KeptRequest::counted(request, bytes));
-        }
-    }
-
     /// Records a unary call that its handler has answered at once, without a copy of the request.
     #[inline]
     pub(crate) fn record_immediate(&mut self, call: &CallInfo, remote: &Remote, request: &[u8]) {
-        if call.rpc == Rpc::KvRange && self.recorder.only_counts(false, &self.link.limits) {
-            self.count_answer(call, remote, request, request.len());
-        } else if let Some(request) = self.recorder.classify(call.rpc, request, &self.link.limits) {
+        if let Some(request) = self.recorder.classify(call.rpc, request, &self.link.limits) {
             self.record_answer(call, remote, request);
         }
     }

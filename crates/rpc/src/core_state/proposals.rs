@@ -79,7 +79,7 @@ impl CoreState {
             return Err(Error::RequestTooLarge.into());
         }
         let proposal = replica::Proposal { id, data: data.clone() };
-        self.note_proposal(call, id, &data);
+        self.note_proposal(call, id);
         if self.link.state.has_leader() {
             self.proposals.push(proposal);
         } else {

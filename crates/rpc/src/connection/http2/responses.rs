@@ -7,6 +7,7 @@ use mvcc::watch::Response;
 use super::back_pressure::RESPONSES_MAX;
 use super::call::{Call, Kept, QueuedRequest};
 use super::{Http2, UNSENT_MAX};
+use crate::activity::KeptRequest;
 use crate::call::{CallInfo, CallState, CallStream, Next};
 use crate::call_owner::CallOwner;
 use crate::core_state::{CoreState, PendingRead};
@@ -140,7 +141,7 @@ impl Http2 {
         match call.kept {
             Some(Kept::Request(request)) => core.record_answer(&call.info, &self.remote, request),
             Some(Kept::Place(_, bytes)) => {
-                core.count_answer(&call.info, &self.remote, request, bytes);
+                core.record_answer(&call.info, &self.remote, KeptRequest::counted(request, bytes));
             }
             None => {}
         }
