@@ -13,10 +13,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use harness::Outcome;
+use harness::burst::Request;
 use harness::server::{Member, Server};
 use harness::tools::Tools;
 
-use self::clients::{Clients, Request};
+use self::clients::Clients;
 use crate::{Side, digits, median};
 
 /// The most that each may add, as a fraction.
@@ -39,7 +40,7 @@ struct Load {
     interval: Duration,
 }
 
-const LOADS: [Load; 3] = [
+const LOADS: [Load; 4] = [
     // A busy cluster in production: a steady rate, and values as large as Kubernetes' objects.
     Load {
         title: "put of 1 KiB, 3,000 a second",
@@ -57,7 +58,14 @@ const LOADS: [Load; 3] = [
     },
     Load {
         title: "linearizable range, 1,000 at once",
-        request: Request::LinearizableRange,
+        request: Request::Range { serializable: false },
+        burst_requests: FULL,
+        bursts: 100,
+        interval: Duration::ZERO,
+    },
+    Load {
+        title: "serializable range, 1,000 at once",
+        request: Request::Range { serializable: true },
         burst_requests: FULL,
         bursts: 100,
         interval: Duration::ZERO,

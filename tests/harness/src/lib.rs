@@ -6,6 +6,7 @@
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
+pub mod burst;
 pub mod certificates;
 pub mod go_test;
 pub mod grpc;
