@@ -18,7 +18,7 @@ use harness::server::{Member, Server};
 use harness::tools::Tools;
 
 use self::clients::Clients;
-use crate::{Side, digits, median};
+use crate::{Side, cpu_seconds, digits, median};
 
 /// The most that each may add, as a fraction.
 const HOT_SPOTS_MAX: f64 = 0.01;
@@ -130,11 +130,11 @@ fn measure(
     }
     // The sampling of the hot spots needs some time to adapt to a load.
     send(&mut clients, load, load.bursts / 4)?;
-    let spent = || servers.iter().map(|it| cpu_nanos(it.pid())).collect::<Result<Vec<_>, _>>();
+    let spent = || servers.iter().map(|it| cpu_seconds(it.pid())).collect::<Result<Vec<_>, _>>();
     let before = spent()?;
     send(&mut clients, load, load.bursts)?;
     let requests = f64::from(load.bursts) * load.burst_requests as f64;
-    let cost = |(after, before): (u64, u64)| (after - before) as f64 / 1e3 / requests;
+    let cost = |(after, before): (f64, f64)| (after - before) * 1e6 / requests;
     let mut costs: Vec<f64> = spent()?.into_iter().zip(before).map(cost).collect();
     costs.rotate_right(round % flags.len());
     servers.into_iter().for_each(Server::kill);
@@ -153,16 +153,6 @@ fn send(clients: &mut [Clients], load: &Load, bursts: u32) -> std::io::Result<()
         }
     }
     Ok(())
-}
-
-/// The CPU time that the threads of a process have used so far. `/proc/PID/stat` is too coarse: it counts in steps of 10 ms.
-fn cpu_nanos(pid: u32) -> Result<u64, Box<dyn Error>> {
-    let mut nanos = 0;
-    for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
-        let text = fs::read_to_string(thread?.path().join("schedstat"))?;
-        nanos += text.split(' ').next().unwrap_or_default().parse::<u64>()?;
-    }
-    Ok(nanos)
 }
 
 /// The mean of at least two values, and its standard error.

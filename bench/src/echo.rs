@@ -4,7 +4,6 @@
 //! All answer with the same bytes. They take turns, and for each the least CPU time of all rounds
 //! counts, because that round was disturbed least by the rest of the machine.
 
-use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -15,7 +14,7 @@ use harness::server::free_port;
 use harness::tools::Tools;
 use harness::{Outcome, target_dir, wait_for};
 
-use super::{Load, PUT, RANGE, benchmark, digits, load, read_report};
+use super::{Load, PUT, RANGE, benchmark, cpu_seconds, digits, load, read_report};
 
 /// The most CPU time that ours may need, as a fraction of tonic's.
 const PART_MAX: f64 = 0.25;
@@ -52,26 +51,11 @@ impl Server {
 
     /// The server's CPU time for each request, in microseconds.
     fn drive(&self, tools: &Tools, load: &Load, quick: bool) -> Result<f64, String> {
-        let before = cpu_nanoseconds(self.child.0.id())?;
+        let before = cpu_seconds(self.child.0.id())?;
         let size = load.size(quick);
         read_report(&benchmark(tools, &self.endpoint, &load.args(size))?)?;
-        let spent = cpu_nanoseconds(self.child.0.id())?.saturating_sub(before);
-        Ok(spent as f64 / 1e3 / size as f64)
+        Ok((cpu_seconds(self.child.0.id())? - before) * 1e6 / size as f64)
     }
-}
-
-/// The CPU time of all threads of a process, as the scheduler counts it.
-fn cpu_nanoseconds(pid: u32) -> Result<u64, String> {
-    let folder = format!("/proc/{pid}/task");
-    let threads = fs::read_dir(&folder).map_err(|e| format!("{folder}: {e}"))?;
-    let mut sum = 0;
-    for thread in threads {
-        let path = thread.map_err(|e| format!("{folder}: {e}"))?.path().join("schedstat");
-        let text = fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
-        let time = text.split(' ').next().and_then(|field| field.parse::<u64>().ok());
-        sum += time.ok_or_else(|| format!("{}: no time", path.display()))?;
-    }
-    Ok(sum)
 }
 
 /// Measures all loads, and returns the table.

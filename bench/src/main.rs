@@ -427,17 +427,13 @@ fn median(values: &mut [f64]) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or_default()
 }
 
-/// User and system time that a process has used so far, in seconds.
+/// User and system time that a process has used so far, in seconds. `/proc` has it only in steps of 10 ms, or without the
+/// threads that have ended.
 fn cpu_seconds(pid: u32) -> Result<f64, String> {
-    // Linux counts these in USER_HZ, which is 100 on every architecture that runs etcd.
-    const TICKS: f64 = 100.0;
-    let path = format!("/proc/{pid}/stat");
-    let text = fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
-    // The name in parentheses may contain spaces, the fields after it don't. utime and stime are
-    // fields 14 and 15.
-    let fields = text.rsplit(')').next().unwrap_or_default();
-    let ticks: f64 = fields.split(' ').skip(12).take(2).filter_map(|f| f.parse::<f64>().ok()).sum();
-    Ok(ticks / TICKS)
+    let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid.cast_signed()));
+    let time = clock.and_then(nix::time::clock_gettime);
+    let time = time.map_err(|e| format!("the CPU time of process {pid}: {e}"))?;
+    Ok(Duration::from(time).as_secs_f64())
 }
 
 fn anonymous_memory(pid: u32) -> Result<f64, String> {
