@@ -62,6 +62,16 @@ impl Access {
         Ok(Self { tls: tls(input, target), credentials: credentials(input, target)? })
     }
 
+    /// The user as whom a cluster with authentication sees this client. As in the server, a login or a token comes before
+    /// the certificate.
+    pub(crate) fn user_name(&self) -> Option<String> {
+        match &self.credentials {
+            Credentials::Password { name, .. } => Some(name.clone()),
+            Credentials::Token(token) => jwt::unverified_username(token.as_bytes()),
+            Credentials::Anonymous => Connector::new(self.tls.as_ref()?, &[]).ok()?.common_name(),
+        }
+    }
+
     /// The server at an endpoint, for the log.
     pub(crate) fn peer(&self, endpoint: &str) -> Peer {
         let is = |schemes: [&str; 2]| schemes.iter().any(|scheme| endpoint.starts_with(scheme));
@@ -137,14 +147,19 @@ fn credentials(input: &Input, target: Target) -> Result<Credentials, Exit> {
 #[cfg(test)]
 mod tests {
     use super::{Access, Credentials, Target};
+    use crate::exit::Exit;
     use crate::table::PROGRAM;
     use cobra::Outcome;
 
-    /// The credentials that result from a command line, and whether TLS is used for an endpoint without a scheme.
-    fn access(line: &str, target: Target) -> String {
+    fn read(line: &str, target: Target) -> Result<Access, Exit> {
         let words: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
         let Outcome::Run(_, input) = PROGRAM.interpret(&words) else { panic!("{line}") };
-        match Access::read(&input, target) {
+        Access::read(&input, target)
+    }
+
+    /// The credentials that result from a command line, and whether TLS is used for an endpoint without a scheme.
+    fn access(line: &str, target: Target) -> String {
+        match read(line, target) {
             Ok(access) => {
                 let who = match &access.credentials {
                     Credentials::Anonymous => "nobody".to_owned(),
@@ -175,6 +190,27 @@ mod tests {
         ] {
             let line = format!("get k {flags}");
             assert_eq!(access(line.trim(), Target::Own), expected, "{flags}");
+        }
+    }
+
+    #[test]
+    fn a_login_or_a_token_names_the_user() {
+        // The middle parts of the tokens are {"exp":1,"username":"bob"}, {"username":7} and ["bob"].
+        for (flags, expected) in [
+            ("--user=ann:a:b", Some("ann")),
+            ("--user=ann:x --password=y", Some("ann:x")),
+            (
+                "--user=ann:x --auth-jwt-token=e30.eyJleHAiOjEsInVzZXJuYW1lIjoiYm9iIn0.x",
+                Some("bob"),
+            ),
+            ("--auth-jwt-token=e30.eyJ1c2VybmFtZSI6N30.x", None),
+            ("--auth-jwt-token=e30.WyJib2IiXQ.x", None),
+            ("--auth-jwt-token=simple.12", None),
+            ("--user=ann:", None),
+            ("--insecure-skip-tls-verify", None),
+        ] {
+            let name = read(&format!("ui {flags}"), Target::Own).ok().map(|it| it.user_name());
+            assert_eq!(name, Some(expected.map(str::to_owned)), "{flags}");
         }
     }
 

@@ -215,6 +215,11 @@ impl Session {
             .map_err(|error| Exit::new(BAD_CONNECTION, self.without_reason(error)))
     }
 
+    /// See [`Access::user_name`].
+    pub(crate) fn user_name(&self) -> Option<String> {
+        self.access.user_name()
+    }
+
     /// The configuration for connecting to one endpoint.
     pub(crate) fn entry_of(&self, endpoint: &str) -> Result<Entry, Exit> {
         self.access.check()?;

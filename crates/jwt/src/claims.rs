@@ -76,6 +76,14 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Known<T> {
     }
 }
 
+/// Returns the user's name, without checking the other claims.
+pub(crate) fn username(claims: &[u8]) -> Option<String> {
+    match object::<Text>(claims)?.username {
+        Known::Is(username) => Some(username),
+        Known::Missing | Known::Wrong => None,
+    }
+}
+
 /// Checks and returns the claims. `now` is the time since 1970.
 pub(crate) fn decode(claims: &[u8], now: Duration) -> Result<Claims, TokenError> {
     let claims: Text = object(claims).ok_or(TokenError::Claims)?;

@@ -12,8 +12,8 @@
 //! Therefore this crate accepts and refuses the same tokens as golang-jwt, etcd's library: a token without `exp` does
 //! not expire, `nbf` is checked, and `iat` is not.
 //!
-//! The signature is verified before the claims are parsed. So without the key, the only JSON that anyone can make this
-//! crate parse is the header, from which it uses nothing but `alg`.
+//! [`Jwt::verify`] checks the signature before it parses the claims. So without the key, the only JSON that anyone can make a
+//! member parse is the header, from which it uses nothing but `alg`.
 
 mod claims;
 mod key;
@@ -165,6 +165,13 @@ impl Jwt {
         let claims = decode(claims).ok_or(TokenError::Claims)?;
         claims::decode(&claims, now.duration_since(UNIX_EPOCH).unwrap_or_default())
     }
+}
+
+/// The user that a token names, for a client that wants to know whose token it holds. Nothing is verified, so this name must
+/// never decide about access.
+#[must_use]
+pub fn unverified_username(token: &[u8]) -> Option<String> {
+    claims::username(&decode(token.split(|byte| *byte == b'.').nth(1)?)?)
 }
 
 fn decode(part: &[u8]) -> Option<Vec<u8>> {

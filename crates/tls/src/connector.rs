@@ -13,6 +13,7 @@ use tokio_rustls::TlsConnector;
 use tracing::warn;
 
 use crate::authorities::Authorities;
+use crate::certificate::Certificate;
 use crate::go_errors::translate;
 use crate::identity::Identity;
 use crate::reloaded::Reloaded;
@@ -97,6 +98,14 @@ impl Connector {
     pub fn replace(&self, other: &Self) {
         let inner = other.inner();
         *self.0.lock() = inner;
+    }
+
+    /// The common name of the client's own certificate, which etcd takes for the user if there is no login.
+    #[must_use]
+    pub fn common_name(&self) -> Option<String> {
+        let own = self.inner().identity.as_ref()?.get();
+        let name = Certificate::parse(own.cert.first()?).ok()?.common_name;
+        (!name.is_empty()).then_some(name)
     }
 
     fn inner(&self) -> Arc<Inner> {

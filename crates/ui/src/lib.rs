@@ -34,7 +34,7 @@ pub struct Options {
     pub port: u16,
     /// Whether the page may change keys.
     pub write: bool,
-    /// The user that the client is logged in as. With it, the page can list the keys of a user who may read only some.
+    /// The user of the client's login, token or certificate. With it, the page can list the keys of a user who may read only some.
     pub user: Option<String>,
     /// The time that the cluster has for each call.
     pub timeout: Duration,

@@ -24,7 +24,8 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     let client = session.client()?;
     let write = session.input.bool("write");
     let report = |outcome: &str| output::stderr(&format!("{outcome}\n"));
-    let options = Options { port, write, user: user(session), timeout: session.timeout(), report };
+    let options =
+        Options { port, write, user: session.user_name(), timeout: session.timeout(), report };
     session.wait(async {
         let mut stop = Stop::new()?;
         let server = Server::bind(client, options).await.map_err(|error| {
@@ -38,13 +39,4 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         Box::pin(server.run(stop.wait())).await;
         Ok(())
     })
-}
-
-/// The name in `--user`. Without `--password`, a colon separates it from the password.
-fn user(session: &Session) -> Option<String> {
-    let mut user = session.input.text("user");
-    if session.input.text("password").is_empty() {
-        user.truncate(user.find(':').unwrap_or(user.len()));
-    }
-    (!user.is_empty()).then_some(user)
 }
