@@ -2,13 +2,13 @@
 //
 //     node check.js SERVER ETCDCTL FOLDER PORT,PORT,... [BEGINNING OF A NAME]
 //
-// It needs eight free ports. The cases share one member and one tab, and each uses keys of its own.
+// It needs eight free ports, and the harness's certificates in FOLDER/certificates. The cases share one member and one tab, and each uses keys of its own.
 'use strict';
 
 const assert = require('node:assert/strict');
 const path = require('node:path');
 const { Tab, launch } = require('./browser');
-const { startCluster, startUi } = require('./servers');
+const { startCluster, startSecureMember, startUi } = require('./servers');
 
 const GROUPS = ['shell', 'keys', 'history', 'folders', 'cluster', 'bad-input', 'accessibility'];
 
@@ -17,6 +17,7 @@ async function main([server, etcdctl, folder, portList, only = '']) {
   const [[etcd], browser] = await Promise.all([startCluster(server, folder, ports.slice(0, 2)), launch()]);
   const [ui, tab] = await Promise.all([startUi(etcdctl, [etcd], ['--write', `--max-request-bytes=${8 << 20}`]), Tab.open(browser)]);
   const cases = GROUPS.flatMap((group) => Object.entries(require(`./cases/${group}`)).map(([name, run]) => [`${group}, ${name}`, run]));
+  const certificates = path.join(folder, 'certificates');
   const totals = { passed: 0, failed: 0 };
   for (const [index, [name, run]] of cases.entries()) {
     if (!name.startsWith(only)) continue;
@@ -27,9 +28,10 @@ async function main([server, etcdctl, folder, portList, only = '']) {
       return thing;
     };
     const cluster = async (size) => keep(await startCluster(server, path.join(folder, `case-${index}`), ports.slice(2, 2 + 2 * size)));
+    const secureMember = async () => keep(await startSecureMember(server, path.join(folder, `case-${index}`), ports.slice(2), certificates));
     const begun = Date.now();
     try {
-      await run({ etcd, tab, link: ui.link, cluster, ui: async (members, flags) => keep(await startUi(etcdctl, members, flags)) });
+      await run({ etcd, tab, link: ui.link, cluster, secureMember, certificates, ui: async (members, flags) => keep(await startUi(etcdctl, members, flags)) });
       assert.deepEqual(tab.problems, []);
       console.log(`ok ${name}: ${Date.now() - begun} ms`);
       totals.passed += 1;

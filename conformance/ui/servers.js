@@ -47,7 +47,7 @@ class Member {
   }
 
   // Starts the process as one of `members`.
-  spawn(members) {
+  spawn(members, moreFlags) {
     const flags = {
       'name': this.name,
       'data-dir': path.join(this.folder, this.name),
@@ -58,6 +58,7 @@ class Member {
       'initial-cluster': members.map(({ name, peer }) => `${name}=${peer}`).join(','),
       'max-request-bytes': 8 << 20,
       'bcrypt-cost': 4,
+      ...moreFlags,
     };
     fs.mkdirSync(this.folder, { recursive: true });
     const log = fs.openSync(path.join(this.folder, `${this.name}.log`), 'a');
@@ -71,6 +72,12 @@ class Member {
 
   async kill() {
     await this.process?.kill();
+  }
+
+  // Runs `action` while the member answers nothing.
+  async whilePaused(action) {
+    this.process.child.kill('SIGSTOP');
+    await action().finally(() => this.process.child.kill('SIGCONT'));
   }
 
   async call(route, body = {}) {
@@ -129,6 +136,23 @@ async function startCluster(binary, folder, ports, patience) {
   return members;
 }
 
+// Starts a member that advertises only `secureUrl`, where it demands a client certificate. The case itself still uses plain text.
+async function startSecureMember(binary, folder, ports, certificates) {
+  const member = new Member(binary, folder, 'm1', ports);
+  member.secureUrl = `https://127.0.0.1:${ports[2]}`;
+  member.spawn([member], {
+    'listen-client-urls': `${member.url},${member.secureUrl}`,
+    'advertise-client-urls': member.secureUrl,
+    'cert-file': path.join(certificates, 'server.crt'),
+    'key-file': path.join(certificates, 'server.key'),
+    'trusted-ca-file': path.join(certificates, 'ca.crt'),
+    'client-cert-auth': true,
+    'auth-token': `jwt,sign-method=HS256,priv-key=${path.join(certificates, 'server.key')}`,
+  });
+  await member.healthy();
+  return member;
+}
+
 // Starts etcdctl ui, and returns its process with the `link` that it has printed.
 async function startUi(etcdctl, members, flags = []) {
   const ui = new Process(etcdctl, ['ui', `--endpoints=${members.map(({ url }) => url).join(',')}`, ...flags], ['ignore', 'pipe', 'pipe']);
@@ -138,4 +162,4 @@ async function startUi(etcdctl, members, flags = []) {
   return ui;
 }
 
-module.exports = { PATIENCE, eventually, startCluster, startUi };
+module.exports = { PATIENCE, eventually, startCluster, startSecureMember, startUi };

@@ -2,6 +2,7 @@
 'use strict';
 
 const assert = require('node:assert/strict');
+const path = require('node:path');
 const { eventually } = require('../servers');
 
 module.exports = {
@@ -51,6 +52,59 @@ module.exports = {
     await etcd.call('lease/revoke', { ID: 0xabc });
     await tab.screen('Leases');
     await tab.reads(tab.page.getByRole('main'), 'No leases');
+  },
+
+  async 'leases come in pages, and a page without leases goes'({ tab, cluster, ui }) {
+    const [etcd] = await cluster(1);
+    const ids = Array.from({ length: 103 }, (_, index) => index + 1);
+    for (const ID of ids) await etcd.call('lease/grant', { ID, TTL: 3000 });
+    await tab.load((await ui([etcd])).link);
+    await tab.screen('Leases');
+    const shows = (from, to) => eventually(async () => {
+      const texts = await tab.role('table', 'Leases').locator('td:first-child').allTextContents();
+      assert.deepEqual(texts.map((text) => parseInt(text, 16)), ids.slice(from, to));
+    });
+    await shows(0, 50);
+    assert.equal(await tab.role('button', 'Previous').count(), 0);
+    await tab.press('Next');
+    await shows(50, 100);
+    await tab.press('Next');
+    await shows(100, 103);
+    assert.equal(await tab.role('button', 'Next').count(), 0);
+    for (const ID of ids.slice(100)) await etcd.call('lease/revoke', { ID });
+    await shows(50, 100);
+    await tab.press('Previous');
+    await shows(0, 50);
+  },
+
+  async 'keys, members and hot spots come over TLS, for the user of a certificate or a token'({ tab, secureMember, certificates, ui }) {
+    const etcd = await secureMember();
+    await etcd.putAll([['/alice/a', 'hers'], ['/bob/a', 'his']]);
+    await etcd.grant('root', 'root');
+    await etcd.grant('alice', 'reader', '/alice/', 'READ');
+    await etcd.grant('bob', 'other', '/bob/', 'READ');
+    const hasHotSpots = (await fetch(`${etcd.url}/debug/busy`)).status !== 404;
+    await etcd.call('auth/enable');
+    const loadAs = async (user, ...flags) => {
+      const files = Object.entries({ cacert: 'ca.crt', cert: `${user}.crt`, key: `${user}.key` });
+      flags.push(...files.map(([flag, file]) => `--${flag}=${path.join(certificates, file)}`));
+      await tab.load((await ui([{ url: etcd.secureUrl }], flags)).link);
+    };
+    const main = tab.page.getByRole('main');
+    await loadAs('root');
+    await tab.show('/bob/a');
+    await tab.reads(tab.detail, 'his');
+    await tab.screen('Cluster');
+    await tab.reads(tab.role('table', 'Members'), new RegExp(`m1.*Leader${etcd.secureUrl}`));
+    await tab.screen('Hot spots');
+    await tab.reads(main, hasHotSpots ? 'root@127.0.0.1' : 'This cluster does not report hot spots');
+    await loadAs('alice');
+    await tab.lists(tab.page.getByRole('treeitem'), ['/', 'alice/']);
+    await tab.screen('Hot spots');
+    await tab.reads(main, hasHotSpots ? 'Only users with the role root' : 'This cluster does not report hot spots');
+    const { token } = await etcd.call('auth/authenticate', { name: 'bob', password: 'secret' });
+    await loadAs('alice', `--auth-jwt-token=${token}`);
+    await tab.lists(tab.page.getByRole('treeitem'), ['/', 'bob/']);
   },
 
   async 'root sees all users and roles, and another user only what it may'({ tab, cluster, ui }) {

@@ -34,6 +34,26 @@ module.exports = {
     await tab.role('heading', 'to/').waitFor();
   },
 
+  async 'Stop ends a rename, and a new preview finishes it'({ tab, cluster, ui }) {
+    const [etcd] = await cluster(1);
+    await etcd.putAll(Array.from({ length: 300 }, (_, index) => [`/from/${index}`, `v${index}`]));
+    const before = await etcd.below('/from/');
+    const { link } = await ui([etcd], ['--write', '--command-timeout=10m', '--keepalive-time=10m']);
+    await begin(tab, link, '/from/', 'Rename', '/to/');
+    await tab.reads(tab.dialog, 'New: 300');
+    const pressFor = (name, route) => Promise.all([tab.page.waitForResponse(`**/api/${route}`), tab.press(name)]);
+    // The operation has begun when Stop is pressed, and cannot have ended.
+    await etcd.whilePaused(async () => {
+      await pressFor('Rename 300 keys', 'apply');
+      await pressFor('Stop', 'cancel');
+    });
+    await tab.reads(tab.dialog.getByRole('alert'), 'Cancelled. Nothing was written.');
+    assert.deepEqual([await etcd.below('/from/'), await etcd.below('/to/')], [before, {}]);
+    await tab.press('Preview again');
+    await finish(tab, 'Rename 300 keys');
+    assert.deepEqual([await etcd.below('/from/'), await etcd.below('/to/')], [{}, before]);
+  },
+
   async 'a rename asks about conflicts'({ etcd, tab, link }) {
     await etcd.putAll([['/move/from/a', '1'], ['/move/from/b', '2'], ['/move/to/b', 'other']]);
     await begin(tab, link, '/move/from/', 'Rename', '/move/from/inside/');

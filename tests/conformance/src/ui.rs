@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use harness::Outcome;
+use harness::certificates::Certificates;
 use harness::process::{self, Output};
 use harness::server::free_port;
 
@@ -32,6 +33,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     let (real, etcdctl) = (tools.bin("etcd"), setup.our_tool("etcdctl")?);
     let script = |script: &str, server: &Path, name: &str| -> Result<Output, String> {
         let ports: Vec<String> = (0..PORTS).map(|_| free_port().to_string()).collect();
+        Certificates::make(&work.join(name).join("certificates"))?;
         let mut node = Command::new("node");
         node.env("NODE_PATH", &modules).arg(source.join(script)).arg(server).arg(&etcdctl);
         process::run(node.arg(work.join(name)).arg(ports.join(",")).arg(&tools.only), b"", LIMIT)
