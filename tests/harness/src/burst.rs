@@ -8,7 +8,7 @@ use api::etcdserverpb as pb;
 use bytes::{Buf as _, Bytes};
 use grpc::{Field, Kind, Next};
 
-const RESPONSE_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 4096;
 
 /// What the client asks for.
 #[derive(Clone, Copy, Debug)]
