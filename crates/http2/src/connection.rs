@@ -10,7 +10,7 @@ use std::fmt::Debug;
 use bytes::Buf;
 
 use crate::{
-    Config, Error, ErrorCode, Event, Output, StreamId,
+    Account, Config, Error, ErrorCode, Event, Output, StreamId,
     budget::{Budget, Exhausted},
     flow::{Grant, WINDOW_DEFAULT, WINDOW_MAX, Window},
     frame::{self, FRAME_SIZE_DEFAULT, FRAME_SIZE_MAX, setting},
@@ -198,12 +198,27 @@ impl<H: Half> Connection<H> {
 
     /// Bytes of all streams' bodies that are queued, without the output that is framed already.
     pub fn unsent_total(&self) -> usize {
-        self.streams.unsent()
+        self.unsent_up_to(Account::Bulk)
+    }
+
+    /// Like [`Connection::unsent_total`], for the streams on this account and on those before it.
+    pub fn unsent_up_to(&self, account: Account) -> usize {
+        self.streams.unsent_up_to(account)
+    }
+
+    /// Moves a stream to another account, with the bytes that it has queued.
+    pub fn set_account(&mut self, stream: StreamId, account: Account) {
+        self.streams.set_account(stream.0, account);
+    }
+
+    /// The account of a stream.
+    pub fn account(&self, stream: StreamId) -> Account {
+        self.streams.get(stream.0).map_or(Account::default(), |stream| stream.account)
     }
 
     /// Bytes that are still to be written, framed or not.
     pub fn unwritten(&self) -> usize {
-        self.streams.unsent() + self.output.remaining()
+        self.unsent_total() + self.output.remaining()
     }
 
     /// Bytes of an incomplete header block from the peer, for the owner's memory accounting.
@@ -266,9 +281,10 @@ impl<H: Half> Connection<H> {
         &mut self.output
     }
 
-    /// Whether so much output is waiting that the owner should write it before it reads on.
+    /// Whether so much output is waiting that the owner should write it before it reads on. Bodies alone never cause this:
+    /// they fill the output to its mark for as long as they last, and new requests must not wait for that.
     pub fn is_congested(&self) -> bool {
-        self.output.remaining() >= self.config.output_mark
+        self.output.remaining() >= self.config.output_mark.saturating_add(4 * send::DATA_FRAME_MAX)
     }
 
     /// Whether the connection has ended: write the output, then close.

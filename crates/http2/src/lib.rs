@@ -85,6 +85,7 @@
 //! Not supported: push, priorities (read and ignored), CONNECT with `:protocol`, sending 1xx responses, HEAD. The owner
 //! of a connection decides what to do about a peer that sends too many PINGs: it gets every [`Event::Ping`].
 
+mod account;
 mod budget;
 mod client;
 mod config;
@@ -99,7 +100,9 @@ mod hpack;
 mod output;
 mod server;
 mod streams;
+mod turns;
 
+pub use account::Account;
 pub use client::{Client, ClientHalf, Request, Unopened};
 pub use config::Config;
 pub use connection::Connection;

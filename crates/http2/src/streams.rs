@@ -1,5 +1,4 @@
-//! The open streams of a connection, for either half: a slab, an index over it, and a queue of the streams that have
-//! data to send and a window for it.
+//! The open streams of a connection, for either half: a slab, an index over it, and the data that they have to send.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -9,13 +8,17 @@ use std::{
 use bytes::{Buf, Bytes};
 
 use crate::{
-    Field, Indexing, Output,
+    Account, Field, Indexing, Output,
+    account::Unsent,
     flow::{Grant, Window},
+    turns::Turns,
 };
 
 /// Number of recently closed streams that are remembered, to distinguish late frames from errors.
 const RESET_MEMORY: usize = 256;
 const CLOSED_MEMORY: usize = 8;
+/// A body with more queued bytes than this is long.
+const SHORT_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Stream {
@@ -41,7 +44,10 @@ pub(crate) struct Stream {
     pub(crate) queue: SendQueue,
     /// The queue was above the mark, so an `Event::Writable` is due when it is short again.
     pub(crate) above_mark: bool,
-    /// Invariant: whether the stream is in the ready queue.
+    pub(crate) account: Account,
+    /// The queue has been long since it was last empty.
+    is_long: bool,
+    /// Invariant: whether the stream is in [`Turns`].
     ready: bool,
 }
 
@@ -61,6 +67,8 @@ impl Stream {
             window,
             queue: SendQueue::default(),
             above_mark: false,
+            account: Account::default(),
+            is_long: false,
             ready: false,
         }
     }
@@ -186,14 +194,12 @@ pub(crate) struct Streams {
     slab: Vec<Option<Stream>>,
     free: Vec<Slot>,
     index: HashMap<u32, Slot, BuildHasherDefault<IdHasher>>,
-    ready: VecDeque<u32>,
-    /// Number of ids in `ready` whose streams are closed.
-    ready_stale: usize,
+    turns: Turns,
     ended_by_us: VecDeque<u32>,
     ended_by_peer: [u32; CLOSED_MEMORY],
     ended_by_peer_next: usize,
-    /// Invariant: the sum of the queues' bytes.
-    unsent: usize,
+    /// Invariant: the sums of the queues' bytes.
+    unsent: Unsent,
 }
 
 impl Streams {
@@ -205,15 +211,25 @@ impl Streams {
         self.index.is_empty()
     }
 
-    pub(crate) fn unsent(&self) -> usize {
-        self.unsent
+    #[inline]
+    pub(crate) fn unsent_up_to(&self, account: Account) -> usize {
+        self.unsent.up_to(account)
+    }
+
+    pub(crate) fn set_account(&mut self, id: u32, account: Account) {
+        let Some(stream) = self.get_mut(id) else { return };
+        let earlier = std::mem::replace(&mut stream.account, account);
+        let bytes = stream.queue.bytes;
+        self.unsent.subtract(earlier, bytes);
+        self.unsent.add(account, bytes);
     }
 
     pub(crate) fn memory(&self) -> usize {
         self.slab.capacity() * size_of::<Option<Stream>>()
             + self.index.capacity() * 9
-            + (self.ready.capacity() + self.free.capacity() + self.ended_by_us.capacity()) * 4
-            + self.unsent
+            + (self.free.capacity() + self.ended_by_us.capacity()) * 4
+            + self.turns.memory()
+            + self.unsent.up_to(Account::Bulk)
     }
 
     pub(crate) fn find(&self, id: u32) -> Option<Slot> {
@@ -259,15 +275,10 @@ impl Streams {
         let slot = self.index.remove(&id)?;
         let stream = self.slab.get_mut(slot as usize)?.take()?;
         self.free.push(slot);
-        self.unsent -= stream.queue.bytes;
+        self.unsent.subtract(stream.account, stream.queue.bytes);
         self.note_ended(id, how);
         if stream.ready {
-            self.ready_stale += 1;
-            if self.ready_stale > 64 && self.ready_stale > self.ready.len() / 2 {
-                let index = &self.index;
-                self.ready.retain(|id| index.contains_key(id));
-                self.ready_stale = 0;
-            }
+            self.turns.on_closed(|id| self.index.contains_key(id));
         }
         Some(stream)
     }
@@ -300,26 +311,35 @@ impl Streams {
         }
     }
 
-    /// Queues a piece of a stream's body.
-    pub(crate) fn push(&mut self, slot: Slot, piece: Bytes) {
-        self.unsent += piece.len();
-        self.at(slot).queue.push(piece);
+    /// Queues pieces of a stream's body.
+    pub(crate) fn push(&mut self, slot: Slot, pieces: impl IntoIterator<Item = Bytes>) {
+        let stream = self.at(slot);
+        let before = stream.queue.bytes;
+        pieces.into_iter().for_each(|piece| stream.queue.push(piece));
+        stream.is_long = (stream.is_long && before > 0) || stream.queue.bytes > SHORT_BYTES_MAX;
+        let (account, added) = (stream.account, stream.queue.bytes - before);
+        self.unsent.add(account, added);
         self.wake(slot);
     }
 
     /// Moves `count` queued bytes of a stream to the output.
     pub(crate) fn pop_to(&mut self, slot: Slot, count: usize, output: &mut Output) {
-        self.unsent -= count;
-        self.at(slot).queue.pop_to(count, output);
+        let stream = self.at(slot);
+        stream.queue.pop_to(count, output);
+        let Stream { account, is_long, .. } = *stream;
+        self.unsent.subtract(account, count);
+        if !is_long {
+            self.turns.on_short_sent(count);
+        }
     }
 
-    /// Puts a stream in the ready queue if it has data, has a window, and is not in the queue yet.
+    /// Lets a stream wait for its turn if it has data, has a window, and does not wait yet.
     pub(crate) fn wake(&mut self, slot: Slot) {
         let stream = self.at(slot);
         if stream.can_send() && !stream.ready {
             stream.ready = true;
-            let id = stream.id;
-            self.ready.push_back(id);
+            let Stream { id, is_long, .. } = *stream;
+            self.turns.push(id, is_long);
         }
     }
 
@@ -333,15 +353,15 @@ impl Streams {
 
     /// Whether no stream is waiting for its turn.
     pub(crate) fn is_none_ready(&self) -> bool {
-        self.ready.len() == self.ready_stale
+        self.turns.is_empty()
     }
 
     /// Takes the next stream whose turn it is.
     pub(crate) fn next_ready(&mut self) -> Option<Slot> {
         loop {
-            let id = self.ready.pop_front()?;
+            let id = self.turns.pop()?;
             let Some(slot) = self.find(id) else {
-                self.ready_stale -= 1;
+                self.turns.on_closed_taken();
                 continue;
             };
             let stream = self.at(slot);
@@ -406,11 +426,11 @@ mod tests {
         for id in [1, 3, 5] {
             streams.insert(stream(id));
             let slot = streams.find(id).expect("inserted");
-            streams.push(slot, Bytes::from_static(b"ab"));
+            streams.push(slot, [Bytes::from_static(b"ab")]);
             streams.wake(slot);
         }
         streams.remove(3, Ended::ByPeer);
-        assert_eq!(streams.unsent(), 4);
+        assert_eq!(streams.unsent_up_to(Account::Bulk), 4);
         let mut order = Vec::new();
         let mut output = Output::default();
         while let Some(slot) = streams.next_ready() {
@@ -429,10 +449,10 @@ mod tests {
         for id in (1..20_000).step_by(2) {
             streams.insert(stream(id));
             let slot = streams.find(id).expect("inserted");
-            streams.push(slot, Bytes::from_static(b"a"));
+            streams.push(slot, [Bytes::from_static(b"a")]);
             streams.remove(id, Ended::ByPeer);
         }
-        assert!(streams.ready.len() <= 128);
+        assert!(streams.turns.len() <= 128);
         assert!(streams.memory() < 8192, "{}", streams.memory());
     }
 }

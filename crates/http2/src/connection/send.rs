@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Largest DATA frame that is sent, whatever the peer allows. Streams take turns after each frame.
-const DATA_FRAME_MAX: usize = 16_384;
+pub(super) const DATA_FRAME_MAX: usize = 16_384;
 /// Tokens that each sent DATA frame returns to the budget for frames that move no data: the peer may answer it with two
 /// WINDOW_UPDATEs and a PING that measures the round trip.
 const SENT_DATA_RETURNS: u32 = 4;
@@ -24,7 +24,7 @@ impl<H: Half> Connection<H> {
         if self.try_send_now(slot, data, end) {
             return;
         }
-        self.streams.push(slot, Bytes::copy_from_slice(data));
+        self.streams.push(slot, [Bytes::copy_from_slice(data)]);
         self.after_push(slot, end);
     }
 
@@ -36,9 +36,7 @@ impl<H: Half> Connection<H> {
         end: bool,
     ) {
         let Some(slot) = self.find_open(stream) else { return };
-        for piece in pieces {
-            self.streams.push(slot, piece);
-        }
+        self.streams.push(slot, pieces);
         if self.streams.at(slot).queue.is_empty() {
             if end {
                 self.try_send_now(slot, &[], true);

@@ -4,7 +4,7 @@ use std::io::IoSlice;
 use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
-use http2::{Config, ErrorCode, Field, StreamId};
+use http2::{Account, Config, ErrorCode, Field, StreamId};
 
 use crate::wire::{
     ACK, END_STREAM, Frame, HEADERS, PING, Peer, SETTINGS, call, check, data, frame, parameters,
@@ -227,25 +227,79 @@ fn the_smallest_mark_still_lets_one_frame_through() {
     assert_eq!(peer.written(), "< HEADERS 1\n< DATA 1 \"abc\" END");
 }
 
-#[test]
-fn a_small_answer_does_not_wait_behind_large_ones_for_long() {
+/// A peer with wide windows, whose streams 1, 3, 5 and so on have got the heads of their answers.
+fn peer_with_streams(count: u32) -> Peer {
     let mut peer = Peer::new(&Config::default(), &[(4, 1 << 30)]);
     peer.feed(&window_update(0, 1 << 30));
-    for id in [1, 3, 5, 7] {
+    for id in (1..2 * count).step_by(2) {
         peer.feed(&call(id, END_STREAM));
         peer.server.send_headers(StreamId(id), 200, &[], false);
     }
-    for id in [1, 3, 5] {
-        peer.server.send_bytes(StreamId(id), [Bytes::from(vec![0; 10 << 20])], true);
+    peer
+}
+
+/// The bytes of other frames before the last DATA frame of a stream.
+fn bytes_ahead_of(stream: u32, frames: &[Frame]) -> usize {
+    let last = frames.iter().rposition(|f| f.stream == stream && f.kind == 0).expect("data");
+    frames.iter().take(last).filter(|f| f.stream != stream).map(|f| f.payload.len()).sum()
+}
+
+#[test]
+fn a_small_answer_does_not_wait_behind_large_ones_for_long() {
+    let large = Bytes::from(vec![0; 200_000]);
+    for (others, size) in [(3, 5), (200, 5), (200, 100_000)] {
+        let mut peer = peer_with_streams(others + 1);
+        for other in 1..=others {
+            // The first piece alone would be short.
+            let pieces = [Bytes::from_static(b"head"), large.clone()];
+            peer.server.send_bytes(StreamId(2 * other + 1), pieces, true);
+        }
+        peer.server.send_data(ONE, &vec![0; size], true);
+        let ahead = bytes_ahead_of(1, &peer.take());
+        assert!(ahead < 300_000 + size, "{ahead} bytes of {others} streams ahead of {size}");
     }
-    peer.server.send_data(StreamId(7), b"small", true);
-    let frames = peer.take();
-    let before: usize = frames
-        .iter()
-        .take_while(|f| !(f.stream == 7 && f.kind == 0))
-        .map(|f| f.payload.len())
-        .sum();
-    assert!(before < 400_000, "{before} bytes ahead");
+}
+
+#[test]
+fn small_answers_leave_half_of_the_connection_to_a_large_one() {
+    let mut peer = peer_with_streams(200);
+    peer.server.send_bytes(ONE, [Bytes::from(vec![0; 1 << 20])], true);
+    for id in (3..400).step_by(2) {
+        peer.server.send_data(StreamId(id), &[0; 16_384], true);
+    }
+    let ahead = bytes_ahead_of(1, &peer.take());
+    assert!(ahead <= 1 << 20, "{ahead} bytes ahead");
+}
+
+#[test]
+fn bodies_never_keep_the_owner_from_reading_but_heads_do() {
+    let mut peer = peer_with_streams(1);
+    peer.server.send_bytes(ONE, [Bytes::from(vec![0; 10 << 20])], true);
+    assert!(peer.server.output().remaining() >= Config::default().output_mark);
+    assert!(!peer.server.is_congested());
+    for id in (3..201).step_by(2) {
+        peer.feed(&call(id, END_STREAM));
+        peer.server.send_headers(StreamId(id), 200, &[Field::literal("a", &[b'~'; 1000])], true);
+    }
+    assert!(peer.server.is_congested());
+}
+
+#[test]
+fn an_account_counts_its_own_bytes_and_those_of_the_accounts_before_it() {
+    let mut peer = Peer::new(&Config::default(), &[(4, 0)]);
+    let accounts = [Account::Events, Account::Calls, Account::Bulk];
+    for ((id, size), account) in [(1, 1), (3, 10), (5, 100)].into_iter().zip(accounts) {
+        peer.feed(&call(id, END_STREAM));
+        peer.server.send_headers(StreamId(id), 200, &[], false);
+        peer.server.send_data(StreamId(id), &vec![0; size], false);
+        peer.server.set_account(StreamId(id), account);
+    }
+    let unsent = |peer: &Peer| accounts.map(|account| peer.server.unsent_up_to(account));
+    assert_eq!(unsent(&peer), [1, 11, 111]);
+    peer.turn(&window_update(5, 40));
+    assert_eq!(unsent(&peer), [1, 11, 71]);
+    peer.turn(&reset(1, 8));
+    assert_eq!(unsent(&peer), [0, 10, 70]);
 }
 
 #[test]

@@ -1,0 +1,52 @@
+/// The account on which a stream's unsent bytes are counted.
+///
+/// An owner stops producing responses while too many are unsent. If it compared all of them with one limit, a few large
+/// responses would stop the small ones, too. So it asks for [`Connection::unsent_up_to`](crate::Connection::unsent_up_to)
+/// the account of the next response, which leaves out the later accounts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Account {
+    /// Streams of events, which wait only for each other.
+    Events,
+    /// Responses that are usually small. A stream begins on this account.
+    #[default]
+    Calls,
+    /// Responses of any size, which wait for all others.
+    Bulk,
+}
+
+/// The unsent bytes of a connection.
+#[derive(Debug, Default)]
+pub(crate) struct Unsent {
+    total: usize,
+    events: usize,
+    bulk: usize,
+}
+
+impl Unsent {
+    pub(crate) fn add(&mut self, account: Account, bytes: usize) {
+        self.total += bytes;
+        match account {
+            Account::Events => self.events += bytes,
+            Account::Calls => {}
+            Account::Bulk => self.bulk += bytes,
+        }
+    }
+
+    pub(crate) fn subtract(&mut self, account: Account, bytes: usize) {
+        self.total -= bytes;
+        match account {
+            Account::Events => self.events -= bytes,
+            Account::Calls => {}
+            Account::Bulk => self.bulk -= bytes,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn up_to(&self, account: Account) -> usize {
+        match account {
+            Account::Events => self.events,
+            Account::Calls => self.total - self.bulk,
+            Account::Bulk => self.total,
+        }
+    }
+}
