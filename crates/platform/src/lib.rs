@@ -14,6 +14,8 @@ mod heap;
 mod layered;
 mod mem;
 mod os;
+#[cfg(unix)]
+mod socket;
 mod yielder;
 
 use std::io;
@@ -25,6 +27,8 @@ pub use heap::trim_heap;
 pub use layered::{Call, Layer, Layered, LayeredFile};
 pub use mem::{Fault, Losses, MemDisk, MemFile, MemMap, Moment, Operation, Survival, Unsynced};
 pub use os::{OsDisk, OsFile, OsMap};
+#[cfg(unix)]
+pub use socket::limit_unsent;
 pub use yielder::Yielder;
 
 /// How [`Disk::open`] opens a file.

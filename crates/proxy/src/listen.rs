@@ -48,6 +48,7 @@ impl Listener {
 pub(crate) fn tuned(socket: TcpStream) -> TcpStream {
     // These only fail on a broken socket, which the first read reports.
     let _ = socket.set_nodelay(true);
+    platform::limit_unsent(&socket);
     let _ = sockopt::set_socket_keepalive(&socket, true);
     let _ = sockopt::set_tcp_keepidle(&socket, TCP_KEEPALIVE);
     socket

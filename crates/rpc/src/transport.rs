@@ -109,6 +109,7 @@ impl Transport {
             Socket::Tcp(stream) => {
                 stream.set_nonblocking(true)?;
                 stream.set_nodelay(true)?;
+                platform::limit_unsent(&stream);
                 Stream::Tcp(TcpStream::from_std(stream)?)
             }
             Socket::Unix(stream) => {

@@ -14,6 +14,7 @@ use api::wire::Encode;
 use api::{Code, Status};
 use bytes::Bytes;
 use flate2::read::MultiGzDecoder;
+use http2::Account;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::exchanges::{Charge, Exchange, MESSAGE_MAX};
@@ -64,8 +65,17 @@ impl Call {
             Rpc::KvRange | Rpc::KvTxn => Some(self.exchange.read_permit().await),
             _ => None,
         };
+        if self.head.rpc == Rpc::Watch {
+            self.exchange.set_account(Account::Events);
+        }
         self.room().await;
         permit
+    }
+
+    /// Waits until the connection can take a response with many keys. Such responses hold up only each other.
+    pub(super) async fn admit_list(&self) {
+        self.exchange.set_account(Account::Bulk);
+        self.room().await;
     }
 
     /// See [`Exchange::charge`].

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
@@ -24,6 +24,8 @@ use super::{Proxy, pages, service};
 
 const READ_BYTES: usize = 32 << 10;
 const WRITE_SLICES: usize = 32;
+/// After writing this many bytes, a connection lets the members' sockets be read, which may have events for it.
+const TURN_BYTES_MAX: usize = 256 << 10;
 
 /// Serves a connection until it ends. `first` is what was read from it already.
 pub(super) async fn serve(
@@ -92,7 +94,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
 
     fn write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut exchanges = self.exchanges.borrow_mut();
-        loop {
+        let mut turn_bytes = 0;
+        while turn_bytes < TURN_BYTES_MAX {
             let (output, socket) = (exchanges.http2.output(), Pin::new(&mut self.socket));
             if !output.has_remaining() {
                 return socket.poll_flush(context);
@@ -101,9 +104,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             let count = output.chunks_vectored(&mut slices);
             match ready!(socket.poll_write_vectored(context, &slices[..count]))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => output.advance(written),
+                written => {
+                    output.advance(written);
+                    turn_bytes += written;
+                }
             }
         }
+        // Unlike a plain wake-up, this comes after the runtime has polled the sockets.
+        pin!(tokio::task::yield_now()).poll(context).map(Ok)
     }
 
     /// Handles bytes of the client. After a protocol error, `http2` has queued GOAWAY and wants to close.

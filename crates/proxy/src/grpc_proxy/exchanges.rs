@@ -10,7 +10,7 @@ use api::error::transport;
 use api::frame::PREFIX_BYTES;
 use api::{Code, Status};
 use bytes::{Buf as _, Bytes, BytesMut};
-use http2::{ErrorCode, Field, Server, StreamId};
+use http2::{Account, ErrorCode, Field, Server, StreamId};
 use rustc_hash::FxHashMap;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
@@ -33,7 +33,7 @@ const COPY_BYTES_MAX: usize = 64 << 20;
 const COPY_BYTES_FREE: usize = 16 << 10;
 /// While a stream has this many unsent bytes, it gets no more.
 const STREAM_UNSENT_MAX: usize = 64 << 10;
-/// While a connection has this many unsent bytes, its streams get no more and its new calls wait.
+/// While an [`Account`] and those before it have this many unsent bytes, its streams get no more and its new calls wait.
 const UNSENT_PAUSE: usize = 32 << 20;
 /// While a connection has this many unsent bytes, responses that arrive for it are dropped.
 const UNSENT_MAX: usize = 256 << 20;
@@ -242,7 +242,10 @@ impl Exchanges {
 }
 
 fn has_room(http2: &Server, stream: StreamId) -> bool {
-    http2.unsent(stream) < STREAM_UNSENT_MAX && http2.unwritten() < UNSENT_PAUSE
+    let is_below = |account| http2.unsent_up_to(account) < UNSENT_PAUSE;
+    http2.unsent(stream) < STREAM_UNSENT_MAX
+        && !http2.is_congested()
+        && (is_below(Account::Bulk) || is_below(http2.account(stream)))
 }
 
 /// Memory that a call holds besides its messages. It counts as part of the request until this is dropped.
@@ -332,6 +335,11 @@ impl Exchange {
         // The semaphores are never closed.
         let own = own.acquire_many_owned(bytes).await.ok()?;
         Some([own, shared.acquire_many_owned(bytes).await.ok()?])
+    }
+
+    /// Decides which unsent responses of the connection hold this one up.
+    pub(super) fn set_account(&self, account: Account) {
+        self.all.borrow_mut().http2.set_account(self.stream, account);
     }
 
     /// Waits until the client has read enough for more to be sent.

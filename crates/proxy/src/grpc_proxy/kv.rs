@@ -76,11 +76,15 @@ impl Kv {
 
     pub(super) async fn range(&self, call: &Call, request: Bytes) -> Result<Bytes, Status> {
         let caller = &call.head.caller;
+        let range = RangeRequestRef::decode(&request);
+        if range.as_ref().is_ok_and(|range| !range.range_end.is_empty()) {
+            call.admit_list().await;
+        }
         let _permits = call.copy_permits(self.copy_bytes(&request, 0)).await;
         if !self.uses_cache {
             return self.forward(Rpc::KvRange, Retry::IfUnavailable, caller, request).await;
         }
-        let range = RangeRequestRef::decode(&request)?;
+        let range = range?;
         let (query, now) = (Query::new(range, caller.token.clone()), Instant::now());
         if range.serializable {
             if let Some(response) = self.cache.borrow_mut().get(&query, now) {

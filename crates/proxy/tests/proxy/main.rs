@@ -6,4 +6,5 @@ mod limits;
 mod refusals;
 mod security;
 mod support;
+mod turns;
 mod watches;

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
 use bytes::Buf as _;
-use http2::{Output, Server, StreamId};
+use http2::{Account, Output, Server, StreamId};
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
@@ -61,7 +61,9 @@ pub(crate) struct Http2 {
     /// Watch streams that get no more flow-control window until the watch hub's queue has room.
     blocked_watch_streams: Vec<StreamId>,
     /// The streams of requests that wait until the client has read enough of the earlier responses, oldest first.
-    queued_requests: VecDeque<StreamId>,
+    queued_calls: VecDeque<StreamId>,
+    /// The same for lists, which wait for more responses and must not hold up the other requests.
+    queued_lists: VecDeque<StreamId>,
     /// Jobs that wait for room for their responses, or for the end of other jobs.
     queued_jobs: BTreeMap<StreamId, Job>,
     /// The streams whose jobs were started. Some may have ended since.
@@ -128,7 +130,8 @@ impl Http2 {
             keepalive: Keepalive::new(core.now),
             ready_watch_streams: Vec::new(),
             blocked_watch_streams: Vec::new(),
-            queued_requests: VecDeque::new(),
+            queued_calls: VecDeque::new(),
+            queued_lists: VecDeque::new(),
             queued_jobs: BTreeMap::new(),
             running_jobs: Vec::new(),
             oversized_response: None,
@@ -164,8 +167,11 @@ impl Http2 {
     /// Resumes what waited for output to be written: events of the engine, queued requests and watch streams.
     pub(crate) fn refill(&mut self, core: &mut CoreState) {
         self.handle_events(&[], core);
-        if !self.queued_requests.is_empty() {
-            self.resume_queued_requests(core);
+        if !self.queued_calls.is_empty() {
+            self.resume_queued_requests(Account::Calls, core);
+        }
+        if !self.queued_lists.is_empty() {
+            self.resume_queued_requests(Account::Bulk, core);
         }
         if !self.queued_jobs.is_empty() {
             self.start_queued_jobs(core);

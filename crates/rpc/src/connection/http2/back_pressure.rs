@@ -1,7 +1,13 @@
 //! Limits what a client can make this member keep in memory: incomplete requests, requests whose responses have no room
 //! yet, and responses that it does not read.
+//!
+//! Unsent *lists*, the responses to ranges over several keys, hold up only further lists. Other requests go on meanwhile.
 
-use http2::{ErrorCode, StreamId};
+use std::collections::VecDeque;
+
+use api::request::RangeRequestRef;
+use api::service::Rpc;
+use http2::{Account, ErrorCode, StreamId};
 
 use super::Http2;
 use super::call::QueuedRequest;
@@ -25,32 +31,79 @@ const JOBS_MAX: usize = 4;
 /// The stream id under which an incomplete header block is counted as an incomplete request; no stream has it.
 const UNFINISHED_HEAD: StreamId = StreamId(0);
 
+/// The requests for whose responses a connection has room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Room {
+    ForAll,
+    ExceptForLists,
+    ForNone,
+}
+
+impl Room {
+    /// The account in which a request must wait for room; `None` if it may begin.
+    #[inline]
+    pub(super) fn lacking_for(self, rpc: Rpc, request: &[u8]) -> Option<Account> {
+        match self {
+            Self::ForAll => None,
+            _ if is_list(rpc, request) => Some(Account::Bulk),
+            Self::ExceptForLists => None,
+            Self::ForNone => Some(Account::Calls),
+        }
+    }
+}
+
+fn is_list(rpc: Rpc, request: &[u8]) -> bool {
+    match rpc {
+        Rpc::KvRange => RangeRequestRef::decode(request).is_ok_and(|it| !it.range_end.is_empty()),
+        _ => rpc == Rpc::KvRangeStream,
+    }
+}
+
 impl Http2 {
-    /// Whether new requests must wait until more responses are sent. One oversized response does not count, unless
-    /// memory is short.
-    pub(super) fn is_full(&self, core: &CoreState) -> bool {
+    /// Whether new requests of this account must wait until more responses are sent. If memory is short, all responses
+    /// count. Otherwise one oversized response does not.
+    fn is_full(&self, account: Account, core: &CoreState) -> bool {
         let max = core.load.unwritten_max(&core.link.limits, RESPONSES_MAX);
-        let free = if max < RESPONSES_MAX { None } else { self.oversized_response };
-        self.engine.unsent_total() > max + free.map_or(0, |stream| self.engine.unsent(stream))
+        let total = self.engine.unsent_total();
+        if total <= max || max < RESPONSES_MAX {
+            return total > max;
+        }
+        let free = self.oversized_response.filter(|_| account == Account::Bulk);
+        self.engine.unsent_up_to(account)
+            > max + free.map_or(0, |stream| self.engine.unsent(stream))
+    }
+
+    /// Which new requests may begin.
+    pub(super) fn room(&self, core: &CoreState) -> Room {
+        match self.is_full(Account::Bulk, core) {
+            false => Room::ForAll,
+            true if self.is_full(Account::Calls, core) => Room::ForNone,
+            true => Room::ExceptForLists,
+        }
+    }
+
+    fn queue_of(&mut self, account: Account) -> &mut VecDeque<StreamId> {
+        if account == Account::Bulk { &mut self.queued_lists } else { &mut self.queued_calls }
     }
 
     /// Keeps a request until there is room for its response. It is dropped with its call.
     pub(super) fn queue_request(
         &mut self,
         stream: StreamId,
+        account: Account,
         request: QueuedRequest,
         core: &mut CoreState,
     ) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         call.queued_request = Some(request);
-        self.queued_requests.push_back(stream);
+        self.queue_of(account).push_back(stream);
         self.count_incomplete(stream, core);
     }
 
     /// Resumes queued requests as long as there is room for responses.
-    pub(super) fn resume_queued_requests(&mut self, core: &mut CoreState) {
-        while !self.is_full(core) {
-            let Some(stream) = self.queued_requests.pop_front() else { return };
+    pub(super) fn resume_queued_requests(&mut self, account: Account, core: &mut CoreState) {
+        while !self.is_full(account, core) {
+            let Some(stream) = self.queue_of(account).pop_front() else { return };
             let Some(call) = self.calls.get_mut(&stream) else { continue };
             let Some(request) = call.queued_request.take() else { continue };
             self.incomplete_bytes -= call.uncount(core);
@@ -68,7 +121,7 @@ impl Http2 {
 
     /// Lets further reads of the gateway begin if there is room for responses.
     pub(super) fn resume_gateway_reads(&mut self, core: &CoreState) {
-        if !self.is_full(core)
+        if !self.is_full(Account::Bulk, core)
             && let Some(pages) = &mut self.pages
         {
             pages.return_turns();
@@ -79,7 +132,7 @@ impl Http2 {
     pub(super) fn start_queued_jobs(&mut self, core: &CoreState) {
         self.running_jobs.retain(|stream| self.calls.contains_key(stream));
         while self.running_jobs.len() < JOBS_MAX
-            && !self.is_full(core)
+            && !self.is_full(Account::Bulk, core)
             && let Some((stream, job)) = self.queued_jobs.pop_first()
         {
             self.running_jobs.push(stream);

@@ -2,7 +2,7 @@
 
 use api::service::Rpc;
 use api::{Code, Error, Status};
-use http2::{Field, StreamId};
+use http2::{Account, Field, StreamId};
 
 use super::Http2;
 use super::call::{Call, Kept, QueuedRequest};
@@ -31,6 +31,11 @@ impl Http2 {
         let state = CallState::new(core, key, head.rpc);
         if matches!(state, CallState::Stream(_)) {
             self.engine.hold_window(stream);
+        }
+        match head.rpc {
+            Rpc::Watch => self.engine.set_account(stream, Account::Events),
+            Rpc::KvRangeStream => self.engine.set_account(stream, Account::Bulk),
+            _ => {}
         }
         core.counters.started(head.rpc);
         core.load.calls += 1;
@@ -75,7 +80,7 @@ impl Http2 {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         call.unreleased_window_bytes += data.len();
         loop {
-            let is_full = self.is_full(core);
+            let room = self.room(core);
             let Some(call) = self.calls.get_mut(&stream) else { return };
             let message = match call.input.next(&mut data, max) {
                 Ok(Some(message)) => message,
@@ -90,13 +95,13 @@ impl Http2 {
                 core.record_stream_request(&call.info, &self.remote, message);
             }
             match &mut call.state {
-                CallState::Request if is_full => {
-                    call.kept = core.keep_request(&call.info, message).map(Kept::Request);
-                    let request = QueuedRequest::Request(message.to_vec());
-                    call.state = CallState::Waiting;
-                    return self.queue_request(stream, request, core);
-                }
                 CallState::Request => {
+                    if let Some(account) = room.lacking_for(call.info.rpc, message) {
+                        call.kept = core.keep_request(&call.info, message).map(Kept::Request);
+                        let request = QueuedRequest::Request(message.to_vec());
+                        call.state = CallState::Waiting;
+                        return self.queue_request(stream, account, request, core);
+                    }
                     let result = service::dispatch(core, &call.info, message);
                     match (&result, core.take_place(call.info.key)) {
                         (Ok(Next::Wait), Some(place)) => {

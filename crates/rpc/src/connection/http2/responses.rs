@@ -1,7 +1,8 @@
 //! The responses of a connection: sends what handlers and streams have written into the core's frame.
 
+use api::service::Rpc;
 use api::{Code, Status};
-use http2::{Field, StreamId};
+use http2::{Account, Field, StreamId};
 use mvcc::watch::Response;
 
 use super::back_pressure::RESPONSES_MAX;
@@ -103,14 +104,12 @@ impl CallOwner for Http2 {
         arena: &[u8],
         core: &mut CoreState,
     ) {
-        if !self.calls.contains_key(&stream) {
-            return;
-        }
+        let Some(rpc) = self.calls.get(&stream).map(|call| call.info.rpc) else { return };
         let request = read.range_request(arena);
-        if self.is_full(core) {
+        if let Some(account) = self.room(core).lacking_for(rpc, request.unwrap_or_default()) {
             self.replace_place(stream, request.unwrap_or_default(), core);
             let (read, request) = read.detach(arena);
-            return self.queue_request(stream, QueuedRequest::Read(read, request), core);
+            return self.queue_request(stream, account, QueuedRequest::Read(read, request), core);
         }
         let result = service::read_ready(core, read, arena);
         match request {
@@ -161,6 +160,7 @@ impl Http2 {
             && self.oversized_response.is_none_or(|earlier| self.engine.unsent(earlier) == 0)
         {
             self.oversized_response = Some(stream);
+            self.engine.set_account(stream, Account::Bulk);
         }
         call.response.send_head(&mut self.engine, stream);
         if core.frame.is_borrowed() {
@@ -169,6 +169,9 @@ impl Http2 {
         call.response.send_message(&mut self.engine, stream, &mut core.frame);
         call.response.send_end(&mut self.engine, stream);
         if self.engine.unsent_total() > 0 {
+            if call.info.rpc == Rpc::KvRange && core.frame.found.rows > 1 {
+                self.engine.set_account(stream, Account::Bulk);
+            }
             self.count_unwritten(core);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::borrow::Borrow;
 
-use http2::StreamId;
+use http2::{Account, StreamId};
 use mvcc::watch::Response;
 
 use super::{Http2, UNSENT_MAX};
@@ -11,8 +11,8 @@ use crate::call_owner::CallOwner as _;
 use crate::core_state::CoreState;
 use crate::service::watch;
 
-/// With more unsent bytes than this on a connection, its watch streams get no events. The watch hub then gets no
-/// acknowledgements and stops sending, too.
+/// With more unsent bytes than this on all watch streams of a connection, they get no events. The watch hub then gets no
+/// acknowledgements and stops sending, too. Other responses do not count, or a large range would stop the events.
 const UNSENT_TOTAL_MAX: usize = 4 << 20;
 
 /// Watch responses of a stream are gathered up to this many bytes and sent together. With one more response they
@@ -40,12 +40,12 @@ impl Http2 {
 
     /// Sends waiting responses on watch streams whose client keeps up, and acknowledges to the watch hub what was sent.
     pub(super) fn continue_watch_streams(&mut self, core: &mut CoreState) {
-        if self.engine.unsent_total() > UNSENT_TOTAL_MAX {
+        if self.has_too_many_events() {
             return;
         }
         for stream in std::mem::take(&mut self.ready_watch_streams) {
             self.send_waiting_events(stream, core);
-            let is_full = self.engine.unsent_total() > UNSENT_TOTAL_MAX;
+            let is_full = self.has_too_many_events();
             let unsent = self.engine.unsent(stream);
             let Some(watch) = self.watch(stream) else { continue };
             if is_full {
@@ -76,7 +76,11 @@ impl Http2 {
     }
 
     fn has_room_for_events(&self, stream: StreamId) -> bool {
-        self.engine.unsent(stream) <= UNSENT_MAX && self.engine.unsent_total() <= UNSENT_TOTAL_MAX
+        self.engine.unsent(stream) <= UNSENT_MAX && !self.has_too_many_events()
+    }
+
+    fn has_too_many_events(&self) -> bool {
+        self.engine.unsent_up_to(Account::Events) > UNSENT_TOTAL_MAX
     }
 
     /// Sends the responses that wait on a watch stream, as far as there is room.
