@@ -19,8 +19,8 @@ pub(super) struct Line {
 enum Kind {
     /// `out`: the test fails.
     Out,
-    /// `skip`: the test is not run, because it passes only sometimes.
-    Skip,
+    /// `alone`: the test measures time, so it runs after all others.
+    Alone,
     /// `long`: the test takes so long that it begins first.
     Long,
     /// `turn`: the test takes so long that only some runs include it.
@@ -44,10 +44,10 @@ impl Known {
             let (kind, pattern) = (words.next(), words.next());
             let kind = match kind {
                 Some("out") => Kind::Out,
-                Some("skip") => Kind::Skip,
+                Some("alone") => Kind::Alone,
                 Some("long") => Kind::Long,
                 Some("turn") => Kind::Turn,
-                _ => return Err(format!("line {}: not out, skip, long or turn", number + 1)),
+                _ => return Err(format!("line {}: not out, alone, long or turn", number + 1)),
             };
             let Some(pattern) = pattern.filter(|_| words.next().is_some()) else {
                 return Err(format!("line {}: no reason", number + 1));
@@ -78,16 +78,9 @@ impl Known {
         long.map(|line| (line.pattern.as_str(), line.kind == Kind::Turn))
     }
 
-    /// The tests to leave out, in the format of Go's `-test.skip`.
-    pub(super) fn not_run(&self) -> Option<String> {
-        let skipped = self.lines(Kind::Skip).map(|line| {
-            let parts = line.pattern.split('/');
-            let exact: Vec<_> =
-                parts.map(|part| format!("^{}$", part.replace('*', ".*"))).collect();
-            exact.join("/")
-        });
-        let patterns: Vec<String> = skipped.collect();
-        (!patterns.is_empty()).then(|| patterns.join("|"))
+    /// Whether this test measures time, and so needs the machine for itself.
+    pub(super) fn runs_alone(&self, test: &str) -> bool {
+        self.lines(Kind::Alone).any(|line| line.matches(test))
     }
 }
 
@@ -113,7 +106,7 @@ mod tests {
 
     #[test]
     fn patterns_match_as_people_expect() {
-        let text = "# why\nout TestAuth*  no auth\nout */TLS  none\nout TestA/*x/b  c\nout TestB d\nskip TestC/D e\nlong TestL/* 60 s\nturn TestT 90 s";
+        let text = "# why\nout TestAuth*  no auth\nout */TLS  none\nout TestA/*x/b  c\nout TestB d\nalone TestC* e\nlong TestL/* 60 s\nturn TestT 90 s";
         let known = Known::parse(text).expect("a list");
         for (test, expected) in [
             ("TestAuthEnable", true),
@@ -130,13 +123,13 @@ mod tests {
         ] {
             assert_eq!(known.has(test), expected, "{test}");
         }
-        assert_eq!(known.not_run().as_deref(), Some("^TestC$/^D$"));
+        assert!(known.runs_alone("TestCD") && !known.runs_alone("TestB"));
         assert_eq!(known.long().collect::<Vec<_>>(), [("TestL/*", false), ("TestT", true)]);
     }
 
     #[test]
     fn a_line_without_reason_is_refused() {
-        for text in ["out TestA", "TestA because", "skip  TestA  "] {
+        for text in ["out TestA", "TestA because", "alone  TestA  "] {
             Known::parse(text).expect_err(text);
         }
     }

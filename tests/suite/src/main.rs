@@ -121,8 +121,11 @@ fn run(options: Options) -> Result<bool, String> {
         let report = run_one(&key);
         (key, report)
     };
+    let (timed, jobs): (Vec<_>, Vec<_>) =
+        jobs.into_iter().partition(|(number, job)| packages[*number].known.runs_alone(&job.test));
     let mut reports: BTreeMap<(usize, Job), Report> =
         run_parallel(jobs, workers, run).into_iter().collect();
+    reports.extend(timed.into_iter().map(run));
     for (key, report) in &mut reports {
         // Most tests have deadlines of a few seconds. One that has failed beside others is
         // reported, and runs again alone.

@@ -129,7 +129,8 @@ impl Package {
         let rest = names.iter().filter(|name| !long.contains(**name));
         for (number, name) in rest.enumerate() {
             // Each test runs with the first tool, and in every other run also with the second.
-            let count = if turn.has_half(number) { self.tools.len() } else { 1 };
+            let has_second = turn.has_half(number) && !self.known.runs_alone(name);
+            let count = if has_second { self.tools.len() } else { 1 };
             jobs.extend(self.tools.iter().take(count).map(|tool| job(*tool, name, false)));
         }
         Ok((jobs, later))
@@ -166,9 +167,6 @@ impl Package {
         command.arg(self.work.join(job.tool.name()));
         command.args(["-test.v=test2json", "-test.run", &exact.join("/")]);
         command.arg(format!("-test.timeout={}s", LIMIT.as_secs()));
-        if let Some(pattern) = self.known.not_run() {
-            command.args(["-test.skip", &pattern]);
-        }
         command.current_dir(&folder).env("TMPDIR", &temporary);
         let output = process::run(&mut command, b"", LIMIT + Duration::from_secs(30));
         let _ = fs::remove_dir_all(&temporary);
