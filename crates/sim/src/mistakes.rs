@@ -176,15 +176,18 @@ impl Trial<'_> {
             }
             twins.push(twin);
         }
+        if !would_fail {
+            return None;
+        }
         let reruns = (1..=RERUNS).zip(&twins);
         let again = reruns.filter(|(luck, twin)| {
             let (_, healed) = self.play(true, *luck);
             healed.has_same_members(twin) && is_worse(&healed, twin)
         });
-        if would_fail && again.count() < RERUNS as usize / 2 {
+        if again.count() < RERUNS as usize / 2 {
             return Some(Excuse::Rare);
         }
         let mut further = (RERUNS + 1..=TWIN_RERUNS).map(|luck| self.play(false, luck).1);
-        (would_fail && further.any(|twin| !is_worse(healed, &twin))).then_some(Excuse::Luck)
+        further.any(|twin| !is_worse(healed, &twin)).then_some(Excuse::Luck)
     }
 }

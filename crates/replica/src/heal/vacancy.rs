@@ -36,7 +36,15 @@ impl Vacancy {
 
 /// The open vacancies, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<Vacancy>")]
 pub(super) struct Vacancies(Vec<Vacancy>);
+
+/// A journal or another member may list any number.
+impl From<Vec<Vacancy>> for Vacancies {
+    fn from(mut all: Vec<Vacancy>) -> Self {
+        Self(all.split_off(all.len().saturating_sub(VACANCIES_MAX)))
+    }
+}
 
 impl Vacancies {
     /// Takes committed entries.
@@ -69,6 +77,14 @@ impl Vacancies {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_newest_vacancies_are_read() {
+        let all: Vec<_> = (0..1000).map(|old| Vacancy { old, new: 1 }).collect();
+        let text = serde_json::to_string(&all).expect("numbers");
+        let read: Vacancies = serde_json::from_str(&text).expect("a list");
+        assert_eq!(read.0, all[1000 - VACANCIES_MAX..]);
+    }
 
     #[test]
     fn only_a_removal_by_the_member_itself_keeps_its_place_and_only_until_it_is_taken() {
