@@ -19,6 +19,7 @@ mod error;
 mod follow;
 mod format;
 mod hash;
+mod host_lookup;
 mod idle;
 mod keys;
 mod lineage;

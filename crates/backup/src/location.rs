@@ -12,7 +12,7 @@ use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
 use url::{Host, Url};
 
 use crate::name::OWNER;
-use crate::{StoreOptions, TimelineId};
+use crate::{StoreOptions, TimelineId, host_lookup};
 
 /// How often a request to S3 is repeated before the caller sees the error.
 const RETRIES: usize = 3;
@@ -158,7 +158,7 @@ fn open_bucket(path: &str, options: &StoreOptions) -> Result<Clients> {
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let variables: Variables =
         texts.filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty()).collect();
-    let mut builder = AmazonS3Builder::new();
+    let mut builder = AmazonS3Builder::new().with_client_options(host_lookup::client_options());
     for (name, value) in &variables {
         if let Ok(key) = name.to_ascii_lowercase().parse() {
             builder = builder.with_config(key, value);

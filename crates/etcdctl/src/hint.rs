@@ -1,15 +1,18 @@
 //! Hints that may help with an error. They follow etcd's own error text, and only on a terminal, so that programs get
 //! the same output as from etcd's tool.
 
-use std::io::{self, IsTerminal, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io::{self, IsTerminal};
 use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::runtime::Builder;
+use tokio::time::timeout;
 
 use crate::log::authority;
 use crate::output;
 use crate::terminal::{Paint, Style};
 
-/// Time limit for probing an endpoint.
+/// Time limit for connecting to an endpoint that is probed, and for its answer.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Number of endpoints that are probed; the first few are enough to find the problem.
 const PROBED_MAX: usize = 3;
@@ -60,19 +63,8 @@ fn hints(message: &str, reason: &str, endpoints: &[String]) -> Vec<String> {
 
 /// Probes an address with a simple HTTP request.
 fn look_at(address: &str) -> String {
-    let resolved = address.to_socket_addrs().ok().and_then(|mut found| found.next());
-    let Some(found) = resolved else {
-        return format!("{address}: no such host, or not HOST:PORT");
-    };
-    let answer = TcpStream::connect_timeout(&found, PROBE_TIMEOUT).and_then(|mut stream| {
-        stream.set_read_timeout(Some(PROBE_TIMEOUT))?;
-        stream.write_all(b"GET /version HTTP/1.0\r\n\r\n")?;
-        let mut bytes = Vec::new();
-        // On a timeout, the bytes received so far are enough.
-        let _ = stream.take(1 << 10).read_to_end(&mut bytes);
-        Ok(bytes)
-    });
-    match answer {
+    let runtime = Builder::new_current_thread().enable_all().build();
+    match runtime.and_then(|runtime| runtime.block_on(probe(address))) {
         Ok(bytes) => format!("{address} {}", judge(&bytes)),
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             format!(
@@ -81,6 +73,15 @@ fn look_at(address: &str) -> String {
         }
         Err(error) => format!("{address} cannot be reached: {error}"),
     }
+}
+
+async fn probe(address: &str) -> io::Result<Vec<u8>> {
+    let mut stream = dial::connect(address, PROBE_TIMEOUT).await?;
+    stream.write_all(b"GET /version HTTP/1.0\r\n\r\n").await?;
+    let mut bytes = Vec::new();
+    // On a timeout, the bytes received so far are enough.
+    let _ = timeout(PROBE_TIMEOUT, stream.take(1 << 10).read_to_end(&mut bytes)).await;
+    Ok(bytes)
 }
 
 /// Determines the kind of server from its answer to a plain HTTP request.

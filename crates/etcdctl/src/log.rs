@@ -127,6 +127,9 @@ fn connection_error(why: &str) -> String {
             (_, why) => format!("transport: {why}"),
         };
     };
+    if reason.starts_with("lookup ") {
+        return dialing(&format!("tcp: {reason}"));
+    }
     let known = [
         ("os error 2)", "no such file or directory"),
         ("os error 111)", "connection refused"),
@@ -160,6 +163,10 @@ mod tests {
         assert_eq!(
             connection_error("unix a/b: connect: No such file or directory (os error 2)"),
             "transport: Error while dialing: dial unix a/b: connect: no such file or directory"
+        );
+        assert_eq!(
+            connection_error("a:1: connect: lookup a on 127.0.0.1:53: no such host"),
+            "transport: Error while dialing: dial tcp: lookup a on 127.0.0.1:53: no such host"
         );
         assert_eq!(
             connection_error("address a: missing port in address"),

@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 use std::env;
 use std::fmt::Display;
-use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
 use client::{Client, Config, EtcdError, ResponseHeader};
@@ -114,7 +113,8 @@ impl Session {
                 ));
             }
         }
-        self.endpoints = discovery::endpoints(&self.input)?;
+        let limit = self.duration("dial-timeout") + self.timeout();
+        self.endpoints = discovery::endpoints(&self.input, limit)?;
         self.access = Access::read(&self.input, Target::Own)?;
         self.printer = Printer::new(&self.input.text("write-out"), self.input.bool("hex"))?;
         Ok(())
@@ -122,7 +122,7 @@ impl Session {
 
     fn read_environment(&mut self, known: &[&str]) -> Result<(), Exit> {
         let variables: Vec<(String, Vec<u8>)> = env::vars_os()
-            .map(|(name, value)| (name.to_string_lossy().into_owned(), value.into_vec()))
+            .map(|(name, value)| (name.to_string_lossy().into_owned(), value.into_encoded_bytes()))
             .collect();
         let flags: Vec<(&str, bool)> = {
             let inherited = self.input.inherited();

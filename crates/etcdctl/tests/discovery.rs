@@ -3,7 +3,8 @@
 use std::net::TcpListener;
 use std::process::Command;
 
-use srv::mock::{record, serve};
+use dial::mock::{record, serve};
+use dial::srv;
 
 /// A port that never answers, and its URL.
 fn silent_port() -> (TcpListener, String) {
@@ -22,7 +23,7 @@ fn srv_records_replace_the_endpoints() {
             .env_clear()
             .env(srv::SERVERS_VARIABLE, &dns)
             .args(["endpoint", "health", "--command-timeout=10ms", "-d", "a.test"])
-            .args(["--endpoints", &given])
+            .args(["--dial-timeout=1m", "--endpoints", &given])
             .args(flags)
             .output()
             .expect("etcdctl runs");

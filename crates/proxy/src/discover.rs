@@ -4,10 +4,9 @@ use std::io;
 use std::time::Duration;
 
 use cobra::Input;
+use dial::srv::{self, Endpoint};
 use server::log::List;
-use srv::{Endpoint, Resolver};
 use tls::{Connector, Options};
-use tokio::net::TcpStream;
 use tracing::{info, warn};
 
 use crate::flags;
@@ -24,7 +23,9 @@ pub(crate) async fn endpoints(
     pipes: &Options,
 ) -> Result<Vec<Endpoint>, String> {
     let Some(domain) = flags::text(input, "discovery-srv") else { return Ok(Vec::new()) };
-    let found = look_up(domain.clone(), input.text("discovery-srv-name")).await?;
+    // As in etcd, only `resolv.conf` limits the lookup.
+    let found = srv::clients(&domain, &input.text("discovery-srv-name"), Duration::MAX).await;
+    let found = found.map_err(|error| error.to_string())?;
     let urls = List::new(found.iter().map(Endpoint::url));
     info!("srv-server" = domain, endpoints = ?urls, "discovered cluster from SRV");
     if input.bool("insecure-discovery") {
@@ -47,17 +48,12 @@ pub(crate) async fn endpoints(
     Ok(valid)
 }
 
-async fn look_up(domain: String, suffix: String) -> Result<Vec<Endpoint>, String> {
-    let lookup = tokio::task::spawn_blocking(move || Resolver::system()?.clients(&domain, &suffix));
-    lookup.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
-}
-
 async fn validate(endpoint: &Endpoint, connector: &Connector) -> io::Result<()> {
     if !endpoint.is_secure {
         return Err(io::Error::other("it is insecure; --insecure-discovery allows that"));
     }
     let handshake = async {
-        let socket = TcpStream::connect(endpoint.address()).await?;
+        let socket = dial::connect(&endpoint.address(), VALIDATE_TIMEOUT).await?;
         connector.connect(&endpoint.record.target, socket).await.map(drop)
     };
     tokio::time::timeout(VALIDATE_TIMEOUT, handshake).await?

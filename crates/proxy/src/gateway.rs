@@ -6,8 +6,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use cobra::Input;
+use dial::srv;
 use server::log::List;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::task::spawn_local;
 use tracing::{debug, info, warn};
 
@@ -16,6 +17,8 @@ use crate::{discover, flags};
 
 /// How long a member may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the lookup of an endpoint may take at the start.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// What `--retry-delay=0` stands for.
 const RETRY_DELAY_FOR_ZERO: Duration = Duration::from_secs(300);
 /// An endpoint of weight 0 gets one client for this many of an endpoint of weight 1 (RFC 2782).
@@ -56,15 +59,16 @@ async fn remotes(input: &Input) -> Result<Vec<Remote>, String> {
 
 /// Refuses an endpoint that is the gateway itself, since one client would then use up all descriptors.
 async fn check_target(endpoint: &str, own: SocketAddr) -> Result<(), String> {
-    let found = lookup_host(endpoint).await;
-    let mut found = found.map_err(|_| format!("failed to resolve endpoint host: {endpoint}"))?;
+    let found = dial::resolve(endpoint, LOOKUP_TIMEOUT).await;
+    let found =
+        found.map_err(|error| format!("failed to resolve endpoint host: {endpoint}: {error}"))?;
     // Only an address of this machine can be bound.
     let is_local = |address: &SocketAddr| std::net::UdpSocket::bind((address.ip(), 0)).is_ok();
     let is_own = |address: &SocketAddr| {
         *address == own
             || address.port() == own.port() && own.ip().is_unspecified() && is_local(address)
     };
-    found.find(is_own).map_or(Ok(()), |address| {
+    found.into_iter().find(is_own).map_or(Ok(()), |address| {
         Err(format!(
             "SRV or endpoint ({endpoint}->{address}) should not resolve to the gateway listen addr ({own})"
         ))
@@ -97,8 +101,7 @@ impl Remote {
 
     async fn connect(&self) -> Option<TcpStream> {
         let address = self.address.as_str();
-        let result = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
-        let result = result.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let result = dial::connect(address, CONNECT_TIMEOUT).await;
         match (self.is_active.replace(result.is_ok()), &result) {
             (true, Err(error)) => warn!(address, %error, "deactivated endpoint"),
             (false, Ok(_)) => info!(address, "activated"),

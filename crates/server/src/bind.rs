@@ -1,12 +1,14 @@
 //! Binds addresses to listening sockets, as Go's `net.Listen` does.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::{UnixListener, UnixStream};
+use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
+use rustix::net::sockopt;
+use socket2::{Domain, Socket, Type};
 
 use crate::Url;
 use crate::error::StartError;
@@ -14,6 +16,8 @@ use crate::error::StartError;
 /// How many connections the kernel may keep until they are accepted: as many as the system permits
 /// (`net.core.somaxconn`), as in Go.
 const BACKLOG: i32 = i32::MAX;
+/// How long the lookup of a host may take.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Binds the address of a URL. With `reuse_port`, other processes may bind it too (`--socket-reuse-port`).
 ///
@@ -25,9 +29,11 @@ pub fn tcp(url: &Url, reuse_port: bool) -> Result<TcpListener, StartError> {
     let Ok(port) = port.parse() else {
         return Err(StartError::Listen(format!("listen tcp: address {port}: invalid port")));
     };
-    resolve(host, port)
-        .and_then(|address| bind(address, reuse_port))
-        .map_err(|error| failed("tcp", url.address(), &error))
+    let found = dial::wait(dial::resolve_host(host, port, LOOKUP_TIMEOUT));
+    let found = found.map_err(|error| StartError::Listen(format!("listen tcp: {error}")))?;
+    // As in Go, IPv4 is preferred.
+    let address = found.iter().find(|address| address.is_ipv4()).unwrap_or(&found[0]);
+    bind(*address, reuse_port).map_err(|error| failed("tcp", url.address(), &error))
 }
 
 /// Binds the path of a Unix socket. A socket file that no process listens on is left over from a killed process, and is
@@ -59,45 +65,30 @@ fn failed(network: &str, address: &str, error: &io::Error) -> StartError {
     StartError::Listen(format!("listen {network} {address}: {reason}"))
 }
 
-/// Looks up a host. An empty host means all addresses, and IPv4 is preferred, as for `localhost`.
-fn resolve(host: &str, port: u16) -> io::Result<SocketAddr> {
-    if host.is_empty() {
-        return Ok((Ipv4Addr::UNSPECIFIED, port).into());
-    }
-    let mut found: Vec<SocketAddr> = match (host, port).to_socket_addrs() {
-        Ok(found) => found.collect(),
-        // The default URLs must work in a root without `/etc/hosts`.
-        Err(_) if host == "localhost" => vec![(Ipv4Addr::LOCALHOST, port).into()],
-        Err(error) => return Err(error),
-    };
-    found.sort_by_key(SocketAddr::is_ipv6);
-    found.first().copied().ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())
-}
-
 /// Binds an address. `0.0.0.0` and `::` both mean all addresses of IPv4 and IPv6, unless this machine has no IPv6.
 fn bind(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     if address.ip().is_unspecified() {
-        match listen((Ipv6Addr::UNSPECIFIED, address.port()).into(), reuse_port) {
-            Err(Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT) => {}
-            result => return Ok(result?),
+        let result = listen((Ipv6Addr::UNSPECIFIED, address.port()).into(), reuse_port);
+        let errno = result.as_ref().err().and_then(Errno::from_io_error);
+        if !matches!(errno, Some(Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT)) {
+            return result;
         }
     }
-    Ok(listen(address, reuse_port)?)
+    listen(address, reuse_port)
 }
 
-fn listen(address: SocketAddr, reuse_port: bool) -> rustix::io::Result<TcpListener> {
-    let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
-    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket = net::socket_with(family, SocketType::STREAM, flags, None)?;
+fn listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    socket.set_nonblocking(true)?;
     if address.is_ipv6() {
-        sockopt::set_ipv6_v6only(&socket, false)?;
+        socket.set_only_v6(false)?;
     }
-    sockopt::set_socket_reuseaddr(&socket, true)?;
+    socket.set_reuse_address(true)?;
     if reuse_port {
         sockopt::set_socket_reuseport(&socket, true)?;
     }
-    net::bind(&socket, &address)?;
-    net::listen(&socket, BACKLOG)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
     Ok(socket.into())
 }
 

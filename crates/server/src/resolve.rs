@@ -1,7 +1,7 @@
 //! Looks up the host names in the URLs of members.
 
 use std::collections::BTreeSet;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -24,14 +24,14 @@ pub(crate) fn look_up(names: BTreeSet<String>) -> Names {
 
 fn look_up_one(host: &str, deadline: Instant) -> Result<SocketAddr, String> {
     loop {
-        let found = host.to_socket_addrs().map(|mut addresses| addresses.next());
-        let error = match found {
-            Ok(Some(address)) => {
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        let error = match dial::wait(dial::resolve(host, time_left)) {
+            Ok(found) => {
+                let address = found[0];
                 info!(host, "resolved-addr" = %address, "resolved URL Host");
                 return Ok(address);
             }
-            Ok(None) => format!("lookup {host}: no such host"),
-            Err(err) => format!("lookup {host}: {err}"),
+            Err(err) => err.to_string(),
         };
         let interval = RETRY_INTERVAL.as_secs();
         warn!(host, "retry-interval" = format!("{interval}s"), error, "failed to resolve URL Host");

@@ -1,6 +1,5 @@
 //! The server's side of TLS.
 
-mod dns;
 mod hello;
 mod origin;
 mod socket;
@@ -258,7 +257,7 @@ impl Acceptor {
             }
         };
         let from = stream.get_ref().0.address();
-        match self.check(&shared, chain, &certificate, from).await {
+        match self.check(&shared, chain, &certificate, from, deadline).await {
             Ok(()) => Ok(Stream::new(stream.into(), Some(certificate.common_name()))),
             Err(text) => {
                 if stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed) {
@@ -298,11 +297,12 @@ impl Acceptor {
         chain: &[CertificateDer<'_>],
         certificate: &Certificate,
         from: Option<IpAddr>,
+        deadline: Instant,
     ) -> Result<(), String> {
         if self.checks_origin
             && let Some(from) = from
         {
-            origin::check(certificate, from.to_canonical(), &origin::System).await?;
+            origin::check(certificate, from.to_canonical(), &origin::System { deadline }).await?;
         }
         shared.revoked.as_ref().map_or(Ok(()), |revoked| revoked.check(chain))
     }

@@ -1,11 +1,11 @@
 //! Opens connections to the URLs of peers.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use rustix::net::sockopt;
-use tokio::net::{TcpSocket, TcpStream, UnixStream, lookup_host};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::time::Instant;
 
 use crate::io::Connection;
 use crate::secure::Tls;
@@ -25,11 +25,10 @@ pub(crate) async fn connect(
     timeout: Duration,
 ) -> io::Result<Box<dyn Connection>> {
     let network = if url.is_unix() { "unix" } else { "tcp" };
-    let result = match tokio::time::timeout(timeout, open(url, tls)).await {
-        Ok(result) => result,
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")),
-    };
-    result.map_err(|err| {
+    open(url, tls, timeout).await.map_err(|err| {
+        if let Some(lookup) = dial::Error::within(&err) {
+            return io::Error::new(err.kind(), format!("dial {network}: {lookup}"));
+        }
         let reason = match err.kind() {
             io::ErrorKind::ConnectionRefused => "connect: connection refused".to_owned(),
             io::ErrorKind::NetworkUnreachable => "connect: network is unreachable".to_owned(),
@@ -41,43 +40,37 @@ pub(crate) async fn connect(
     })
 }
 
-async fn open(url: &PeerUrl, tls: Option<&Tls>) -> io::Result<Box<dyn Connection>> {
+async fn open(
+    url: &PeerUrl,
+    tls: Option<&Tls>,
+    timeout: Duration,
+) -> io::Result<Box<dyn Connection>> {
+    let start = Instant::now();
+    let time_left = || timeout.saturating_sub(start.elapsed());
     let needs_tls = || io::Error::new(io::ErrorKind::Unsupported, "no TLS was set up for peers");
     let address = url.address();
     if url.is_unix() {
-        let stream = UnixStream::connect(address).await?;
+        let stream = within(timeout, UnixStream::connect(address)).await?;
         if url.is_secure() {
             // As in etcd, the socket of `unixs://name:port` needs a certificate for that name. A path has no name.
             let named = address.rsplit_once(':').filter(|_| !address.contains('/'));
             let host = named.map_or("localhost", |(host, _)| host);
-            return tls.ok_or_else(needs_tls)?.connect(host, stream).await;
+            return within(time_left(), tls.ok_or_else(needs_tls)?.connect(host, stream)).await;
         }
         return Ok(Box::new(stream));
     }
-    let stream = match tls.and_then(|tls| tls.source) {
-        Some(source) => connect_from(source, address).await?,
-        None => TcpStream::connect(address).await?,
-    };
+    let stream = dial::connect_from(tls.and_then(|tls| tls.source), address, timeout).await?;
     prepare(&stream)?;
     if !url.is_secure() {
         return Ok(Box::new(stream));
     }
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    tls.ok_or_else(needs_tls)?.connect(host, stream).await
+    within(time_left(), tls.ok_or_else(needs_tls)?.connect(host, stream)).await
 }
 
-/// Tries each of the host's addresses that has the family of `source`.
-async fn connect_from(source: IpAddr, address: &str) -> io::Result<TcpStream> {
-    let mut error = io::Error::other("no suitable address found");
-    for target in lookup_host(address).await?.filter(|to| to.is_ipv4() == source.is_ipv4()) {
-        let socket = if source.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        socket.bind(SocketAddr::new(source, 0))?;
-        match socket.connect(target).await {
-            Ok(stream) => return Ok(stream),
-            Err(err) => error = err,
-        }
-    }
-    Err(error)
+async fn within<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let result = tokio::time::timeout(limit, step).await;
+    result.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")))
 }
 
 /// Sets the options of every connection between members: small messages are sent at once, and keep-alive probes detect

@@ -5,8 +5,8 @@ use super::Finding;
 /// Our crates, from the lowest rank to the highest. A crate may only depend on those of lower ranks.
 const RANKS: &[&[&str]] = &[
     &["platform", "failpoints", "gotext", "hotspots", "known-bugs", "stdio"],
-    &["api", "cobra", "http2", "raft", "x509"],
-    &["bolt", "env", "grpc", "http2-fuzz", "jwt", "raft-node", "srv", "tls", "wal"],
+    &["api", "cobra", "dial", "http2", "raft", "x509"],
+    &["bolt", "env", "grpc", "http2-fuzz", "jwt", "raft-node", "tls", "wal"],
     &["backend"],
     &["auth", "mvcc", "lease", "cluster"],
     &["apply"],

@@ -25,6 +25,8 @@ const CONNECTIONS_MAX: usize = 32;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest head of a request.
 const HEAD_BYTES_MAX: usize = 16 << 10;
+/// How long the lookup of a host to listen on may take.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after a failure to accept, such as a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -32,7 +34,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(super) async fn serve(addresses: &[String], status: &Arc<Status>) -> Result<JoinSet<()>> {
     let mut listeners = JoinSet::new();
     for address in addresses {
-        let listener = TcpListener::bind(address).await.map_err(|error| {
+        let listener = bind(address).await.map_err(|error| {
             let error = gotext::os_error(&error);
             Error::Refused(format!(
                 "cannot listen on {address}: {error}. Choose another address with --listen-metrics-urls"
@@ -42,6 +44,10 @@ pub(super) async fn serve(addresses: &[String], status: &Arc<Status>) -> Result<
         listeners.spawn(accept(listener, Arc::clone(status)));
     }
     Ok(listeners)
+}
+
+async fn bind(address: &str) -> std::io::Result<TcpListener> {
+    TcpListener::bind(dial::resolve(address, LOOKUP_TIMEOUT).await?.as_slice()).await
 }
 
 async fn accept(listener: TcpListener, status: Arc<Status>) {

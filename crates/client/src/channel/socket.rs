@@ -7,8 +7,11 @@ use std::time::Duration;
 
 use tls::{Connector, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
+#[cfg(unix)]
+use tokio::net::UnixStream;
 
+use super::CONNECT_TIMEOUT;
 use crate::endpoint::Target;
 
 /// How long the TLS handshake may take. Servers give their clients the same time.
@@ -50,6 +53,7 @@ pub(crate) enum Socket {
 #[derive(Debug)]
 pub(crate) enum Plain {
     Tcp(TcpStream),
+    #[cfg(unix)]
     Unix(UnixStream),
 }
 
@@ -59,8 +63,7 @@ impl Socket {
         target: &Target,
         tls: Option<&Connector>,
     ) -> Result<Self, ConnectError> {
-        let plain = Plain::connect(target).await;
-        let plain = plain.map_err(|error| ConnectError::temporary(format!("connect: {error}")))?;
+        let plain = Plain::connect(target).await?;
         let Some(tls) = tls else { return Ok(Self::Plain(plain)) };
         let handshake = tls.connect(target.host(), plain);
         let refused = |why: &str| format!("authentication handshake failed: {why}");
@@ -73,16 +76,20 @@ impl Socket {
 }
 
 impl Plain {
-    async fn connect(target: &Target) -> io::Result<Self> {
-        match target {
-            Target::Tcp(address) => {
-                let stream = TcpStream::connect(address).await?;
-                stream.set_nodelay(true)?;
-                Ok(Self::Tcp(stream))
+    async fn connect(target: &Target) -> Result<Self, ConnectError> {
+        let result = match target {
+            Target::Tcp(address) => dial::connect(address, CONNECT_TIMEOUT).await.map(Self::Tcp),
+            #[cfg(unix)]
+            Target::Unix(path) => UnixStream::connect(path).await.map(Self::Unix),
+            #[cfg(not(unix))]
+            Target::Unix(_) => {
+                return Err(ConnectError::permanent(
+                    "Unix sockets are not supported on this system; use an http:// or https:// endpoint",
+                ));
             }
-            Target::Unix(path) => Ok(Self::Unix(UnixStream::connect(path).await?)),
             Target::Nowhere(_, why) => Err(io::Error::new(ErrorKind::InvalidInput, *why)),
-        }
+        };
+        result.map_err(|error| ConnectError::temporary(format!("connect: {error}")))
     }
 }
 
@@ -133,5 +140,8 @@ macro_rules! delegate_io {
     };
 }
 
+#[cfg(unix)]
 delegate_io!(Plain { Tcp, Unix });
+#[cfg(not(unix))]
+delegate_io!(Plain { Tcp });
 delegate_io!(Socket { Plain, Tls });

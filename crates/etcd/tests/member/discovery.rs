@@ -1,7 +1,8 @@
 //! Members that find each other in DNS, or at a discovery service.
 
 use api::etcdserverpb as pb;
-use srv::mock::{record, serve};
+use dial::mock::{record, serve};
+use dial::srv;
 
 use crate::auth;
 use crate::cluster::{Cluster, eventually};

@@ -5,8 +5,8 @@
 
 mod destination;
 
-use std::net::ToSocketAddrs;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use backend::Reader;
 use cluster::{Cluster, InitialCluster, Member, Names, Version};
@@ -26,6 +26,8 @@ use destination::Destination;
 
 /// The term of all entries in the new log.
 const TERM: u64 = 1;
+/// The time limit for looking up all peer URLs, as in etcd.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn run(input: &Input) -> Result {
     let path = super::file_argument(input, "snapshot restore")?;
@@ -91,10 +93,11 @@ fn new_cluster(input: &Input) -> Result<Cluster> {
     let (name, urls) = (input.text("name"), input.text("initial-advertise-peer-urls"));
     let advertised = cluster::parse_urls(&urls.split(',').collect::<Vec<_>>())?;
     let initial = InitialCluster::parse(&input.text("initial-cluster"))?;
+    let start = Instant::now();
     let look_up = |host: String| {
-        let address = host.to_socket_addrs().ok().and_then(|mut addresses| addresses.next());
-        let address = address.ok_or_else(|| format!("lookup {host}: no such host"));
-        (host, address)
+        let found =
+            dial::wait(dial::resolve(&host, LOOKUP_TIMEOUT.saturating_sub(start.elapsed())));
+        (host, found.map(|found| found[0]).map_err(|error| error.to_string()))
     };
     let hosts = initial.names_to_resolve(&name, &advertised);
     let names: Names =

@@ -51,7 +51,7 @@ impl Members {
         let options = tls.clone().unwrap_or_default();
         let endpoints = match discover::endpoints(input, "cacert", &options).await?.as_slice() {
             [] => input.list("endpoints").to_vec(),
-            found => found.iter().map(srv::Endpoint::url).collect(),
+            found => found.iter().map(dial::srv::Endpoint::url).collect(),
         };
         let mut config = client_config(input, endpoints);
         if let Some(tls) = &tls {

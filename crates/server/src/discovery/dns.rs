@@ -1,12 +1,16 @@
 //! Makes the initial cluster from DNS SRV records.
 
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use cluster::InitialCluster;
-use srv::{Endpoint, Resolver};
+use dial::srv::{self, Endpoint};
 use tracing::{info, warn};
 
 use crate::{Config, StartError, Url};
+
+/// As in etcd, only `resolv.conf` limits the lookups: a member that skips a slow record would found another cluster.
+const NO_LIMIT: Duration = Duration::MAX;
 
 /// Looks up the members. Records have no member names: this member recognizes its own by the address, and numbers the
 /// others until they publish their names.
@@ -16,7 +20,7 @@ pub(super) fn members(
     suffix: &str,
 ) -> Result<InitialCluster, StartError> {
     let failed = |why: String| StartError::Join(format!("error setting up initial cluster: {why}"));
-    let endpoints = Resolver::system().and_then(|resolver| resolver.peers(domain, suffix));
+    let endpoints = dial::wait(srv::peers(domain, suffix, NO_LIMIT));
     let endpoints =
         endpoints.map_err(|err| failed(format!("error querying DNS SRV records: {err}")))?;
     let advertised =
@@ -70,8 +74,5 @@ fn is_own(endpoint: &Endpoint, advertised: &[(&Url, Vec<SocketAddr>)]) -> Result
 }
 
 fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
-    address
-        .to_socket_addrs()
-        .map(Iterator::collect)
-        .map_err(|err| format!("lookup {address}: {err}"))
+    dial::wait(dial::resolve(address, NO_LIMIT)).map_err(|err| err.to_string())
 }

@@ -2,8 +2,9 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::time::Duration;
 
-use super::dns;
+use tokio::time::Instant;
 use x509::Certificate;
 
 /// Looks up names of addresses, and addresses of names.
@@ -12,17 +13,26 @@ pub(super) trait Lookup {
     fn addresses(&self, name: &str) -> impl Future<Output = io::Result<Vec<IpAddr>>> + Send;
 }
 
-/// Name resolution of the system.
-pub(super) struct System;
+/// The resolver of the program.
+pub(super) struct System {
+    /// The end of the time for the handshake.
+    pub(super) deadline: Instant,
+}
+
+impl System {
+    fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+}
 
 impl Lookup for System {
     async fn names(&self, address: IpAddr) -> io::Result<Vec<String>> {
-        dns::names(address, &dns::Files::default()).await
+        Ok(dial::names_of(address, self.time_left()).await?)
     }
 
     async fn addresses(&self, name: &str) -> io::Result<Vec<IpAddr>> {
-        let found = tokio::net::lookup_host((name, 0)).await?;
-        Ok(found.map(|address| address.ip()).collect())
+        let found = dial::resolve_host(name, 0, self.time_left()).await?;
+        Ok(found.iter().map(|address| address.ip()).collect())
     }
 }
 
@@ -51,7 +61,7 @@ pub(super) async fn check(
     match lookup.names(from).await {
         Ok(found) if found.iter().any(|name| is_named(names, name)) => return Ok(()),
         Ok(_) => {}
-        Err(error) => why = format!(" (lookup {from}: {error})"),
+        Err(error) => why = format!(" ({error})"),
     }
     for name in names.iter().filter(|name| !name.starts_with("*.")) {
         match lookup.addresses(name).await {
@@ -59,7 +69,7 @@ pub(super) async fn check(
                 return Ok(());
             }
             Ok(_) => {}
-            Err(error) => why = format!(" (lookup {name}: {error})"),
+            Err(error) => why = format!(" ({error})"),
         }
     }
     let names: Vec<String> = names.iter().map(|name| format!("{name:?}")).collect();
@@ -69,7 +79,6 @@ pub(super) async fn check(
 
 /// Whether `found` is among the certificate's names. As in etcd, an asterisk matches any number of labels here.
 fn is_named(names: &[String], found: &str) -> bool {
-    let found = found.strip_suffix('.').unwrap_or(found);
     names.iter().any(|name| match name.strip_prefix('*') {
         Some(domain) if domain.starts_with('.') => found.ends_with(domain),
         _ => name == found,
@@ -86,13 +95,14 @@ mod tests {
     impl Lookup for Table {
         async fn names(&self, address: IpAddr) -> io::Result<Vec<String>> {
             let found = self.0.iter().filter(|(_, at)| IpAddr::from(*at) == address);
-            Ok(found.map(|(name, _)| format!("{name}.")).collect())
+            Ok(found.map(|(name, _)| (*name).to_owned()).collect())
         }
 
         async fn addresses(&self, name: &str) -> io::Result<Vec<IpAddr>> {
             let found = self.0.iter().filter(|(known, _)| *known == name);
             let found: Vec<IpAddr> = found.map(|(_, at)| IpAddr::from(*at)).collect();
-            if found.is_empty() { Err(io::Error::other("no such host")) } else { Ok(found) }
+            let unknown = io::Error::other(format!("lookup {name}: no such host"));
+            if found.is_empty() { Err(unknown) } else { Ok(found) }
         }
     }
 

@@ -1,5 +1,6 @@
 //! Requests a page of metrics over HTTP.
 
+#[cfg(unix)]
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use hyper::header::HOST;
 use hyper::{Request, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+#[cfg(unix)]
+use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use crate::failure::{Failure, Result};
@@ -36,7 +38,7 @@ pub(super) async fn from_url(url: &str, tls: &tls::Options) -> Result<String> {
     let path = path.unwrap_or(METRICS_PATH);
     let exchange = async {
         let address = format!("{host}:{port}");
-        let stream = TcpStream::connect(&address).await?;
+        let stream = dial::connect(&address, TIMEOUT).await?;
         match connector {
             Some(connector) => get(connector.connect(host, stream).await?, &address, path).await,
             None => get(stream, &address, path).await,
@@ -46,6 +48,7 @@ pub(super) async fn from_url(url: &str, tls: &tls::Options) -> Result<String> {
 }
 
 /// Reads the page of a member that listens on a Unix socket.
+#[cfg(unix)]
 pub(super) async fn from_socket(socket: &Path) -> Result<String> {
     timeout(TIMEOUT, get(UnixStream::connect(socket).await?, "localhost", METRICS_PATH)).await?
 }

@@ -1,0 +1,178 @@
+//! Runs lookups on a thread of their own, which the first one starts.
+//!
+//! A caller only waits for an answer, so it can leave at its time limit, and neither the end of its runtime nor that of
+//! the program waits for a lookup. Callers with the same question share one lookup, as in Go. That lets a member reach
+//! its peers even if the name server takes longer than one attempt to connect may take.
+
+use std::io;
+use std::pin::pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tracing::dispatcher::{self, Dispatch};
+
+use crate::Reason;
+
+/// How long a lookup is kept for a caller's next attempt, after the last caller has left.
+const GRACE: Duration = Duration::from_secs(1);
+
+type Outlet<A> = watch::Sender<Option<A>>;
+
+/// The running lookups, by their questions.
+pub(crate) struct Lookups<Q, A>(Mutex<Vec<(Q, Weak<Outlet<A>>)>>);
+
+impl<Q, A> Lookups<Q, A>
+where
+    Q: Clone + PartialEq + Send + Sync,
+    A: Clone + Send + Sync,
+{
+    pub(crate) const fn new() -> Self {
+        Self(Mutex::new(Vec::new()))
+    }
+
+    /// Waits at most `limit` for the answer. Starts `look_up`, unless it already runs for this question.
+    pub(crate) async fn ask<F: Future<Output = A> + Send + 'static>(
+        &'static self,
+        question: Q,
+        limit: Duration,
+        look_up: fn(Q) -> F,
+    ) -> Result<A, Reason> {
+        let runtime = runtime().map_err(|error| Reason::from(&error))?;
+        let mut answers = {
+            let mut running = self.0.lock();
+            let mut same = running.iter().filter(|(other, _)| *other == question);
+            same.find_map(|(_, outlet)| Some(outlet.upgrade()?.subscribe())).unwrap_or_else(|| {
+                let outlet = Arc::new(Outlet::new(None));
+                let answers = outlet.subscribe();
+                running.push((question.clone(), Arc::downgrade(&outlet)));
+                runtime.spawn(self.run(look_up(question), outlet));
+                answers
+            })
+        };
+        let answer = {
+            // The caller may have no runtime, and so no timers.
+            let _timers = runtime.enter();
+            timeout(limit, answers.wait_for(Option::is_some))
+        };
+        let answer = answer.await.map_err(|_| Reason::Timeout)?.ok().and_then(|it| it.clone());
+        answer.ok_or_else(|| Reason::System("the lookup has crashed".to_owned()))
+    }
+
+    async fn run(&self, lookup: impl Future<Output = A>, outlet: Arc<Outlet<A>>) {
+        let is_other = |(_, other): &(Q, Weak<_>)| other.as_ptr() != Arc::as_ptr(&outlet);
+        let abandoned = async {
+            loop {
+                outlet.closed().await;
+                sleep(GRACE).await;
+                // Callers join under this lock, so none can join a lookup that is about to be dropped.
+                let mut running = self.0.lock();
+                if outlet.is_closed() {
+                    return running.retain(is_other);
+                }
+            }
+        };
+        tokio::select! {
+            answer = lookup => {
+                self.0.lock().retain(is_other);
+                outlet.send_replace(Some(answer));
+            }
+            () = abandoned => {}
+        }
+    }
+}
+
+/// The runtime of the lookups. It lasts as long as the process. If it can't be started, the next lookup tries again.
+fn runtime() -> io::Result<Handle> {
+    static RUNTIME: Mutex<Option<Handle>> = Mutex::new(None);
+    let mut started = RUNTIME.lock();
+    if let Some(handle) = &*started {
+        return Ok(handle.clone());
+    }
+    let (sender, receiver) = std::sync::mpsc::channel();
+    thread::Builder::new().name("resolver".to_owned()).spawn(move || {
+        let runtime = Builder::new_current_thread().enable_all().thread_name("resolver").build();
+        match runtime {
+            Ok(runtime) => {
+                let _ = sender.send(Ok(runtime.handle().clone()));
+                // hickory logs every stray datagram. Callers log the failures that matter.
+                dispatcher::with_default(&Dispatch::none(), || {
+                    runtime.block_on(std::future::pending::<()>());
+                });
+            }
+            Err(error) => drop(sender.send(Err(error))),
+        }
+    })?;
+    Ok(started.insert(receiver.recv().map_err(io::Error::other)??).clone())
+}
+
+/// Blocks this thread until a lookup of this crate has ended. It needs no runtime, and also works within one.
+pub fn wait<T>(lookup: impl Future<Output = T>) -> T {
+    struct Unpark(Thread);
+
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    // Within a task that has used up its turn, tokio would otherwise wait for that task to yield.
+    let mut lookup = pin!(tokio::task::unconstrained(lookup));
+    loop {
+        match lookup.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(answer) => return answer,
+            Poll::Pending => thread::park(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures_util::FutureExt as _;
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    #[test]
+    fn callers_with_the_same_question_share_a_lookup() {
+        static LOOKUPS: Lookups<char, usize> = Lookups::new();
+        static STARTED: AtomicUsize = AtomicUsize::new(0);
+        static ANSWERS: Semaphore = Semaphore::const_new(0);
+        let ask = |question, limit| {
+            Box::pin(LOOKUPS.ask(question, limit, |_| {
+                let number = STARTED.fetch_add(1, Ordering::Relaxed);
+                ANSWERS.acquire().map(move |_| number)
+            }))
+        };
+        let mut callers = ['a', 'b', 'a'].map(|question| ask(question, Duration::MAX));
+        for caller in &mut callers {
+            assert_eq!(caller.now_or_never(), None);
+        }
+        assert_eq!(wait(ask('a', Duration::ZERO)), Err(Reason::Timeout));
+        ANSWERS.add_permits(1);
+        assert_eq!(callers.map(wait), [Ok(0), Ok(1), Ok(0)]);
+        assert_eq!(wait(ask('a', Duration::MAX)), Ok(2), "answers are not kept");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lookup_is_kept_for_the_next_attempt_and_then_dropped() {
+        let lookups = Lookups::<(), ()>::new();
+        let outlet = Arc::new(Outlet::new(None));
+        lookups.0.lock().push(((), Arc::downgrade(&outlet)));
+        let mut running = pin!(lookups.run(std::future::pending(), Arc::clone(&outlet)));
+        assert!(timeout(GRACE / 2, &mut running).await.is_err());
+        let next_attempt = outlet.subscribe();
+        assert!(timeout(GRACE * 60, &mut running).await.is_err());
+        drop(next_attempt);
+        assert!(timeout(GRACE * 2, &mut running).await.is_ok());
+        assert!(lookups.0.lock().is_empty());
+    }
+}

@@ -1,0 +1,116 @@
+//! Asks the name servers with hickory's resolver, which tries the search domains, the servers and both families.
+//!
+//! Each lookup has a resolver of its own. So it follows the settings of the moment, and, as in Go, caches nothing.
+
+mod server;
+mod socket;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hickory_resolver::config::{
+    LookupIpStrategy, NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts,
+    ServerOrderingStrategy,
+};
+use hickory_resolver::net::xfer::FirstAnswer as _;
+use hickory_resolver::net::{DnsHandle as _, NetError, RetryDnsHandle};
+use hickory_resolver::proto::op::{DnsRequestOptions, Query};
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use hickory_resolver::{NameServerPool, PoolContext, Resolver, TlsConfig};
+use tokio::sync::Semaphore;
+
+use crate::address::is_domain_name;
+use crate::settings::Settings;
+use crate::{Error, Reason};
+use server::Servers;
+
+/// Limits the lookups that ask servers at the same time. Each has up to two sockets.
+static TURNS: Semaphore = Semaphore::const_new(16);
+/// hickory's limit for all servers together must not pass before the last one has had its own time.
+const POOL_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// The addresses of a host, in the order of the answers.
+pub(crate) async fn addresses(host: &str, settings: &Settings) -> Result<Vec<IpAddr>, Error> {
+    look_up(host, settings, async |name, servers| {
+        Ok(resolver(settings, servers)?.lookup_ip(name).await?.iter().collect())
+    })
+    .await
+}
+
+/// The SRV records of a name.
+pub(crate) async fn services(name: &str, settings: &Settings) -> Result<Vec<RData>, Error> {
+    look_up(name, settings, async |name, servers| {
+        let found = resolver(settings, servers)?.srv_lookup(name).await?;
+        Ok(found.answers().iter().map(|record| record.data.clone()).collect())
+    })
+    .await
+}
+
+/// The PTR records of an address.
+pub(crate) async fn pointers(ip: IpAddr, settings: &Settings) -> Result<Vec<RData>, Error> {
+    look_up(&Name::from(ip).to_ascii(), settings, async |name, servers| {
+        // For a loopback address, hickory's resolver would answer `localhost` without asking. Its pool always asks.
+        let context = Arc::new(PoolContext::new(options(settings), TlsConfig::new()?));
+        let pool = NameServerPool::from_config(name_servers(settings), context, servers);
+        let question = Query::query(name, RecordType::PTR);
+        let answer = RetryDnsHandle::new(pool, settings.attempts - 1)
+            .lookup(question, DnsRequestOptions::default())
+            .first_answer();
+        Ok(answer.await?.into_message().answers.into_iter().map(|record| record.data).collect())
+    })
+    .await
+}
+
+/// Runs `ask` when it is its turn, and words its error as Go does.
+async fn look_up<T>(
+    text: &str,
+    settings: &Settings,
+    ask: impl AsyncFnOnce(Name, Servers) -> Result<T, NetError>,
+) -> Result<T, Error> {
+    let name = Name::from_ascii(text).ok().filter(|_| is_domain_name(text));
+    let name = name.ok_or_else(|| Error::lookup(text, Reason::NotFound))?;
+    let servers = Servers::new(name.clone(), settings.clone());
+    let _turn = TURNS.acquire().await;
+    ask(name, servers.clone()).await.map_err(|_| match servers.last_failure() {
+        Some((server, reason)) => {
+            Error::Lookup { name: text.to_owned(), server: Some(server), reason }
+        }
+        None => Error::lookup(text, Reason::NotFound),
+    })
+}
+
+fn resolver(settings: &Settings, servers: Servers) -> Result<Resolver<Servers>, NetError> {
+    let search = settings.search.iter().filter_map(|domain| Name::from_ascii(domain).ok());
+    let config = ResolverConfig::from_parts(None, search.collect(), name_servers(settings));
+    Resolver::builder_with_config(config, servers).with_options(options(settings)).build()
+}
+
+fn name_servers(settings: &Settings) -> Vec<NameServerConfig> {
+    let mut servers = Vec::new();
+    for address in &settings.servers {
+        // `Servers` turns to TCP by itself.
+        let mut server = NameServerConfig::udp(address.ip());
+        server.connections.iter_mut().for_each(|connection| connection.port = address.port());
+        servers.push(server);
+    }
+    if settings.rotates && !servers.is_empty() {
+        servers.rotate_left(fastrand::usize(..settings.servers.len()));
+    }
+    servers
+}
+
+/// One server after the other, in the given order.
+fn options(settings: &Settings) -> ResolverOpts {
+    let mut options = ResolverOpts::default();
+    options.ndots = settings.ndots;
+    // hickory counts only the repetitions.
+    options.attempts = settings.attempts - 1;
+    options.timeout = POOL_TIMEOUT;
+    options.num_concurrent_reqs = 1;
+    options.server_ordering_strategy = ServerOrderingStrategy::UserProvidedOrder;
+    options.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
+    options.use_hosts_file = ResolveHosts::Never;
+    options.cache_size = 0;
+    options
+}

@@ -1,0 +1,170 @@
+//! Connects hickory's resolver to the name servers, and judges each answer as Go does.
+//!
+//! By itself, hickory would end a lookup at a server that is silent, refuses the question or gives a lame referral. Here
+//! these count as failures of the connection, after which it asks the next server.
+
+use std::future::{Ready, ready};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use hickory_resolver::config::ConnectionConfig;
+use hickory_resolver::net::tcp::TcpClientStream;
+use hickory_resolver::net::udp::UdpClientStream;
+use hickory_resolver::net::xfer::{DnsRequestSender as _, FirstAnswer as _};
+use hickory_resolver::net::{DnsHandle, NetError};
+use hickory_resolver::proto::op::{DnsRequest, DnsResponse, Message, Query, ResponseCode};
+use hickory_resolver::proto::rr::Name;
+use hickory_resolver::{ConnectionProvider, PoolContext};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use super::socket::Sockets;
+use crate::Reason;
+use crate::settings::Settings;
+
+/// The name servers during one lookup.
+#[derive(Clone)]
+pub(super) struct Servers(Arc<Lookup>);
+
+struct Lookup {
+    /// The name as the caller gave it. Failures within the search domains are not reported.
+    name: Name,
+    settings: Settings,
+    sockets: Sockets,
+    /// Held during an exchange, if the settings allow only one at a time.
+    turn: tokio::sync::Mutex<()>,
+    last_failure: Mutex<Option<(SocketAddr, Reason)>>,
+}
+
+impl Servers {
+    pub(super) fn new(name: Name, settings: Settings) -> Self {
+        let (sockets, turn, last_failure) = Default::default();
+        Self(Arc::new(Lookup { name, settings, sockets, turn, last_failure }))
+    }
+
+    /// The last server that had no records for the name, and why.
+    pub(super) fn last_failure(&self) -> Option<(SocketAddr, Reason)> {
+        self.0.last_failure.lock().clone()
+    }
+}
+
+impl ConnectionProvider for Servers {
+    type Conn = Server;
+    type FutureConn = Ready<Result<Server, NetError>>;
+    type RuntimeProvider = Sockets;
+
+    fn new_connection(
+        &self,
+        ip: IpAddr,
+        config: &ConnectionConfig,
+        _: &PoolContext,
+    ) -> Result<Self::FutureConn, NetError> {
+        // Only the settings have the zone of the address.
+        let mut servers = self.0.settings.servers.iter();
+        let address = servers.find(|it| it.ip() == ip && it.port() == config.port);
+        let address = *address.ok_or(NetError::NoConnections)?;
+        Ok(ready(Ok(Server { address, lookup: Arc::clone(&self.0) })))
+    }
+
+    fn runtime_provider(&self) -> &Sockets {
+        &self.0.sockets
+    }
+}
+
+/// One name server. Each question has a socket of its own.
+#[derive(Clone)]
+pub(super) struct Server {
+    address: SocketAddr,
+    lookup: Arc<Lookup>,
+}
+
+impl DnsHandle for Server {
+    type Response = BoxStream<'static, Result<DnsResponse, NetError>>;
+    type Runtime = Sockets;
+
+    fn send(&self, request: DnsRequest) -> Self::Response {
+        stream::once(self.clone().ask(request)).boxed()
+    }
+}
+
+impl Server {
+    async fn ask(self, request: DnsRequest) -> Result<DnsResponse, NetError> {
+        let Lookup { name, settings, turn, last_failure, .. } = &*self.lookup;
+        let _turn = if settings.is_sequential { Some(turn.lock().await) } else { None };
+        let question = request.queries.first().cloned().unwrap_or_default();
+        let answer = self.exchange(request).await.and_then(|answer| judge(answer, &question));
+        if question.name.eq_ignore_root(name) {
+            let reason = answer.as_ref().err().cloned().unwrap_or(Reason::NotFound);
+            *last_failure.lock() = Some((self.address, reason));
+        }
+        Ok(DnsResponse::from_message(answer.map_err(io::Error::other)?)?)
+    }
+
+    /// Asks over UDP, and over TCP if the answer does not fit into a datagram.
+    async fn exchange(&self, mut request: DnsRequest) -> Result<Message, Reason> {
+        if !self.lookup.settings.is_tcp_only {
+            let mut answer = self.in_time(self.over_udp(request.clone())).await?;
+            // DIFF(etcd): Go gives up on a server that does not understand EDNS. The C libraries find its names.
+            if answer.response_code == ResponseCode::FormErr {
+                request.edns = None;
+                answer = self.in_time(self.over_udp(request.clone())).await?;
+            }
+            if !answer.truncation {
+                return Ok(answer);
+            }
+        }
+        self.in_time(self.over_tcp(request)).await
+    }
+
+    async fn over_udp(&self, request: DnsRequest) -> Result<DnsResponse, NetError> {
+        let mut client = UdpClientStream::builder(self.address, Sockets::default())
+            .with_timeout(Some(self.lookup.settings.timeout))
+            .with_os_port_selection(true)
+            .with_max_retries(0)
+            .build();
+        client.send_message(request).first_answer().await
+    }
+
+    async fn over_tcp(&self, request: DnsRequest) -> Result<DnsResponse, NetError> {
+        // The task that drives the connection ends when `sockets` is dropped.
+        let (sockets, limit) = (Sockets::default(), self.lookup.settings.timeout);
+        let client = TcpClientStream::exchange(self.address, None, limit, None, sockets.clone());
+        client.await?.send(request).first_answer().await
+    }
+
+    async fn in_time(
+        &self,
+        exchange: impl Future<Output = Result<DnsResponse, NetError>>,
+    ) -> Result<Message, Reason> {
+        match timeout(self.lookup.settings.timeout, exchange).await {
+            Ok(Ok(answer)) => Ok(answer.into_message()),
+            Ok(Err(NetError::Timeout)) | Err(_) => Err(Reason::Timeout),
+            Ok(Err(NetError::Io(error))) => Err(Reason::from(&*error)),
+            Ok(Err(_)) => Err(Reason::Misbehaving),
+        }
+    }
+}
+
+/// Returns an answer with only the records that were asked for, or the reason to ask another server.
+fn judge(mut answer: Message, question: &Query) -> Result<Message, Reason> {
+    let is_empty = answer.answers.is_empty() && answer.additionals.is_empty();
+    let knows = answer.authoritative || answer.recursion_available || answer.edns.is_some();
+    match answer.response_code {
+        _ if answer.queries != std::slice::from_ref(question) => return Err(Reason::Misbehaving),
+        ResponseCode::NoError if is_empty && !knows => return Err(Reason::LameReferral),
+        ResponseCode::NoError => {}
+        ResponseCode::NXDomain => answer.answers.clear(),
+        _ => return Err(Reason::Misbehaving),
+    }
+    // The server has followed the aliases, in whatever order it lists them. hickory must not follow them again.
+    answer.answers.retain(|record| {
+        record.record_type() == question.query_type && record.dns_class == question.query_class
+    });
+    answer.answers.iter_mut().for_each(|record| record.name = question.name.clone());
+    answer.authorities.clear();
+    answer.additionals.clear();
+    answer.metadata.truncation = false;
+    Ok(answer)
+}

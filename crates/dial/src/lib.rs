@@ -1,0 +1,68 @@
+//! Looks up names and opens TCP connections as Go does, and finds the members of an etcd cluster in DNS.
+//!
+//! [`connect`] is the dialer of all programs. [`resolve`] finds addresses, [`names_of`] names, and [`srv`] members. Each
+//! takes a time limit, for which [`Duration::MAX`] means none. An IP address needs no lookup: no file is read, and no
+//! thread is started. Lookups work in any runtime, and code without one passes them to [`wait`].
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! let found = dial::wait(dial::resolve("[::1]:2379", Duration::from_secs(5)))?;
+//! assert_eq!(found[0].port(), 2379);
+//! # Ok::<(), dial::Error>(())
+//! ```
+
+mod address;
+mod background;
+mod connect;
+mod dns;
+mod error;
+mod hosts;
+pub mod mock;
+mod order;
+mod resolver;
+mod settings;
+mod sources;
+pub mod srv;
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+pub use background::wait;
+pub use connect::{connect, connect_from};
+pub use error::{Error, Reason};
+use resolver::Resolver;
+
+/// Returns the addresses of `host:port`, the best one first. There is at least one. An empty host means `0.0.0.0`.
+///
+/// # Errors
+/// If the text has no port, or no address of the host is found within `limit`.
+pub async fn resolve(address: &str, limit: Duration) -> Result<Vec<SocketAddr>, Error> {
+    let (host, port) = address::split(address)?;
+    resolve_host(host, port, limit).await
+}
+
+/// Like [`resolve`], for a host without brackets.
+///
+/// # Errors
+/// If no address is found within `limit`.
+pub async fn resolve_host(
+    host: &str,
+    port: u16,
+    limit: Duration,
+) -> Result<Vec<SocketAddr>, Error> {
+    let mut found = match address::literal(if host.is_empty() { "0.0.0.0" } else { host }) {
+        Some(address) => vec![address],
+        None => Box::pin(Resolver::system().addresses(host, limit)).await?,
+    };
+    found.iter_mut().for_each(|address| address.set_port(port));
+    Ok(found)
+}
+
+/// Returns the names of an address, without a final dot.
+///
+/// # Errors
+/// If none is found within `limit`.
+pub async fn names_of(address: IpAddr, limit: Duration) -> Result<Vec<String>, Error> {
+    Box::pin(Resolver::system().names(address.to_canonical(), limit)).await
+}

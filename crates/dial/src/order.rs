@@ -1,0 +1,105 @@
+//! Sorts the addresses of a host by the rules of RFC 6724, section 6, as far as Go applies them.
+
+use std::cmp::Reverse;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
+/// The scopes of RFC 4291. A smaller number is nearer.
+const LINK: u8 = 2;
+const SITE: u8 = 5;
+const GLOBAL: u8 = 14;
+
+/// Puts the addresses first that this machine can reach best. Equally good ones keep their order.
+pub(crate) fn sort(addresses: &mut [SocketAddr]) {
+    sort_with(addresses, source_for);
+}
+
+fn sort_with(addresses: &mut [SocketAddr], source_for: impl Fn(SocketAddr) -> Option<IpAddr>) {
+    if addresses.len() > 1 {
+        addresses
+            .sort_by_cached_key(|&to| Reverse(source_for(to).map(|from| merit(from, to.ip()))));
+    }
+}
+
+/// The address from which the system would send to `to`, if it has a route. No packet is sent.
+fn source_for(mut to: SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr =
+        if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    // Some systems refuse port 0.
+    to.set_port(1);
+    socket.connect(to).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
+/// Rules 2, 5, 6, 8 and 9, in this order. Greater is better.
+fn merit(from: IpAddr, to: IpAddr) -> impl Ord {
+    let ((_, source_label), (precedence, label)) = (policy(from), policy(to));
+    // Among IPv4 addresses, rule 9 would undo the rotation with which name servers spread the load.
+    let common_bits = match (from, to) {
+        (IpAddr::V6(from), IpAddr::V6(to)) => {
+            (from.to_bits() ^ to.to_bits()).leading_zeros().min(64)
+        }
+        _ => 0,
+    };
+    (scope(from) == scope(to), source_label == label, precedence, Reverse(scope(to)), common_bits)
+}
+
+/// The precedence and the label in the default policy table (section 2.1).
+fn policy(ip: IpAddr) -> (u8, u8) {
+    let IpAddr::V6(ip) = ip else { return (35, 4) };
+    match ip.segments() {
+        [0, 0, 0, 0, 0, 0, 0, 1] => (50, 0),
+        [0, 0, 0, 0, 0, 0, ..] => (1, 3),
+        [0x2001, 0, ..] => (5, 5),
+        [0x2002, ..] => (30, 2),
+        [0x3ffe, ..] => (1, 12),
+        [0xfc00..=0xfdff, ..] => (3, 13),
+        [0xfec0..=0xfeff, ..] => (1, 11),
+        _ => (40, 1),
+    }
+}
+
+fn scope(ip: IpAddr) -> u8 {
+    match ip {
+        IpAddr::V4(ip) if ip.is_loopback() || ip.is_link_local() => LINK,
+        IpAddr::V6(ip) if ip.is_loopback() || ip.is_unicast_link_local() => LINK,
+        IpAddr::V6(ip) if (0xfec0..=0xfeff).contains(&ip.segments()[0]) => SITE,
+        _ => GLOBAL,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::address::literal;
+
+    #[test]
+    fn each_rule_decides_where_the_earlier_ones_do_not() {
+        // The better and the worse destination, each with its source.
+        for (rule, pairs) in [
+            ("route", [("192.0.2.1", "192.0.2.9"), ("2001:db8::1", "none")]),
+            ("scope", [("192.0.2.1", "192.0.2.9"), ("2001:db8::1", "fe80::9")]),
+            ("label", [("192.0.2.1", "192.0.2.9"), ("2001:db8::1", "fd00::9")]),
+            ("precedence", [("2001:db8::1", "2001:db8::9"), ("192.0.2.1", "192.0.2.9")]),
+            ("precedence", [("192.0.2.1", "192.0.2.9"), ("fd00::1", "fd00::9")]),
+            ("precedence", [("::1", "::1"), ("127.0.0.1", "127.0.0.1")]),
+            ("nearness", [("127.0.0.1", "127.0.0.1"), ("192.0.2.1", "192.0.2.9")]),
+            ("prefix", [("2001:db8:1::1", "2001:db8:1::9"), ("2001:db8:2::1", "2001:db8:1::9")]),
+        ] {
+            let expected = pairs.map(|(to, _)| literal(to).expect("an address"));
+            let source = |to| pairs[usize::from(to == expected[1])].1.parse().ok();
+            for mut addresses in [expected, [expected[1], expected[0]]] {
+                sort_with(&mut addresses, source);
+                assert_eq!(addresses, expected, "{rule}");
+            }
+        }
+    }
+
+    #[test]
+    fn ipv4_addresses_keep_the_order_of_the_server() {
+        let given = ["198.51.100.1", "192.0.2.1"].map(|it| literal(it).expect("an address"));
+        let mut addresses = given;
+        sort_with(&mut addresses, |_| Some([192, 0, 2, 9].into()));
+        assert_eq!(addresses, given);
+    }
+}

@@ -1,0 +1,188 @@
+//! Looks for a name in the hosts file, at the name servers and with the C library, in the order that the machine sets.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use hickory_resolver::proto::rr::RData;
+use tokio::sync::Semaphore;
+
+use crate::address::{is_domain_name, is_in_localhost, without_root};
+use crate::background::Lookups;
+use crate::settings::{DNS_PORT, Settings};
+use crate::sources::{self, Library, Source};
+use crate::{Error, Reason, dns, hosts, order};
+
+static ADDRESSES: Lookups<Question, Result<Vec<SocketAddr>, Error>> = Lookups::new();
+static POINTERS: Lookups<(IpAddr, Settings), Result<Vec<RData>, Error>> = Lookups::new();
+/// Limits the threads that wait for the C library, whose calls can't be cancelled.
+static LIBRARY_TURNS: Semaphore = Semaphore::const_new(16);
+
+/// What a machine offers for lookups. Its files are read for each lookup, so a change has effect at once.
+#[derive(Clone, Debug)]
+pub(crate) struct Resolver {
+    /// The directory of `hosts`, `nsswitch.conf` and `resolv.conf`.
+    etc: Option<PathBuf>,
+    dns_port: u16,
+    library: Library,
+    getaddrinfo: fn(&str) -> io::Result<Vec<SocketAddr>>,
+}
+
+/// A lookup of addresses, with all that its answer depends on.
+#[derive(Clone, Debug)]
+struct Question {
+    host: String,
+    sources: Vec<Source>,
+    settings: Settings,
+    resolver: Resolver,
+}
+
+impl PartialEq for Question {
+    fn eq(&self, other: &Self) -> bool {
+        self.host == other.host && self.sources == other.sources && self.settings == other.settings
+    }
+}
+
+impl Resolver {
+    pub(crate) fn system() -> Self {
+        Self {
+            etc: cfg!(unix).then(|| "/etc".into()),
+            dns_port: DNS_PORT,
+            library: Library::linked(),
+            getaddrinfo: |host| Ok((host, 0).to_socket_addrs()?.collect()),
+        }
+    }
+
+    /// The addresses of a host name, with port 0.
+    pub(crate) async fn addresses(
+        self,
+        host: &str,
+        limit: Duration,
+    ) -> Result<Vec<SocketAddr>, Error> {
+        if without_root(host).eq_ignore_ascii_case("localhost") {
+            // DIFF(etcd): the default URLs work without a hosts file, and no name server is asked (RFC 6761).
+            let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
+            return Ok(self.in_hosts(host).unwrap_or_else(|| sorted(loopback)));
+        }
+        let mut sources = self.sources();
+        if let Some(Source::Hosts) = sources.first() {
+            if let Some(found) = self.in_hosts(host) {
+                return Ok(found);
+            }
+            sources.remove(0);
+        }
+        // The library reads addresses such as `127.1`. It also asks the servers for names below `localhost`, which
+        // containers may have, while hickory always gives the loopback addresses for them.
+        if !is_domain_name(host) || is_in_localhost(host) {
+            sources.retain(|source| *source != Source::Library);
+            sources.insert(0, Source::Library);
+        }
+        let settings = self.settings();
+        let question = Question { host: host.to_owned(), sources, settings, resolver: self };
+        let answer = ADDRESSES.ask(question, limit, Question::answer).await;
+        answer.map_err(|reason| Error::lookup(host, reason))?
+    }
+
+    /// The names of an address. As in Go, names from DNS that are not host names are left out.
+    pub(crate) async fn names(self, ip: IpAddr, limit: Duration) -> Result<Vec<String>, Error> {
+        let mut failure = (None, Reason::NotFound);
+        for source in self.sources() {
+            let names = match source {
+                Source::Hosts => hosts::names(&self.read("hosts"), ip),
+                Source::Dns => self.names_in_dns(ip, limit).await.unwrap_or_else(|error| {
+                    if let Error::Lookup { server, reason, .. } = error {
+                        failure = (server, reason);
+                    }
+                    Vec::new()
+                }),
+                Source::Library => continue,
+            };
+            if !names.is_empty() {
+                return Ok(names);
+            }
+        }
+        Err(Error::Lookup { name: ip.to_string(), server: failure.0, reason: failure.1 })
+    }
+
+    async fn names_in_dns(&self, ip: IpAddr, limit: Duration) -> Result<Vec<String>, Error> {
+        let look_up = |(ip, settings)| async move { dns::pointers(ip, &settings).await };
+        let records = POINTERS.ask((ip, self.settings()), limit, look_up).await;
+        let records = records.map_err(|reason| Error::lookup(&ip.to_string(), reason))??;
+        let names = records.iter().filter_map(|record| match record {
+            RData::PTR(name) => Some(without_root(&name.0.to_ascii()).to_owned()),
+            _ => None,
+        });
+        Ok(names.filter(|name| is_domain_name(name)).collect())
+    }
+
+    pub(crate) fn settings(&self) -> Settings {
+        #[cfg(windows)]
+        if let Some(settings) = Settings::of_windows() {
+            return settings;
+        }
+        Settings::parse(&self.read("resolv.conf"), self.dns_port)
+    }
+
+    fn sources(&self) -> Vec<Source> {
+        sources::in_order(&self.read("nsswitch.conf"), self.library)
+    }
+
+    fn in_hosts(&self, host: &str) -> Option<Vec<SocketAddr>> {
+        let mut found = hosts::addresses(&self.read("hosts"), host);
+        order::sort(&mut found);
+        Some(found).filter(|found| !found.is_empty())
+    }
+
+    /// The addresses that the C library finds, in its order.
+    async fn in_library(&self, host: &str) -> Option<Vec<SocketAddr>> {
+        let (getaddrinfo, host) = (self.getaddrinfo, host.to_owned());
+        let turn = LIBRARY_TURNS.acquire().await;
+        let found = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            getaddrinfo(&host)
+        });
+        found.await.ok()?.ok().filter(|found| !found.is_empty())
+    }
+
+    /// The text of a file. As in Go, one that can't be read counts as empty.
+    fn read(&self, file: &str) -> String {
+        let bytes = self.etc.as_ref().and_then(|etc| std::fs::read(etc.join(file)).ok());
+        String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+    }
+}
+
+impl Question {
+    /// Takes the first source that knows the host. Of the errors, that of the name servers says the most.
+    async fn answer(self) -> Result<Vec<SocketAddr>, Error> {
+        let Self { host, sources, settings, resolver } = self;
+        let mut error = Error::lookup(&host, Reason::NotFound);
+        for source in sources {
+            let found = match source {
+                Source::Hosts => resolver.in_hosts(&host),
+                Source::Library => resolver.in_library(&host).await,
+                Source::Dns => match dns::addresses(&host, &settings).await {
+                    Ok(found) => Some(sorted(found)).filter(|found| !found.is_empty()),
+                    Err(failure) => {
+                        error = failure;
+                        None
+                    }
+                },
+            };
+            if let Some(found) = found {
+                return Ok(found);
+            }
+        }
+        Err(error)
+    }
+}
+
+fn sorted(ips: impl IntoIterator<Item = IpAddr>) -> Vec<SocketAddr> {
+    let mut addresses: Vec<_> =
+        ips.into_iter().map(|ip| SocketAddr::new(ip.to_canonical(), 0)).collect();
+    order::sort(&mut addresses);
+    addresses
+}
+
+#[cfg(test)]
+mod tests;
