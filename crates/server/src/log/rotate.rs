@@ -3,9 +3,12 @@
 //! A full `etcd.log` is renamed to `etcd-2026-11-21T11-35-00.123.log`. Such files are compressed and removed on a
 //! thread of their own, so that a line never waits for that.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::{
+    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
+};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, SyncSender};
 use std::thread;
@@ -19,6 +22,9 @@ use jiff::{SignedDuration, Timestamp};
 /// The format of the time in the name of a full file.
 const TIME_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 const COMPRESSED: &str = ".gz";
+/// The permissions of a file that has no predecessor, and of new folders.
+const FILE_MODE: u32 = 0o600;
+const FOLDER_MODE: u32 = 0o755;
 
 /// When a log file is full, and what happens to the full ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,13 +61,8 @@ impl RotatedFile {
     }
 
     fn with_max(path: &Path, rotation: &Rotation, max: u64) -> io::Result<Self> {
-        if let Some(folder) = path.parent() {
-            fs::create_dir_all(folder)?;
-        }
-        let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
+        let file = open_to_append(path, FILE_MODE)?;
         let len = file.metadata()?.len();
-        // A device or a pipe must keep its name, and so must a link such as `/dev/stdout`.
-        let max = if fs::symlink_metadata(path)?.is_file() { max } else { u64::MAX };
         let zone = if rotation.is_local_time { TimeZone::system() } else { TimeZone::UTC };
         // One waiting signal is enough, because the thread looks at all files.
         let (full, wakes) = mpsc::sync_channel(1);
@@ -79,9 +80,13 @@ impl RotatedFile {
 
     /// Writes whole lines, or nothing. If this file has no room for them, a new file is begun.
     pub(crate) fn write(&mut self, lines: &[u8]) -> io::Result<()> {
-        if self.len > 0 && self.len + lines.len() as u64 > self.max {
-            // A file that can't be renamed keeps growing, which is better than losing lines.
-            let _ = self.rotate();
+        let is_full = self.len > 0 && self.len + lines.len() as u64 > self.max;
+        if is_full && let Err(err) = self.rotate() {
+            // A file that can't be replaced keeps growing, which is better than losing lines. A removed one would only
+            // fill the disk.
+            if self.file.metadata()?.nlink() == 0 {
+                return Err(err);
+            }
         }
         let mut rest = lines;
         while !rest.is_empty() {
@@ -101,8 +106,25 @@ impl RotatedFile {
         Ok(())
     }
 
+    /// Begins a new file. The path may have been removed or given to another file since it was opened.
     fn rotate(&mut self) -> io::Result<()> {
-        let old = self.file.metadata()?;
+        match fs::metadata(&self.path) {
+            Ok(old) if may_rename(&self.path, &old) => {
+                fs::rename(&self.path, self.free_backup_path())?;
+                self.file = open_to_append(&self.path, old.permissions().mode())?;
+                // Only root may change the owner of a file.
+                let _ = std::os::unix::fs::fchown(&self.file, Some(old.uid()), Some(old.gid()));
+            }
+            // Opening a pipe again would block if it has no reader.
+            Ok(old) if is_same_file(&old, &self.file.metadata()?) => {}
+            _ => self.file = open_to_append(&self.path, FILE_MODE)?,
+        }
+        self.len = 0;
+        let _ = self.full.try_send(());
+        Ok(())
+    }
+
+    fn free_backup_path(&self) -> PathBuf {
         let mut now = Timestamp::now();
         let mut backup = backup_path(&self.path, &self.zone, now);
         // Two files may be full within a millisecond.
@@ -110,15 +132,34 @@ impl RotatedFile {
             now += SignedDuration::from_millis(1);
             backup = backup_path(&self.path, &self.zone, now);
         }
-        fs::rename(&self.path, backup)?;
-        let mode = old.permissions().mode();
-        self.file = OpenOptions::new().create(true).append(true).mode(mode).open(&self.path)?;
-        self.len = 0;
-        // Only root may change the owner of a file.
-        let _ = std::os::unix::fs::fchown(&self.file, Some(old.uid()), Some(old.gid()));
-        let _ = self.full.try_send(());
-        Ok(())
+        backup
     }
+}
+
+/// Opens a file. Creates it with the permissions `mode`, and its folder, if they are missing.
+fn open_to_append(path: &Path, mode: u32) -> io::Result<File> {
+    if let Some(folder) = path.parent() {
+        DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(folder)?;
+    }
+    OpenOptions::new().create(true).append(true).mode(mode).open(path)
+}
+
+/// Whether `path`, which leads to `target`, is a regular file or a link to one. A link is renamed itself.
+///
+/// DIFF(etcd): lumberjack also renames devices, pipes and `/dev/stdout`, which other programs need under their names.
+fn may_rename(path: &Path, target: &Metadata) -> bool {
+    let is_standard_stream = || {
+        [io::stdout().as_fd(), io::stderr().as_fd()].into_iter().any(|stream| {
+            let found = stream.try_clone_to_owned().and_then(|fd| File::from(fd).metadata());
+            // In doubt, the link keeps its name.
+            found.ok().is_none_or(|found| is_same_file(&found, target))
+        })
+    };
+    target.is_file() && !(path.is_symlink() && is_standard_stream())
+}
+
+fn is_same_file(a: &Metadata, b: &Metadata) -> bool {
+    (a.dev(), a.ino()) == (b.dev(), b.ino())
 }
 
 /// The parts of the names of full files before and after the time.
@@ -220,6 +261,7 @@ fn compress(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::io::Read as _;
+    use std::os::unix::fs::symlink;
 
     use flate2::read::GzDecoder;
 
@@ -242,6 +284,12 @@ mod tests {
                 .collect();
             names.sort();
             names
+        }
+
+        /// The contents of the files, in the order of their names.
+        fn texts(&self) -> Vec<String> {
+            let read = |name| fs::read_to_string(self.0.join(name)).expect("a text");
+            self.names().into_iter().map(read).collect()
         }
     }
 
@@ -280,10 +328,7 @@ mod tests {
         let folder = Folder(folder.0.join("new"));
         let names = folder.names();
         // The current file has the last line. Its name has no time, and is sorted after the others.
-        let texts: Vec<String> = names
-            .iter()
-            .map(|name| fs::read_to_string(folder.0.join(name)).expect("a text"))
-            .collect();
+        let texts = folder.texts();
         assert_eq!(texts, ["one\ntwo\n", "three\n", "longer than a file\n", "four\n"], "{names:?}");
         // When it is opened again, the file is continued.
         drop(file);
@@ -291,6 +336,87 @@ mod tests {
         file.write(b"five\n").expect("written");
         assert_eq!(fs::read_to_string(&path).expect("a text"), "four\nfive\n");
         fs::remove_dir_all(folder.0.parent().expect("a parent")).expect("removed");
+    }
+
+    /// Opens a file with room for two lines, and writes the first.
+    fn begin(path: &Path) -> RotatedFile {
+        let mut file = RotatedFile::with_max(path, &Rotation::default(), 4).expect("a file");
+        write(&mut file, "1");
+        file
+    }
+
+    /// Writes each character as a line.
+    fn write(file: &mut RotatedFile, lines: &str) {
+        for line in lines.chars() {
+            file.write(format!("{line}\n").as_bytes()).expect("written");
+        }
+    }
+
+    #[test]
+    fn rotation_goes_on_whatever_has_happened_to_the_path() {
+        type Change = fn(&Path, &Path, &Path) -> io::Result<()>;
+        let lost: &[&str] = &["3\n4\n", "5\n"];
+        let changes: [(&str, Change, &[&str]); 6] = [
+            ("removed", |file, _, _| fs::remove_file(file), lost),
+            ("moved", |file, _, away| fs::rename(file, away), lost),
+            ("folder removed", |_, folder, _| fs::remove_dir_all(folder), lost),
+            ("folder moved", |_, folder, away| fs::rename(folder, away), lost),
+            (
+                "replaced",
+                |file, _, away| fs::rename(file, away).and_then(|()| fs::write(file, "other")),
+                &["other", "3\n4\n", "5\n"],
+            ),
+            (
+                "replaced by a link to a missing file",
+                |file, _, away| fs::remove_file(file).and_then(|()| symlink(away, file)),
+                lost,
+            ),
+        ];
+        for (name, change, expected) in changes {
+            let outer = Folder::new("changed");
+            let folder = Folder(outer.0.join("logs"));
+            let path = folder.0.join("etcd.log");
+            let mut file = begin(&path);
+            change(&path, &folder.0, &outer.0.join("away")).expect(name);
+            write(&mut file, "2345");
+            assert_eq!(folder.texts(), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_removed_file_does_not_grow_while_no_new_one_can_be_created() {
+        let outer = Folder::new("blocked");
+        let folder = Folder(outer.0.join("logs"));
+        let mut file = begin(&folder.0.join("etcd.log"));
+        fs::remove_dir_all(&folder.0).expect("removed");
+        fs::write(&folder.0, "").expect("a file in the folder's place");
+        write(&mut file, "2");
+        assert!(file.write(b"3\n").is_err());
+        fs::remove_file(&folder.0).expect("removed");
+        write(&mut file, "4");
+        assert_eq!(folder.texts(), ["4\n"]);
+    }
+
+    #[test]
+    fn a_link_is_renamed_and_the_new_file_has_the_permissions_of_its_target() {
+        let folder = Folder::new("link");
+        let (path, target) = (folder.0.join("etcd.log"), folder.0.join("target"));
+        fs::write(&target, "").expect("a file");
+        fs::set_permissions(&target, fs::Permissions::from_mode(0o700)).expect("permissions");
+        symlink(&target, &path).expect("a link");
+        write(&mut begin(&path), "23");
+        assert_eq!(folder.texts(), ["1\n2\n", "3\n", "1\n2\n"]);
+        assert!(folder.0.join(&folder.names()[0]).is_symlink() && !path.is_symlink());
+        assert_eq!(fs::metadata(&path).expect("a file").mode() & 0o777, 0o700);
+    }
+
+    #[test]
+    fn a_link_to_a_device_keeps_its_name() {
+        let folder = Folder::new("device");
+        let path = folder.0.join("etcd.log");
+        symlink("/dev/null", &path).expect("a link");
+        write(&mut begin(&path), "2345");
+        assert!(folder.names() == ["etcd.log"] && path.is_symlink());
     }
 
     #[test]
