@@ -6,12 +6,13 @@
 //!                                 +-- users or roles have changed ---+
 //! ```
 
+mod stored_hash;
+
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
 use api::json::encode_base64;
 use api::service::Rpc;
 use api::{Code, Error, Status};
-use bcrypt::HashParts;
 use prost::Message;
 use tracing::{info, warn};
 use zeroize::Zeroizing;
@@ -170,13 +171,13 @@ pub(crate) fn check_password(
     mut login: Box<LoginAttempt>,
 ) -> Result<Next> {
     let known = match core.users.password_hash(&login.name) {
-        Ok(hash) => parse(&hash),
+        Ok(hash) => stored_hash::parse(&hash),
         Err(Error::AuthFailed) => None,
         Err(Error::AuthNotEnabled) => return Err(Error::AuthNotEnabled.into()),
         Err(error) => return Err(refuse(&login.name, error)),
     };
     login.checked = core.users.revision();
-    let usual = core.users.password_hash(ROOT).ok().and_then(|hash| parse(&hash));
+    let usual = core.users.password_hash(ROOT).ok().and_then(|hash| stored_hash::parse(&hash));
     let usual = usual.map_or(core.link.state.login.bcrypt_cost, |hash| hash.get_cost());
     work(core, call, move || {
         let (cost, salt) =
@@ -194,11 +195,6 @@ pub(crate) fn check_password(
 fn refuse(user: &str, error: Error) -> Status {
     warn!(user, error = error.internal_message(), "invalid authentication was requested");
     error.into()
-}
-
-/// Parses a stored hash. It is `None` for a user whose password was set to nothing: no password matches then.
-fn parse(hash: &[u8]) -> Option<HashParts> {
-    std::str::from_utf8(hash).ok()?.parse().ok()
 }
 
 /// Runs a job on one of the threads for passwords.
