@@ -1,15 +1,10 @@
 //! Sends log lines to systemd's journal, in its native protocol: one datagram of fields for each line.
 
-use std::fs::File;
-use std::io::{self, Write as _};
-use std::mem::MaybeUninit;
-use std::os::fd::AsFd as _;
+use std::io;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
-use rustix::fs::{MemfdFlags, SealFlags};
-use rustix::io::Errno;
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix};
+use rustix::net::{SendFlags, SocketAddrUnix};
 
 use super::sink::Line;
 
@@ -39,7 +34,10 @@ impl Journal {
     pub(super) fn write(&self, line: &Line<'_>) -> io::Result<()> {
         let entry = self.entry(line);
         match rustix::net::sendto(&self.socket, &entry, SendFlags::empty(), &self.address) {
-            Err(Errno::MSGSIZE | Errno::NOBUFS) => self.send_as_file(&entry),
+            #[cfg(target_os = "linux")]
+            Err(rustix::io::Errno::MSGSIZE | rustix::io::Errno::NOBUFS) => {
+                self.send_as_file(&entry)
+            }
             sent => Ok(sent.map(drop)?),
         }
     }
@@ -67,7 +65,16 @@ impl Journal {
     }
 
     /// Passes an entry that is too long for a datagram as a sealed file in memory.
+    #[cfg(target_os = "linux")]
     fn send_as_file(&self, entry: &[u8]) -> io::Result<()> {
+        use std::fs::File;
+        use std::io::Write as _;
+        use std::mem::MaybeUninit;
+        use std::os::fd::AsFd as _;
+
+        use rustix::fs::{MemfdFlags, SealFlags};
+        use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage};
+
         let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
         let mut file = File::from(rustix::fs::memfd_create("journal-entry", flags)?);
         file.write_all(entry)?;
@@ -87,3 +94,6 @@ impl Journal {
         Ok(())
     }
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests;

@@ -1,10 +1,3 @@
-use std::fs::File;
-use std::io::{Read as _, Seek as _};
-use std::mem::MaybeUninit;
-use std::os::unix::net::UnixDatagram;
-
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
-
 use super::*;
 
 #[test]
@@ -22,9 +15,8 @@ fn levels_may_be_written_in_capitals() {
 
 #[test]
 fn a_list_is_an_array_and_what_looks_like_one_is_a_string() {
-    let flags = rustix::fs::MemfdFlags::CLOEXEC;
-    let mut file = File::from(rustix::fs::memfd_create("log", flags).expect("memory"));
-    let sink = Sink::File(file.try_clone().expect("a descriptor"));
+    let path = std::env::temp_dir().join(format!("log-list-{}", std::process::id()));
+    let sink = Sink::File(std::fs::File::create(&path).expect("a file"));
     let log = Log::new(&LogOptions::default(), vec![sink]);
     tracing::subscriber::with_default(log, || {
         tracing::info!(
@@ -35,53 +27,9 @@ fn a_list_is_an_array_and_what_looks_like_one_is_a_string() {
             "m"
         );
     });
-    let mut line = String::new();
-    file.rewind().and_then(|()| file.read_to_string(&mut line)).expect("the line");
+    let line = std::fs::read_to_string(&path).expect("the line");
+    std::fs::remove_file(&path).expect("removed");
     let (_, fields) = line.split_once("\"msg\":").expect("a message");
     let expected = r#""m","list":["a\"b","c"],"text":"[\"d\"]","looks_alike":"[1]","none":[]}"#;
     assert_eq!(fields.trim_end(), expected);
-}
-
-/// Receives an entry as journald does: in a datagram, or in a file that comes with an empty one.
-fn receive_entry(socket: &UnixDatagram) -> Vec<String> {
-    let (mut entry, mut space) = (vec![0; 2 << 20], [MaybeUninit::uninit(); 64]);
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    let buffers = &mut [io::IoSliceMut::new(&mut entry)];
-    let received = rustix::net::recvmsg(socket, buffers, &mut control, RecvFlags::DONTWAIT);
-    entry.truncate(received.expect("an entry").bytes);
-    if let Some(RecvAncillaryMessage::ScmRights(mut files)) = control.drain().next() {
-        let mut file = File::from(files.next().expect("a file"));
-        file.rewind().and_then(|()| file.read_to_end(&mut entry)).expect("its contents");
-    }
-    let (mut fields, mut rest) = (Vec::new(), &entry[..]);
-    while let Some(end) = rest.iter().position(|&byte| byte == b'\n') {
-        let (len, tail) = rest[end + 1..].split_first_chunk().expect("a length");
-        let (value, tail) = tail.split_at(u64::from_le_bytes(*len) as usize);
-        fields.push(String::from_utf8([&rest[..end], b"=", value].concat()).expect("text"));
-        rest = tail.strip_prefix(b"\n").expect("the end of the field");
-    }
-    fields
-}
-
-#[test]
-fn the_journal_gets_lines_of_any_length_also_after_its_restart() {
-    let path = std::env::temp_dir().join(format!("journal-{}", std::process::id()));
-    let listen = || {
-        let _ = std::fs::remove_file(&path);
-        UnixDatagram::bind(&path).expect("a socket")
-    };
-    let _first = listen();
-    let sink = Sink::Journal(Journal::open(&path, "etcd").expect("a journal"));
-    let options = LogOptions { format: Format::Console, ..LogOptions::default() };
-    let _log = tracing::subscriber::set_default(Log::new(&options, vec![sink]));
-    for text in ["a\nPRIORITY=0".to_owned(), "b".repeat(1 << 20)] {
-        let socket = listen();
-        tracing::warn!("{text}");
-        let mut fields = receive_entry(&socket);
-        let message = fields.pop().expect("a message");
-        assert!(message.starts_with("MESSAGE=") && message.ends_with(&format!("\t{text}\n")));
-        assert_eq!(fields, ["PRIORITY=4", "PACKAGE=server/log", "SYSLOG_IDENTIFIER=etcd"]);
-    }
-    std::fs::remove_file(&path).expect("removed");
-    assert!(Journal::open(&path, "etcd").is_err());
 }
