@@ -158,6 +158,9 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+    if let Err(err) = server::log::report_bus_errors() {
+        warn!(error = %err, "cannot catch SIGBUS; it will end the member without a line in the log");
+    }
     options.log_notes();
     let line = std::iter::once(program).chain(arguments.iter().map(String::as_str));
     info!(args = ?List::new(secrets::hide_in_line(line)), "Running: ");
@@ -199,6 +202,7 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
         .allowing_tls_path_changes(options.settings.is_on("allow-tls-path-changes"))
         .with_settings(to_settings);
     let launch = LaunchOptions::default().with_pages(pages).self_heal_dry_run(is_dry_run);
+    let launch = launch.reporting_to_systemd(true);
     let member = match Member::launch_with_options(&config, notify, &launch) {
         Ok(member) => member,
         Err(err) => {

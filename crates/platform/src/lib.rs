@@ -9,6 +9,8 @@
 //! and in production.
 #![expect(unsafe_code, reason = "memory maps, the heap and a lock, allowed only here and in bolt")]
 
+#[cfg(unix)]
+mod bus_error;
 mod clock;
 mod heap;
 mod layered;
@@ -22,6 +24,8 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
+#[cfg(unix)]
+pub use bus_error::{BusError, BusErrors};
 pub use clock::{Clock, OsClock};
 pub use heap::trim_heap;
 pub use layered::{Call, Layer, Layered, LayeredFile};

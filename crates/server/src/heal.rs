@@ -23,6 +23,7 @@ use transport::Tls;
 
 pub(crate) use self::record::Record;
 use crate::fatal::fatal;
+use crate::systemd::StartReport;
 use crate::{Config, StartError};
 
 /// The payload of the panic with which a member ends its process when it has found damage under [`Config::self_heal`]. The
@@ -35,12 +36,13 @@ pub struct RestartToHeal;
 pub(crate) fn launch<T>(
     config: &Config,
     tls: &Tls,
+    report: &StartReport,
     start: impl Fn(&Start, Option<Arc<Record>>) -> Result<T, StartError>,
 ) -> Result<T, StartError> {
     let files = files(config);
     let failed = |err| disk_error(&files, &err);
     loop {
-        let admitted = admission::admit(config, tls, &files)?;
+        let admitted = admission::admit(config, tls, &files, report)?;
         let record = Record::new(files.history().map_err(failed)?, false);
         match start(&admitted, Some(Arc::new(record))) {
             // The operator has declared the data of a forced start to be the right one, so there is no other.

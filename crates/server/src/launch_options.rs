@@ -8,6 +8,7 @@ use rpc::DebugPages;
 pub struct LaunchOptions {
     pub(crate) pages: DebugPages,
     pub(crate) is_self_heal_dry_run: bool,
+    pub(crate) reports_to_systemd: bool,
 }
 
 impl LaunchOptions {
@@ -15,6 +16,14 @@ impl LaunchOptions {
     #[must_use]
     pub fn with_pages(self, pages: DebugPages) -> Self {
         Self { pages, ..self }
+    }
+
+    /// With `true`, a long start tells systemd what it is doing, and extends the unit's time limit while the member works.
+    /// This is off unless a program asks for it, because the unit is the program's. The program reports that it is
+    /// [ready](crate::systemd::ready).
+    #[must_use]
+    pub fn reporting_to_systemd(self, reports: bool) -> Self {
+        Self { reports_to_systemd: reports, ..self }
     }
 
     /// `--self-heal-dry-run`: with `true`, the member audits its data and reports what self-healing would do. It otherwise

@@ -4,6 +4,7 @@
 //!
 //! Times are in the time zone of `TZ`, or of the system.
 
+mod bus_error;
 mod fields;
 mod journal;
 mod rotate;
@@ -15,6 +16,7 @@ use std::path::PathBuf;
 
 use tracing::Level;
 
+pub use bus_error::report_bus_errors;
 pub use fields::List;
 pub use journal::Journal;
 pub(crate) use rotate::RotatedFile;

@@ -22,6 +22,7 @@ use crate::publish::Publisher;
 use crate::reconfigure::{Reconfigurer, StartPipes};
 use crate::restore::{Restored, restore};
 use crate::security::Security;
+use crate::systemd::StartReport;
 use crate::threads::{Shared, Threads};
 use crate::{
     Config, ETCD_VERSION, LaunchOptions, MemberNotice, announce, apply_thread, boot, commit_thread,
@@ -37,6 +38,7 @@ pub struct Member {
     state: Arc<State>,
     acceptors: Acceptors,
     threads: Threads,
+    start_report: StartReport,
 }
 
 impl Member {
@@ -110,12 +112,26 @@ impl Member {
         let is_initialized = announce::data_dir(&config);
         let pipes = StartPipes::find(&config);
         let security = Security::load(&config)?;
-        let notices = Notices::new(notify);
+        let report = match options.reports_to_systemd {
+            true => StartReport::begin(&config)?,
+            false => StartReport::default(),
+        };
+        let notices = Notices::new({
+            let report = report.clone();
+            move |notice| {
+                report.end();
+                notify(notice);
+            }
+        });
         let assemble = |start: &Start, record| {
+            match is_initialized {
+                true => report.working("reading the data directory"),
+                false => report.waiting("looking for the other members"),
+            }
             Self::assemble(
                 config.clone(),
                 (&security, &pipes),
-                &notices,
+                (&notices, &report),
                 &options.pages,
                 settings.clone(),
                 is_initialized,
@@ -123,7 +139,7 @@ impl Member {
             )
         };
         match config.self_heal {
-            true => heal::launch(&config, &security.peers, assemble),
+            true => heal::launch(&config, &security.peers, &report, assemble),
             false if options.is_self_heal_dry_run => heal::launch_dry(&config, assemble),
             false => assemble(&heal::plain_start(&config), None),
         }
@@ -133,7 +149,7 @@ impl Member {
     fn assemble(
         config: Config,
         (security, pipes): (&Security, &StartPipes),
-        notices: &Notices,
+        (notices, report): (&Notices, &StartReport),
         pages: &DebugPages,
         settings: Option<SyncSender<SettingsRequest>>,
         is_initialized: bool,
@@ -254,7 +270,9 @@ impl Member {
             access_log,
             certificate_check,
         };
-        Ok(Self { reconfigurer, client_addresses, state, acceptors, threads })
+        report.running(&state);
+        let start_report = report.clone();
+        Ok(Self { reconfigurer, client_addresses, state, acceptors, threads, start_report })
     }
 
     /// The addresses for clients: `host:port`, or the path of a Unix socket. First come those of `listen_client_urls`,
@@ -279,6 +297,7 @@ impl Member {
     /// Stops the member: accepts no more connections, answers open calls, hands leadership over, and writes everything
     /// that is in memory to disk.
     pub fn stop(self) {
+        self.start_report.end();
         announce::stop(&self.reconfigurer.config, "closing etcd server");
         self.acceptors.stop();
         self.threads.stop();

@@ -1,9 +1,12 @@
 //! Tests of flags, exit codes, signals, files, and output.
 
 use std::fs;
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::path::Path;
+use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -263,21 +266,131 @@ fn a_signal_stops_the_member_after_all_data_is_on_disk() {
     }
 }
 
-#[test]
-fn systemd_is_told_when_it_serves_and_when_it_stops() {
-    let scratch = Scratch::new("notify");
-    let path = scratch.join("notify");
-    let socket = UnixDatagram::bind(&path).expect("bind");
-    let mut message = [0; 64];
-    let mut receive = || {
-        let len = socket.recv(&mut message).expect("a datagram");
+/// The socket at which systemd receives notifications.
+struct Systemd(UnixDatagram);
+
+impl Systemd {
+    /// Returns the socket, and a command line that reports to it.
+    fn supervise(scratch: &Scratch, launch: Launch) -> (Self, Launch) {
+        let path = scratch.join("notify");
+        let socket = UnixDatagram::bind(&path).expect("bind");
+        socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a time limit");
+        (Self(socket), launch.env("NOTIFY_SOCKET", path.to_str().expect("UTF-8")))
+    }
+
+    fn receive(&self) -> String {
+        let mut message = [0; 4096];
+        let len = self.0.recv(&mut message).expect("a datagram");
         String::from_utf8_lossy(&message[..len]).into_owned()
-    };
-    let path = path.to_str().expect("UTF-8");
-    let server = Launch::new(&scratch.data()).env("NOTIFY_SOCKET", path).start();
-    assert_eq!(receive(), "READY=1");
+    }
+
+    /// Skips other reports of a status, and returns the first message with this beginning.
+    fn wait_for(&self, beginning: &str) -> String {
+        for _ in 0..120 {
+            let message = self.receive();
+            if message.starts_with(beginning) {
+                return message;
+            }
+            assert!(message.starts_with("STATUS="), "{message:?} came before {beginning:?}");
+        }
+        panic!("no message begins with {beginning:?}");
+    }
+}
+
+#[test]
+fn systemd_gives_a_start_more_time_and_is_told_when_it_serves_and_when_it_stops() {
+    let scratch = Scratch::new("notify");
+    Launch::new(&scratch.data()).start().terminate();
+    // The start lasts for as long as the database is locked.
+    let database = fs::File::open(scratch.join("data/member/snap/db")).expect("open");
+    database.lock().expect("lock");
+    let (systemd, launch) = Systemd::supervise(&scratch, Launch::new(&scratch.data()));
+    let server = launch.start_waiting();
+    systemd.wait_for("STATUS=reading the data directory\nEXTEND_TIMEOUT_USEC=");
+    drop(database);
+    while systemd.wait_for("STATUS=") != "STATUS=" {}
+    assert_eq!(systemd.receive(), "READY=1");
     server.terminate();
-    assert_eq!(receive(), "STOPPING=1");
+    assert_eq!(systemd.receive(), "STOPPING=1");
+}
+
+#[test]
+fn systemd_gives_no_more_time_to_a_member_that_waits_for_others() {
+    let cluster = "--initial-cluster=default=http://localhost:2380,other=unix://absent:1";
+    for (flag, status) in [
+        ("--self-heal=false", "STATUS=waiting for a quorum"),
+        ("--self-heal", "STATUS=self-heal: this member has no data"),
+    ] {
+        let scratch = Scratch::new("notify-waits");
+        let launch = Launch::new(&scratch.data()).flags(&[cluster, flag]);
+        let (systemd, launch) = Systemd::supervise(&scratch, launch);
+        let _server = launch.start_waiting();
+        assert_eq!(systemd.wait_for(status).lines().count(), 1, "{flag}");
+    }
+}
+
+#[test]
+fn a_shortened_database_ends_the_member_by_sigbus_after_a_line_in_all_outputs() {
+    let scratch = Scratch::new("sigbus");
+    let launch = Launch::new(&scratch.data());
+    let server = launch.start();
+    server.client().put(b"key", &[1; 100_000]).expect("put");
+    server.terminate();
+    let path = scratch.join("file.log");
+    let outputs = format!("--log-outputs=stderr,{}", path.display());
+    // No commit may make the file long again.
+    let flags = [&outputs, "--enable-log-rotation", "--backend-batch-interval=1h"];
+    let server = launch.flags(&flags).under(WITHOUT_CORE).start();
+    let mut connection = TcpStream::connect(&server.address).expect("connect");
+    let database = fs::File::options().write(true).open(scratch.join("data/member/snap/db"));
+    database.and_then(|file| file.set_len(0)).expect("truncate");
+    let body = r#"{"key":"a2V5"}"#;
+    let head =
+        format!("POST /v3/kv/range HTTP/1.1\r\nHost: etcd\r\nContent-Length: {}", body.len());
+    // This fails if another read has ended the member already.
+    let _ = write!(connection, "{head}\r\n\r\n{body}");
+    let end = server.wait();
+    assert_eq!(end.signal(), Some(Signal::BUS.as_raw()), "{}", end.log());
+    let line = line_about_sigbus(&end.log());
+    assert!(line["cause"].as_str().is_some_and(|cause| cause.contains("was shortened")), "{line}");
+    assert_eq!(line_about_sigbus(&fs::read_to_string(path).expect("read")), line);
+}
+
+#[test]
+fn a_sigbus_from_another_process_is_not_blamed_on_the_database() {
+    let scratch = Scratch::new("sigbus-sent");
+    let end = Launch::new(&scratch.data()).under(WITHOUT_CORE).start().signal(Signal::BUS);
+    assert_eq!(end.signal(), Some(Signal::BUS.as_raw()), "{}", end.log());
+    let line = line_about_sigbus(&end.log());
+    assert!(
+        line["cause"].as_str().is_some_and(|cause| cause.contains("another process")),
+        "{line}"
+    );
+}
+
+/// Runs a program that leaves no core dump.
+const WITHOUT_CORE: &[&str] = &["sh", "-c", r#"ulimit -c 0 && exec "$0" "$@""#];
+
+fn line_about_sigbus(log: &str) -> Value {
+    let lines = log.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+    let found: Vec<Value> = lines.filter(|line| line["signal"] == "bus error").collect();
+    let [line] = &found[..] else { panic!("not one line about SIGBUS:\n{log}") };
+    assert_eq!(line["level"], "fatal");
+    line.clone()
+}
+
+#[test]
+fn a_link_to_standard_output_is_not_rotated() {
+    let scratch = Scratch::new("log-link");
+    let (link, file) = (scratch.join("link.log"), scratch.join("output"));
+    std::os::unix::fs::symlink("/dev/stdout", &link).expect("a link");
+    fs::write(&file, vec![b'\n'; 1 << 20]).expect("a full file");
+    let outputs = format!("--log-outputs=stderr,{}", link.display());
+    let flags = [&outputs, "--enable-log-rotation", r#"--log-rotation-config-json={"maxsize":1}"#];
+    let shell = ["sh", "-c", r#"exec "$@" >>"$0""#, file.to_str().expect("UTF-8")];
+    let end = Launch::new(&scratch.data()).flags(&flags).under(&shell).start().terminate();
+    assert!(link.is_symlink());
+    assert_eq!(fs::read_to_string(file).expect("read").trim(), end.log());
 }
 
 #[test]
@@ -334,7 +447,7 @@ fn clients_may_come_through_a_socket_file() {
 }
 
 fn page_over_socket(path: &Path, page: &str) -> String {
-    use std::io::{Read, Write};
+    use std::io::Read;
     let mut stream = UnixStream::connect(path).expect("connect");
     write!(stream, "GET {page} HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n\r\n").expect("send");
     let mut text = String::new();

@@ -17,6 +17,7 @@ use crate::connection_limit::ConnectionLimits;
 use crate::listen::Stopper;
 use crate::log::List;
 use crate::peer_port::PeerPort;
+use crate::systemd::StartReport;
 use crate::threads::{join, new_runtime};
 use crate::{Config, StartError, discovery, resolve};
 
@@ -36,7 +37,9 @@ pub(super) fn admit(
     config: &Config,
     tls: &Tls,
     files: &Files<OsDisk>,
+    report: &StartReport,
 ) -> Result<Start, StartError> {
+    report.working("self-heal: checking the data directory");
     let failed = |err| disk_error(files, &err);
     let resumed = Admission::resume(files, config.force_new_cluster).map_err(failed)?;
     if config.force_new_cluster && !matches!(resumed, Some(Start::Forced)) {
@@ -80,7 +83,7 @@ pub(super) fn admit(
             {
                 admission.on_call(from, to, urls);
             }
-            run(admission, &survey, files, calls).await
+            run(admission, &survey, files, calls, report).await
         })
     };
     let start = on_own_thread(work);
@@ -149,6 +152,7 @@ async fn run(
     survey: &Survey,
     files: &Files<OsDisk>,
     mut calls: mpsc::Receiver<(u64, u64, Vec<String>)>,
+    report: &StartReport,
 ) -> Result<Start, StartError> {
     let begun = Instant::now();
     let database_bytes = std::fs::metadata(files.database_path()).map_or(0, |file| file.len());
@@ -167,6 +171,7 @@ async fn run(
                 return Ok(start);
             }
             Step::Propose { url, cluster_id, purpose, message } => {
+                report.working(&format!("self-heal: proposing to {purpose}"));
                 let error = survey.propose(&url, cluster_id, &message).await.err();
                 if last_line.is_due(&purpose) {
                     info!(through = url, error, "self-heal: proposed to {purpose}");
@@ -174,6 +179,11 @@ async fn run(
             }
             Step::Wait(obstacle) => {
                 let reason = obstacle.to_string();
+                match obstacle {
+                    // A restart would begin the pause anew.
+                    Obstacle::Pause => report.working(&format!("self-heal: {reason}")),
+                    _ => report.waiting(&format!("self-heal: {reason}")),
+                }
                 // The first calls of the others may take a moment.
                 let is_early = obstacle == Obstacle::NotCalled && round.elapsed < survey.timeout;
                 if !is_early && last_line.is_due(&reason) {
