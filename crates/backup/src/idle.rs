@@ -4,9 +4,9 @@
 //! latest. The follower withdraws the promise when it stops, falls behind or loses the cluster. A killed follower cannot, so
 //! the head also names its process, which a reader on the same machine looks up.
 
-use std::fs;
 use std::time::Duration;
 
+use platform::{process_scope, process_state};
 use prost::Message;
 use tracing::warn;
 
@@ -38,35 +38,20 @@ pub(crate) struct Presence {
 impl Presence {
     pub(crate) fn of_this_process(flush_interval: Duration) -> Self {
         let process = std::process::id();
-        let (machine, (_, started)) = machine().zip(process_state(process)).unwrap_or_default();
+        let (machine, (_, started)) =
+            process_scope().zip(process_state(process)).unwrap_or_default();
         let flush_interval = flush_interval.as_nanos().try_into().unwrap_or(Nanos::MAX);
         Self { promise: 0, flush_interval, machine, process, started }
     }
 
     /// Whether the process runs; `None` if that cannot be seen from here.
     fn is_running(&self) -> Option<bool> {
-        machine().filter(|machine| *machine == self.machine)?;
+        process_scope().filter(|machine| *machine == self.machine)?;
         // With `hidepid`, the processes of other users are hidden, and so is the first.
         let state = process_state(self.process);
         state.or_else(|| process_state(1))?;
         Some(state == Some((true, self.started)))
     }
-}
-
-/// Identifies this boot of the machine, and the namespaces that give processes their ids and times.
-fn machine() -> Option<String> {
-    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let ids = fs::read_link("/proc/self/ns/pid").ok()?;
-    let times = fs::read_link("/proc/self/ns/time").unwrap_or_default();
-    Some(format!("{} {} {}", boot.trim(), ids.display(), times.display()))
-}
-
-/// Whether a process is neither stopped nor dead, and when it was started.
-fn process_state(process: u32) -> Option<(bool, u64)> {
-    let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-    let is_running = !matches!(fields.next()?, "T" | "Z" | "X");
-    Some((is_running, fields.nth(18)?.parse().ok()?))
 }
 
 impl Timeline {

@@ -1,14 +1,13 @@
 //! Finds the directory or bucket that the name of a store means, and refuses names and settings that may mean another.
 
 use std::collections::BTreeMap;
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Component, Path};
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::prefix::PrefixStore;
 use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
+use platform::{Disk, OsDisk};
 use url::{Host, Url};
 
 use crate::name::OWNER;
@@ -49,7 +48,9 @@ pub(crate) fn open(location: &Path, options: &StoreOptions) -> Result<Clients> {
             } else {
                 looks_remote(&text)
             };
-            if is_mistake && !text.starts_with("./") {
+            // A prefix is a drive or a network share of Windows.
+            let first = location.components().next();
+            if is_mistake && !matches!(first, Some(Component::CurDir | Component::Prefix(_))) {
                 return Err("this looks like a remote location, but would be a local directory. Write \
                             s3://BUCKET/PREFIX for a bucket. For a directory, begin the name with ./ or file://"
                     .into());
@@ -136,8 +137,8 @@ fn open_directory(path: &Path, options: &StoreOptions) -> Result<Clients> {
         check_place(path)?;
     }
     if options.create && !path.exists() {
-        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-        std::fs::File::open(path.join(".."))?.sync_all()?;
+        OsDisk.create_dir_all(path, 0o700)?;
+        OsDisk.sync_dir(&path.join(".."))?;
     }
     // This names the reason if the path is missing, unreadable or a file.
     path.read_dir()?;

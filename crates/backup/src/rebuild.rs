@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use api::leasepb::Lease;
 use backend::Bucket;
 use bolt::Db;
 use mvcc::Rev;
-use platform::OsDisk;
+use platform::{CreateMode, OsDisk};
 use prost::Message;
 use tracing::warn;
 

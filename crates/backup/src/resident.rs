@@ -1,13 +1,12 @@
 //! Reads the local copy of a database in bounded resident memory: the pages of its map are released along the way.
 
 use std::fs::File;
-use std::os::fd::AsRawFd;
 
 use api::mvccpb::KeyValue;
 use backend::Bucket;
 use bolt::{ReadTx, Scope};
 use mvcc::Rev;
-use platform::OsDisk;
+use platform::OsFile;
 use prost::Message;
 
 use crate::base::invalid;
@@ -37,8 +36,7 @@ impl Row<'_> {
 
 /// Opens the database in a scratch file.
 pub(crate) fn open(file: &File) -> Result<ReadTx> {
-    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    bolt::open_read_only(&OsDisk, path.as_ref()).map_err(invalid)
+    bolt::read_file(OsFile::from(file.try_clone()?), "the local copy".as_ref()).map_err(invalid)
 }
 
 /// Opens the database in a scratch file, and checks its pages.
@@ -78,6 +76,8 @@ fn releaser(database: &ReadTx) -> impl FnMut(usize) {
 
 #[cfg(test)]
 mod tests {
+    use platform::OsDisk;
+
     use super::*;
 
     /// The resident kilobytes of the map that holds an address.

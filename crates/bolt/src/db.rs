@@ -289,6 +289,12 @@ impl<D: Disk> Drop for Db<D> {
 pub fn open_read_only<D: Disk>(disk: &D, path: &Path) -> Result<ReadTx, Error> {
     let file = disk.open(path, Open::Read).map_err(Error::disk("open", path))?;
     check_lock(file.try_lock_shared(), path)?;
+    read_file(file, path)
+}
+
+/// Opens a view of the database in an open file, which need not have a name. It takes no lock, so nothing may write to the
+/// file. Errors call it `path`.
+pub fn read_file(file: impl File, path: &Path) -> Result<ReadTx, Error> {
     let (pages, _) = open_pages(&Arc::new(file), &Arc::new(path.to_owned()), 0)?;
     Ok(ReadTx::new(Arc::new(Snapshot { pages, free_pages: 0 }), Arc::default()))
 }

@@ -45,7 +45,7 @@ mod write;
 pub use check::{Scope, check, check_scope, check_with};
 pub use compact::{Copier, compact, compact_with_fill};
 pub use cursor::{Cursor, Item};
-pub use db::{Db, Options, open_read_only};
+pub use db::{Db, Options, open_read_only, read_file};
 pub use error::{Damage, Error};
 pub use freelist::free_pages;
 pub use read::{Bucket, ReadTx};

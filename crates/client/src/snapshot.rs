@@ -2,11 +2,11 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use api::etcdserverpb::{ResponseHeader, SnapshotRequest, SnapshotResponse};
 use bytes::Bytes;
+use platform::{CreateMode as _, Disk as _, OsDisk};
 use sha2::{Digest as _, Sha256};
 
 use crate::call::{Method, Progress};
@@ -194,7 +194,6 @@ impl PartFile {
     fn rename(&self, target: &Path) -> io::Result<()> {
         fs::rename(&self.path, target)?;
         // The new name is on disk only after the directory is synced.
-        let directory = target.parent().filter(|path| !path.as_os_str().is_empty());
-        File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+        OsDisk.sync_dir(target.parent().unwrap_or(Path::new(".")))
     }
 }

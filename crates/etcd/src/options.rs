@@ -1,7 +1,6 @@
 //! Makes a [`Config`] from the command line, the environment and the configuration file.
 
 mod config;
-mod default_host;
 mod discovery;
 mod environment;
 mod logging;
@@ -14,6 +13,7 @@ mod traces;
 mod tests;
 
 use cobra::goflag::UsageError;
+use platform::default_host;
 use server::Config;
 use server::log::{LogOptions, Output};
 

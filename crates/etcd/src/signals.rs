@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use platform::signals::FAULT;
 use signal_hook::consts::{
     SIGABRT, SIGALRM, SIGHUP, SIGINT, SIGIO, SIGPROF, SIGQUIT, SIGSYS, SIGTERM, SIGTRAP, SIGUSR1,
     SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ,
@@ -18,17 +19,10 @@ use signal_hook::consts::{
 use signal_hook::low_level::emulate_default_handler;
 use signal_hook::{flag, iterator};
 
-/// The Linux numbers of two signals for which `signal_hook` has no constants.
-const SIGSTKFLT: i32 = 16;
-const SIGPWR: i32 = 30;
-
 /// Signals that end a process by default, but that Go programs ignore.
-const IGNORED: [i32; 9] =
-    [SIGUSR1, SIGUSR2, SIGALRM, SIGXCPU, SIGXFSZ, SIGVTALRM, SIGPROF, SIGIO, SIGPWR];
-/// Real-time signals, which Go programs also ignore. The C library uses the ones before 35 itself.
-const IGNORED_REAL_TIME: std::ops::RangeInclusive<i32> = 35..=64;
+const IGNORED: [i32; 8] = [SIGUSR1, SIGUSR2, SIGALRM, SIGXCPU, SIGXFSZ, SIGVTALRM, SIGPROF, SIGIO];
 /// Signals that end Go programs with exit code 2 and a stack trace.
-const FATAL: [i32; 5] = [SIGQUIT, SIGTRAP, SIGABRT, SIGSTKFLT, SIGSYS];
+const FATAL: [i32; 5] = [SIGQUIT, SIGTRAP, SIGABRT, FAULT.0, SIGSYS];
 
 /// A signal that ends the member, or makes it read its configuration file again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +57,7 @@ pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
         flag::register(signal, Arc::clone(&is_immediate))?;
     }
     let is_noticed = Arc::new(AtomicBool::new(false));
-    for signal in IGNORED.into_iter().chain(IGNORED_REAL_TIME) {
+    for signal in IGNORED.into_iter().chain(platform::signals::ignored()) {
         flag::register(signal, Arc::clone(&is_noticed))?;
     }
     let awaited = [SIGINT, SIGTERM].into_iter().chain(FATAL).chain(reloads.then_some(SIGHUP));
@@ -98,8 +92,8 @@ impl Signal {
             SIGQUIT => "quit",
             SIGTRAP => "trace/breakpoint trap",
             SIGABRT => "aborted",
-            SIGSTKFLT => "stack fault",
             SIGSYS => "bad system call",
+            number if number == FAULT.0 => FAULT.1,
             _ => "terminated",
         }
     }

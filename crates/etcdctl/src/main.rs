@@ -27,8 +27,6 @@ mod table;
 mod terminal;
 mod words;
 
-use std::env;
-use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
 use cobra::{Outcome, Text};
@@ -39,7 +37,7 @@ use crate::session::Session;
 use crate::terminal::{Paint, Style};
 
 fn main() -> ExitCode {
-    let words: Vec<Vec<u8>> = env::args_os().map(OsStringExt::into_vec).collect();
+    let words = stdio::words::arguments();
     match table::PROGRAM.interpret(words.get(1..).unwrap_or_default()) {
         Outcome::Print(Text { stdout, stderr, code, .. }) => {
             output::stderr(&stderr);

@@ -1,13 +1,23 @@
 //! Output and input that need a terminal: colours, prompts, progress bars and the full screen.
 
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
+
 use std::env;
-use std::io::{self, ErrorKind, IsTerminal, Read};
+use std::io::{self, ErrorKind, IsTerminal};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use tokio::sync::mpsc;
 
+pub(crate) use self::native::Resizes;
+use self::native::SingleKeys;
+#[cfg(unix)]
+use self::unix as native;
+#[cfg(windows)]
+use self::windows as native;
 use crate::exit::{Exit, GIVEN_UP};
 use crate::output;
 use crate::printable::char_width;
@@ -44,8 +54,7 @@ impl Paint {
 
     fn of(stream: &impl IsTerminal) -> Self {
         let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
-        let knows = env::var_os("TERM").is_some_and(|name| name != "dumb");
-        Self(stream.is_terminal() && knows && !is_set(NO_COLOR))
+        Self(!is_set(NO_COLOR) && native::has_colours(stream))
     }
 
     /// Formats the text in this style.
@@ -109,15 +118,14 @@ pub(crate) fn columns() -> Option<usize> {
 /// The usable columns and lines of the terminal. The last column is not used: after a full line, erasing the rest of
 /// the line erases its last character.
 fn size() -> (usize, usize) {
-    let size = tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0);
-    let (columns, lines) = size.map_or((80, 24), |size| (size.ws_col, size.ws_row));
+    let (columns, lines) = native::size().filter(|(columns, _)| *columns > 0).unwrap_or((80, 24));
     (usize::from(columns) - 1, usize::from(lines))
 }
 
 /// A full-screen display, which restores the terminal's previous state when it is dropped.
 #[derive(Debug)]
 pub(crate) struct FullScreen {
-    before: Termios,
+    _mode: SingleKeys,
     keys: mpsc::UnboundedReceiver<u8>,
 }
 
@@ -127,13 +135,9 @@ impl FullScreen {
         if !io::stdout().is_terminal() {
             return None;
         }
-        let before = tcgetattr(io::stdin()).ok()?;
-        let mut mode = before.clone();
-        // Keys are received one by one; those that send signals still do so.
-        mode.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON);
-        tcsetattr(io::stdin(), OptionalActions::Drain, &mode).ok()?;
+        let mode = SingleKeys::begin()?;
         output::stdout(b"\x1b[?1049h\x1b[?25l");
-        Some(Self { before, keys: read_keys() })
+        Some(Self { _mode: mode, keys: read_keys() })
     }
 
     /// The keys that the user presses.
@@ -156,8 +160,6 @@ impl FullScreen {
 impl Drop for FullScreen {
     fn drop(&mut self) {
         output::stdout(b"\x1b[?25h\x1b[?1049l");
-        // If this fails, the terminal is gone and need not be restored.
-        let _ = tcsetattr(io::stdin(), OptionalActions::Drain, &self.before);
     }
 }
 
@@ -179,13 +181,12 @@ fn cut(line: &str, columns: usize) -> String {
     out
 }
 
-/// Reads standard input byte by byte in a thread, which ends with the program.
+/// Reads keys in a thread, which ends with the program.
 fn read_keys() -> mpsc::UnboundedReceiver<u8> {
     let (sender, keys) = mpsc::unbounded_channel();
     std::thread::spawn(move || {
-        let mut byte = [0];
-        while io::stdin().read(&mut byte).is_ok_and(|count| count > 0) {
-            if sender.send(byte[0]).is_err() {
+        while let Some(key) = SingleKeys::read() {
+            if sender.send(key).is_err() {
                 return;
             }
         }

@@ -10,9 +10,8 @@ pub(crate) mod inspect;
 pub(crate) mod migrate;
 pub(crate) mod restore;
 
-use std::ffi::OsStr;
+use std::borrow::Cow;
 use std::io::Write;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use cobra::{Input, Shell};
@@ -63,7 +62,11 @@ pub(crate) fn completion(input: &Input) -> Result {
 
 /// A path from the command line, which need not be UTF-8.
 fn path(bytes: &[u8]) -> &Path {
-    Path::new(OsStr::from_bytes(bytes))
+    Path::new(match stdio::words::os_str(bytes) {
+        Cow::Borrowed(path) => path,
+        // This is an argument that is not valid text on Windows. Like the others, it is kept until the program ends.
+        Cow::Owned(path) => path.leak(),
+    })
 }
 
 /// The path in a flag; `None` if it is empty.
@@ -77,7 +80,7 @@ fn limit_flag(input: &Input, flag: &str) -> usize {
 }
 
 fn quoted(path: &Path) -> String {
-    gotext::quote(path.as_os_str().as_bytes())
+    gotext::quote(path.as_os_str().as_encoded_bytes())
 }
 
 /// Formats a list as Go does.

@@ -18,16 +18,14 @@ mod rows;
 mod snapshot_file;
 mod table;
 
-use std::env;
-use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
 use cobra::Outcome;
 use stdio::output;
 
 fn main() -> ExitCode {
-    let words: Vec<Vec<u8>> = env::args_os().skip(1).map(OsStringExt::into_vec).collect();
-    let code = match table::PROGRAM.interpret(&words) {
+    let words = stdio::words::arguments();
+    let code = match table::PROGRAM.interpret(words.get(1..).unwrap_or_default()) {
         Outcome::Run(action, input) => {
             action.run(&input).map_or_else(|failure| failure.report(), |()| 0)
         }

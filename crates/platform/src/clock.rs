@@ -40,3 +40,26 @@ impl Clock for OsClock {
         SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
     }
 }
+
+/// The time since the machine was started. Unlike [`Instant`], it includes the time in which the machine was suspended.
+#[cfg(unix)]
+#[must_use]
+pub fn uptime() -> Duration {
+    use rustix::time::{ClockId, clock_gettime};
+    #[cfg(target_os = "linux")]
+    let time = clock_gettime(ClockId::Boottime);
+    // On macOS this clock goes on during sleep.
+    #[cfg(not(target_os = "linux"))]
+    let time = clock_gettime(ClockId::Monotonic);
+    Duration::try_from(time).unwrap_or_default()
+}
+
+/// The time since the machine was started, including the time in which it was suspended.
+#[cfg(windows)]
+#[must_use]
+pub fn uptime() -> Duration {
+    // SAFETY: the function has no preconditions.
+    Duration::from_millis(unsafe {
+        windows_sys::Win32::System::SystemInformation::GetTickCount64()
+    })
+}

@@ -7,17 +7,29 @@
 //! This is the only crate that uses `std::fs` and `Instant::now`. Storage crates are generic over
 //! `D: Disk`, which is chosen once in `server`, so that the same code runs on a simulated disk
 //! and in production.
-#![expect(unsafe_code, reason = "memory maps, the heap and a lock, allowed only here and in bolt")]
+//!
+//! The crate also holds whatever else differs between Linux, macOS and Windows, so that no other crate names a call or a file
+//! that only Linux has.
+#![expect(
+    unsafe_code,
+    reason = "memory maps and calls that `std` lacks, allowed only here and in bolt"
+)]
 
 #[cfg(unix)]
 mod bus_error;
 mod clock;
+pub mod default_host;
+mod files;
 mod heap;
 mod layered;
 mod mem;
 mod os;
+mod process;
+#[cfg(unix)]
+pub mod signals;
 #[cfg(unix)]
 mod socket;
+mod system;
 mod yielder;
 
 use std::io;
@@ -26,13 +38,20 @@ use std::path::Path;
 
 #[cfg(unix)]
 pub use bus_error::{BusError, BusErrors};
-pub use clock::{Clock, OsClock};
+pub use clock::{Clock, OsClock, uptime};
+pub use files::{
+    CreateMode, Inode, keep_new_files_private, keep_owner, open_folder, open_without_waiting,
+};
 pub use heap::trim_heap;
 pub use layered::{Call, Layer, Layered, LayeredFile};
 pub use mem::{Fault, Losses, MemDisk, MemFile, MemMap, Moment, Operation, Survival, Unsynced};
 pub use os::{OsDisk, OsFile, OsMap};
 #[cfg(unix)]
+pub use process::raise_descriptor_limit;
+pub use process::{process_scope, process_state};
+#[cfg(unix)]
 pub use socket::limit_unsent;
+pub use system::{go_target, is_linux, is_unix, random};
 pub use yielder::Yielder;
 
 /// How [`Disk::open`] opens a file.
@@ -118,7 +137,7 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     /// read must not be overwritten.
     fn is_read_elsewhere(&self) -> io::Result<bool>;
     /// Maps the first `len` bytes, which may be more than the file has now. Later writes through
-    /// [`File::write_all_at`] show in the map.
+    /// [`File::write_all_at`] show in the map. On Windows the map ends where the file ends now, as [`Map::len`] tells.
     fn map(&self, len: u64) -> io::Result<Self::Map>;
 
     /// Reads exactly `buf.len()` bytes or fails with `UnexpectedEof`.

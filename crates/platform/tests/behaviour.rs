@@ -11,12 +11,13 @@ use platform::{
 };
 
 fn scratch(name: &str) -> PathBuf {
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let dir =
+        Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", platform::is_unix()));
     OsDisk.remove_dir_all(&dir).expect("clean scratch folder");
     dir
 }
 
-fn check_behaviour<D: Disk>(disk: &D, root: &Path) {
+fn check_behaviour<D: Disk>(disk: &D, root: &Path, passes_locks: bool) {
     let dir = root.join("a/b");
     disk.create_dir_all(&dir, 0o700).expect("create folders");
     let path = dir.join("file");
@@ -30,23 +31,38 @@ fn check_behaviour<D: Disk>(disk: &D, root: &Path) {
     assert_eq!(&buf[..8], b"\0\0\0hello");
     assert_eq!(file.read_at(&mut buf, 8).expect("read at end"), 0);
 
-    let map = file.map(4096).expect("map past the end");
+    let mut map = file.map(4096).expect("map past the end");
     assert_eq!(map.slice(3, 5), b"hello");
+    assert_eq!(map.len(), if platform::is_unix() { 4096 } else { 8 });
     file.preallocate(4096).expect("preallocate");
+    if !platform::is_unix() {
+        map = file.map(4096).expect("map the longer file");
+    }
     file.write_all_at(b"world", 100).expect("write under the map");
     assert_eq!(map.slice(100, 5), b"world");
     assert_eq!(map.slice(105, 4), [0; 4]);
-    file.set_len(8).expect("truncate");
-    assert_eq!(file.len().expect("len"), 8);
+    // Windows cannot shorten a file that is mapped.
+    if platform::is_unix() {
+        file.set_len(8).expect("truncate");
+        assert_eq!(file.len().expect("len"), 8);
+    }
 
     assert!(file.try_lock().expect("lock"));
     let other = disk.open(&path, Open::ReadWrite).expect("open again");
     assert!(!other.try_lock().expect("second lock"));
-    file.unlock().expect("unlock");
-    assert!(other.try_lock().expect("lock after the first has given it back"));
-    assert!(other.is_read_elsewhere().expect("readers"), "the first file and its map");
-    assert!(!file.try_lock().expect("lock"), "it has another owner");
-    drop((file, map));
+    assert!(!other.try_lock_shared().expect("a reader's lock"));
+    if passes_locks {
+        file.unlock().expect("unlock");
+        assert!(other.try_lock().expect("lock after the first has given it back"));
+        assert!(other.is_read_elsewhere().expect("readers"), "the first file and its map");
+        assert!(!file.try_lock().expect("lock"), "it has another owner");
+        drop(file);
+    } else {
+        assert_eq!(file.unlock().expect_err("it is kept").kind(), ErrorKind::Unsupported);
+        drop(file);
+        assert!(!other.try_lock().expect("lock"), "the map keeps it");
+    }
+    drop(map);
     assert!(!other.is_read_elsewhere().expect("readers"));
     drop(other);
     let other = disk.open(&path, Open::ReadWrite).expect("open again");
@@ -65,8 +81,45 @@ fn check_behaviour<D: Disk>(disk: &D, root: &Path) {
 
 #[test]
 fn os_disk_behaves() {
-    let root = scratch("os_disk");
-    check_behaviour(&OsDisk, &root);
+    check_behaviour(&OsDisk, &scratch("os_disk"), platform::is_linux());
+}
+
+#[test]
+fn os_disk_extends_a_file_and_never_shortens_it_when_it_reserves_space() {
+    let dir = scratch("os_reserve");
+    OsDisk.create_dir_all(&dir, 0o700).expect("create folder");
+    let file = OsDisk.open(&dir.join("file"), Open::Truncate(0o600)).expect("create");
+    assert!(file.map(0).expect("map of an empty file").is_empty());
+    for (len, expected) in [(0, 0), (10, 10), (9000, 9000), (5, 9000)] {
+        file.preallocate(len).expect("preallocate");
+        assert_eq!(file.len().expect("len"), expected);
+    }
+    assert!(OsDisk.free_bytes(&dir).is_some());
+}
+
+#[test]
+fn os_disk_keeps_the_bytes_of_a_map_whatever_hints_it_gets() {
+    let dir = scratch("os_hints");
+    OsDisk.create_dir_all(&dir, 0o700).expect("create folder");
+    let file = OsDisk.open(&dir.join("file"), Open::Create(0o600)).expect("create");
+    file.write_all_at(&[7; 10_000], 0).expect("write");
+    let map = file.map(1 << 20).expect("map");
+    for range in [0..0, 5..5000, 9000..u64::MAX, 1 << 30..1 << 31] {
+        map.prefetch(range);
+        map.release();
+    }
+    map.lock(100..200).expect("lock in memory");
+    assert_eq!(map.slice(0, 10_000), [7; 10_000]);
+}
+
+/// Runs the tests of `OsDisk` again, on the code for other systems.
+#[test]
+#[cfg(debug_assertions)]
+fn the_portable_disk_behaves() {
+    let mut tests = std::process::Command::new(std::env::current_exe().expect("this program"));
+    let output = tests.env("QUORATE_PORTABLE", "1").arg("os_disk_").output().expect("it starts");
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && report.contains(" 3 passed"), "{report}");
 }
 
 #[test]
@@ -93,15 +146,15 @@ impl Layer for Counter {
 #[test]
 fn a_disk_in_a_layer_behaves() {
     let disk = Layered::new(MemDisk::new(), Counter::default());
-    check_behaviour(&disk, Path::new("/layered"));
+    check_behaviour(&disk, Path::new("/layered"), true);
     // Each call passes the layer once.
-    assert_eq!(disk.layer().0.load(Ordering::Relaxed), 30);
+    assert_eq!(disk.layer().0.load(Ordering::Relaxed), 31);
     assert!(disk.disk().exists(Path::new("/layered")).expect("exists"));
 }
 
 #[test]
 fn mem_disk_behaves() {
-    check_behaviour(&MemDisk::new(), Path::new("/mem"));
+    check_behaviour(&MemDisk::new(), Path::new("/mem"), true);
 }
 
 #[test]

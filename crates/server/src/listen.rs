@@ -1,14 +1,14 @@
 //! Listeners, and the loop that accepts connections.
 
-use std::io;
+use std::io::{self, PipeReader, PipeWriter, Write};
 use std::net::TcpListener;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rpc::{ConnectionPermit, Socket};
-use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec};
+use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use tracing::{info, warn};
 
@@ -82,12 +82,11 @@ impl Drop for Listener {
 
 /// Ends an [`accept_loop`].
 #[derive(Debug)]
-pub(crate) struct Stopper(Arc<OwnedFd>);
+pub(crate) struct Stopper(Arc<(PipeReader, PipeWriter)>);
 
 impl Stopper {
     pub(crate) fn new() -> io::Result<Self> {
-        let event = rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
-        Ok(Self(Arc::new(event)))
+        Ok(Self(Arc::new(io::pipe()?)))
     }
 
     pub(crate) fn share(&self) -> Self {
@@ -95,7 +94,8 @@ impl Stopper {
     }
 
     pub(crate) fn stop(&self) {
-        let _ = rustix::io::write(&self.0, &1_u64.to_le_bytes());
+        // The byte is never read, so every loop sees it.
+        let _ = (&self.0.1).write_all(&[0]);
     }
 }
 
@@ -120,7 +120,7 @@ pub(crate) fn accept_loop<A: Copy>(
         let timeout = Timespec { tv_sec: 0, tv_nsec: ACCEPT_PAUSE.subsec_nanos().into() };
         let mut fds: Vec<PollFd<'_>> =
             listeners.iter().map(|(listener, _)| PollFd::new(listener, PollFlags::IN)).collect();
-        fds.push(PollFd::new(&*stopper.0, PollFlags::IN));
+        fds.push(PollFd::new(&stopper.0.0, PollFlags::IN));
         if let Err(err) = rustix::event::poll(&mut fds, is_full.then_some(&timeout)) {
             if err == Errno::INTR {
                 continue;

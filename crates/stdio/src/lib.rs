@@ -1,7 +1,10 @@
-//! What the command-line tools share: standard output and error, exit codes, and a prompt for passwords.
+//! What the command-line tools share on every system: arguments, output, exit codes, Ctrl-C, and a prompt for passwords.
 //!
-//! [`output`] writes, [`prompt`] reads, and [`exit_code`] has the codes of etcd's tools. All calls block their thread.
+//! [`output`] writes, [`prompt`] and [`words`] read, and [`exit_code`] has the codes of etcd's tools. All calls block their
+//! thread, except for those of [`stop`].
 
 pub mod exit_code;
 pub mod output;
 pub mod prompt;
+pub mod stop;
+pub mod words;

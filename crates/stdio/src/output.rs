@@ -1,20 +1,18 @@
 //! Writes to standard output and standard error. If the reader has closed the pipe, the program ends with SIGPIPE, like
-//! other programs.
+//! other programs. Windows has no such signal, so the exit code is 1 there.
 
-use std::io::{self, BufWriter, ErrorKind, Write};
-
-use signal_hook::consts::SIGPIPE;
-use signal_hook::low_level::emulate_default_handler;
+use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 
 /// Writes all bytes to standard output, and flushes it.
 pub fn stdout(bytes: &[u8]) {
-    let mut out = io::stdout().lock();
-    check(out.write_all(bytes).and_then(|()| out.flush()));
+    let _unmixed = io::stdout().lock();
+    // A broken pipe has ended the program, and other errors cannot be reported.
+    let _ = Stdout.write_all(bytes).and_then(|()| Stdout.flush());
 }
 
 /// Writes to standard error.
 pub fn stderr(text: &str) {
-    check(io::stderr().write_all(text.as_bytes()));
+    let _ = io::stderr().write_all(text.as_bytes()).inspect_err(exit_on_broken_pipe);
 }
 
 /// Writes a line to standard output.
@@ -32,6 +30,11 @@ struct Stdout;
 
 impl Write for Stdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if cfg!(windows) && io::stdout().is_terminal() {
+            // The console refuses bytes that are not UTF-8, which keys and values may have.
+            let text = String::from_utf8_lossy(bytes);
+            return io::stdout().write_all(text.as_bytes()).map(|()| bytes.len());
+        }
         io::stdout().write(bytes).inspect_err(exit_on_broken_pipe)
     }
 
@@ -40,16 +43,10 @@ impl Write for Stdout {
     }
 }
 
-fn check(result: io::Result<()>) {
-    if let Err(error) = result {
-        exit_on_broken_pipe(&error);
-    }
-}
-
 fn exit_on_broken_pipe(error: &io::Error) {
     if error.kind() == ErrorKind::BrokenPipe {
-        // This does not return; if it ever did, the exit code would still report the error.
-        let _ = emulate_default_handler(SIGPIPE);
+        #[cfg(unix)]
+        let _ = signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGPIPE);
         std::process::exit(crate::exit_code::ERROR.into());
     }
 }

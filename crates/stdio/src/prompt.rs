@@ -2,12 +2,28 @@
 //!
 //! [`ask`] blocks its thread until the user has answered, and always switches the terminal's echo on again.
 
-use std::io::{self, ErrorKind, Read, Write};
-use std::os::fd::AsFd;
+#[cfg(unix)]
+mod unix;
+#[cfg(any(windows, test))]
+mod windows;
 
-use rustix::termios::{
-    LocalModes, OptionalActions, SpecialCodeIndex, SpecialCodes, tcgetattr, tcsetattr,
-};
+use std::fs::File;
+use std::io::{self, ErrorKind, IsTerminal, Read, Write};
+
+#[cfg(unix)]
+use self::unix::{read_hidden, unbuffered_stdin};
+#[cfg(windows)]
+use self::windows::{read_hidden, unbuffered_stdin};
+
+/// What the user has typed.
+#[derive(Clone, Copy, Debug)]
+enum Key {
+    Byte(u8),
+    EraseCharacter,
+    EraseLine,
+    Enter,
+    GiveUp,
+}
 
 /// Writes `prompt` to standard output, and reads a line from standard input. A terminal does not show the line while it
 /// is typed. Surrounding whitespace is removed, as in etcd's tools.
@@ -17,72 +33,49 @@ use rustix::termios::{
 /// then exit with code 255.
 pub fn ask(prompt: &str) -> io::Result<String> {
     // Not `io::stdin`, which reads ahead: the input after this line must remain for the next reader.
-    let stdin = rustix::stdio::stdin();
-    ask_at(stdin, &mut Unbuffered(stdin), &mut io::stdout(), prompt)
+    ask_at(&unbuffered_stdin()?, &mut io::stdout(), prompt)
 }
 
-struct Unbuffered<F>(F);
-
-impl<F: AsFd> Read for Unbuffered<F> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        Ok(rustix::io::read(&self.0, buffer)?)
-    }
-}
-
-fn ask_at(
-    terminal: impl AsFd,
-    input: &mut impl Read,
-    output: &mut impl Write,
-    prompt: &str,
-) -> io::Result<String> {
+fn ask_at(input: &File, output: &mut impl Write, prompt: &str) -> io::Result<String> {
     output.write_all(prompt.as_bytes())?;
     output.flush()?;
-    let line = match tcgetattr(&terminal) {
-        Ok(shown) => {
-            let mut hidden = shown.clone();
-            // Read single keys, including those that end the program, so that the terminal's settings can be restored
-            // first.
-            hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
-            tcsetattr(&terminal, OptionalActions::Drain, &hidden)?;
-            let line = read_line(input, Some(&shown.special_codes));
-            tcsetattr(&terminal, OptionalActions::Drain, &shown)?;
-            line
-        }
-        // DIFF(etcd): its tools run stty, which complains without a terminal.
-        Err(_) => read_line(input, None),
-    };
+    // DIFF(etcd): its tools run stty, which complains without a terminal.
+    let line = if input.is_terminal() { read_hidden(input) } else { read_line(input, Key::Byte) };
     output.write_all(b"\n")?;
     Ok(line?.trim().to_owned())
 }
 
-/// Reads byte by byte to the end of the line. `keys` are the terminal's special characters, such as those for erase and
-/// interrupt; `None` without a terminal.
-fn read_line(input: &mut impl Read, keys: Option<&SpecialCodes>) -> io::Result<String> {
-    let is = |byte: u8, index| byte != 0 && keys.is_some_and(|keys| keys[index] == byte);
-    let (mut line, mut next) = (Vec::new(), [0]);
-    loop {
-        match input.read(&mut next) {
-            Ok(0) => break,
-            Ok(_) => {}
-            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-            Err(error) => return Err(error),
-        }
-        match next[0] {
-            b'\n' => break,
-            byte if is(byte, SpecialCodeIndex::VEOF) => break,
-            byte if is(byte, SpecialCodeIndex::VINTR) || is(byte, SpecialCodeIndex::VQUIT) => {
-                return Err(ErrorKind::Interrupted.into());
-            }
-            byte if is(byte, SpecialCodeIndex::VKILL) => line.clear(),
-            byte if is(byte, SpecialCodeIndex::VERASE) => {
-                // Remove all bytes of the last UTF-8 character.
-                while line.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {}
-            }
-            byte => line.push(byte),
+/// Reads byte by byte to the end of the line. `meaning` tells which key another byte stands for.
+fn read_line(input: impl Read, meaning: impl Fn(u8) -> Key) -> io::Result<String> {
+    #[expect(clippy::unbuffered_bytes, reason = "nothing after the line may be read")]
+    let bytes = input.bytes();
+    edit(bytes.map(|byte| byte.map(|byte| if byte == b'\n' { Key::Enter } else { meaning(byte) })))
+}
+
+/// Builds a line from keys.
+fn edit(keys: impl Iterator<Item = io::Result<Key>>) -> io::Result<String> {
+    let mut line = Vec::new();
+    for key in keys {
+        match key? {
+            Key::Byte(byte) => line.push(byte),
+            // Remove all bytes of the last UTF-8 character.
+            Key::EraseCharacter => while line.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {},
+            Key::EraseLine => line.clear(),
+            Key::Enter => break,
+            Key::GiveUp => return Err(ErrorKind::Interrupted.into()),
         }
     }
     Ok(String::from_utf8_lossy(&line).into_owned())
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_terminal_a_line_is_read_and_no_more() {
+        let mut input = &b"secret\r\nnext"[..];
+        assert_eq!(read_line(&mut input, Key::Byte).expect("a slice is read").trim(), "secret");
+        assert_eq!(input, b"next");
+    }
+}

@@ -1,12 +1,11 @@
 //! Reads the files for TLS: with a size limit, and a pipe only once.
 
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use rustix::fs::OFlags;
+use platform::Inode;
 
 use crate::{Error, Options};
 
@@ -26,8 +25,8 @@ pub(crate) struct Pipes(Arc<Mutex<Vec<Pipe>>>);
 
 struct Pipe {
     path: PathBuf,
-    /// The device and the inode. One pipe can have several paths, such as `/dev/stdin` and `/dev/fd/0`.
-    id: (u64, u64),
+    /// The device and the inode, where the system tells them. One pipe can have several paths, such as `/dev/stdin` and `/dev/fd/0`.
+    id: Option<(u64, u64)>,
     /// `None` if it was too large.
     contents: Option<Contents>,
 }
@@ -54,13 +53,14 @@ impl Pipes {
     pub(crate) fn read(&self, path: &Path, max: u64) -> Option<Result<Contents, Error>> {
         let id = match fs::metadata(path) {
             Ok(file) if file.is_file() || file.is_dir() => return None,
-            Ok(file) => Some((file.dev(), file.ino())),
+            Ok(file) => Some(Inode::of(&file).map(|inode| inode.id)),
             // A named pipe may have been removed after it was read.
             Err(_) => None,
         };
         let mut pipes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = pipes.iter().find(|pipe| pipe.path == path);
-        let contents = match known.or_else(|| pipes.iter().find(|pipe| Some(pipe.id) == id)) {
+        let is_same = |pipe: &&Pipe| pipe.id.is_some() && Some(pipe.id) == id;
+        let contents = match known.or_else(|| pipes.iter().find(is_same)) {
             Some(pipe) => pipe.contents.clone(),
             None => {
                 let id = id?;
@@ -100,15 +100,14 @@ pub(crate) fn read_regular(path: &Path, max: u64) -> Result<Contents, Error> {
     // Opening a device can have effects, so the path is checked first. It may be replaced before it is opened, so the
     // open file is checked too.
     check(path, &fs::metadata(path).map_err(failed)?, max)?;
-    let flags = (OFlags::NONBLOCK | OFlags::NOCTTY).bits().cast_signed();
-    let file = OpenOptions::new().read(true).custom_flags(flags).open(path).map_err(failed)?;
+    let file = platform::open_without_waiting(path).map_err(failed)?;
     check(path, &file.metadata().map_err(failed)?, max)?;
     read_up_to(file, max).map_err(failed)?.ok_or_else(|| too_large(path, max))
 }
 
 fn check(path: &Path, file: &Metadata, max: u64) -> Result<(), Error> {
     if file.is_dir() {
-        return Err(Error::Open(path.to_owned(), rustix::io::Errno::ISDIR.into()));
+        return Err(Error::Open(path.to_owned(), io::ErrorKind::IsADirectory.into()));
     }
     if !file.is_file() {
         let text = "tls: the file has become a pipe or a device, which is read only at the start; \

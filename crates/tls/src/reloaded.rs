@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use platform::Inode;
 use tracing::warn;
 
 use crate::files::{Contents, read_regular};
@@ -52,11 +52,10 @@ struct State<T> {
 /// Metadata that distinguishes two versions of a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Stamp {
-    device: u64,
-    inode: u64,
     size: u64,
-    modified: (i64, i64),
-    changed: (i64, i64),
+    modified: Option<SystemTime>,
+    /// Without it, a copy that keeps size and time would go unnoticed, so the file never counts as settled.
+    inode: Option<Inode>,
 }
 
 impl<T> std::fmt::Debug for Reloaded<T> {
@@ -165,11 +164,9 @@ impl Sources {
         let stamp = |path| {
             let file = fs::metadata(path).ok()?;
             Some(Stamp {
-                device: file.dev(),
-                inode: file.ino(),
-                size: file.size(),
-                modified: (file.mtime(), file.mtime_nsec()),
-                changed: (file.ctime(), file.ctime_nsec()),
+                size: file.len(),
+                modified: file.modified().ok(),
+                inode: Inode::of(&file),
             })
         };
         self.files
@@ -190,7 +187,8 @@ impl Sources {
 fn is_settled(stamps: &[Option<Stamp>]) -> bool {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let now = i64::try_from(now).unwrap_or(i64::MAX);
-    stamps.iter().flatten().all(|stamp| (now - stamp.changed.0).abs() > SETTLED_SECONDS)
+    let is_old = |inode: Inode| (now - inode.changed.0).abs() > SETTLED_SECONDS;
+    stamps.iter().flatten().all(|stamp| stamp.inode.is_some_and(is_old))
 }
 
 fn count_damaged(contents: &[Contents]) -> Vec<usize> {

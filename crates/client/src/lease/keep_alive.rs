@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::LeaseKeepAliveRequest;
 use api::{Code, Status};
-use rustix::time::{ClockId, clock_gettime};
+use platform::uptime;
 use tokio::sync::mpsc;
 use tracing::debug;
 
@@ -25,13 +25,6 @@ const FIRST_TTL: Duration = Duration::from_secs(5);
 
 /// The longest sleep. Timers stop while the machine is suspended, but leases expire.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
-
-/// The time since the machine was started, including the time in which it was suspended.
-fn uptime() -> Duration {
-    let time = clock_gettime(ClockId::Boottime);
-    let seconds = u64::try_from(time.tv_sec).unwrap_or_default();
-    Duration::from_secs(seconds) + Duration::from_nanos(time.tv_nsec.unsigned_abs())
-}
 
 /// When a lease expires, as far as the client knows. The task updates it, and the program reads it.
 #[derive(Clone, Debug)]

@@ -23,6 +23,7 @@ mod migration;
 mod mistakes;
 mod observed;
 mod old_entries;
+mod portable;
 mod ports;
 mod process;
 mod quota;

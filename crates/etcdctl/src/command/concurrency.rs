@@ -1,14 +1,11 @@
 //! The commands `lock` and `elect`.
 
-use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::process::ExitStatusExt;
 use std::process::{Command as Process, ExitStatus, Stdio};
 
 use client::concurrency::{Election, Mutex};
 use client::{Client, GetResponse, ResponseHeader};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use stdio::words::os_str;
 
 use crate::answer::Answer;
 use crate::exit::{ERROR, Exit};
@@ -17,16 +14,16 @@ use crate::session::Session;
 /// The exit code and the error text of a failed command, in Go's form; `None` if it succeeded.
 pub(crate) fn failure(program: &[u8], status: io::Result<ExitStatus>) -> Option<(u8, String)> {
     let name = gotext::quote(program);
+    let is_path = program.iter().any(|byte| std::path::is_separator(char::from(*byte)));
     match status {
         Ok(status) if status.success() => None,
-        Ok(status) => Some(match (status.code(), status.signal()) {
-            (Some(code), _) => (u8::try_from(code).unwrap_or(ERROR), format!("exit status {code}")),
-            (None, signal) => {
-                (u8::MAX, format!("signal: {}", signal_name(signal.unwrap_or_default())))
-            }
+        Ok(status) => Some(match status.code() {
+            Some(code) => (u8::try_from(code).unwrap_or(ERROR), format!("exit status {code}")),
+            None => (u8::MAX, format!("signal: {}", signal_name(status))),
         }),
-        Err(error) if error.kind() == io::ErrorKind::NotFound && !program.contains(&b'/') => {
-            Some((ERROR, format!("exec: {name}: executable file not found in $PATH")))
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !is_path => {
+            let variable = if cfg!(windows) { "%PATH%" } else { "$PATH" };
+            Some((ERROR, format!("exec: {name}: executable file not found in {variable}")))
         }
         Err(error) => {
             let path = String::from_utf8_lossy(program);
@@ -36,8 +33,15 @@ pub(crate) fn failure(program: &[u8], status: io::Result<ExitStatus>) -> Option<
     }
 }
 
-fn signal_name(number: i32) -> String {
-    match number {
+/// Only on Unix can a process end without an exit code.
+#[cfg(not(unix))]
+fn signal_name(status: ExitStatus) -> String {
+    status.to_string()
+}
+
+#[cfg(unix)]
+fn signal_name(status: ExitStatus) -> String {
+    match std::os::unix::process::ExitStatusExt::signal(&status).unwrap_or_default() {
         1 => "hangup".to_owned(),
         2 => "interrupt".to_owned(),
         6 => "aborted".to_owned(),
@@ -105,9 +109,9 @@ async fn canceled(held: client::concurrency::Session) -> Result<(), Exit> {
 async fn run_holding(command: Vec<Vec<u8>>, key: Vec<u8>, revision: i64) -> Option<(u8, String)> {
     let run = move || {
         let (program, arguments) = command.split_first()?;
-        let status = Process::new(OsStr::from_bytes(program))
-            .args(arguments.iter().map(|argument| OsStr::from_bytes(argument)))
-            .env("ETCD_LOCK_KEY", OsStr::from_bytes(&key))
+        let status = Process::new(os_str(program))
+            .args(arguments.iter().map(|argument| os_str(argument)))
+            .env("ETCD_LOCK_KEY", os_str(&key))
             .env("ETCD_LOCK_REV", revision.to_string())
             .stdin(Stdio::null())
             .status();
@@ -179,18 +183,11 @@ async fn campaign(
 }
 
 /// Waits for Ctrl-C or SIGTERM.
-pub(super) struct Stop {
-    interrupt: Signal,
-    terminate: Signal,
-}
+pub(super) struct Stop(stdio::stop::Stop);
 
 impl Stop {
     pub(super) fn new() -> Result<Self, Exit> {
-        let listen = |kind| signal(kind).map_err(|error| Exit::new(ERROR, error));
-        Ok(Self {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-        })
+        stdio::stop::Stop::new().map(Self).map_err(|error| Exit::new(ERROR, error))
     }
 
     /// Opens a session. Without an answer from a server, this can be interrupted.
@@ -205,9 +202,6 @@ impl Stop {
     }
 
     pub(super) async fn wait(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
+        self.0.wait().await;
     }
 }

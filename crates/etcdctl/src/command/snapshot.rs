@@ -1,11 +1,10 @@
 //! The command `snapshot save`.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Instant;
 
 use client::Error;
+use stdio::words::os_str;
 use tokio::signal::ctrl_c;
 
 use crate::exit::{Exit, INTERRUPTED, as_in_etcd};
@@ -34,7 +33,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
         true => client.with_timeout(session.timeout()),
         false => client,
     };
-    let file = Path::new(OsStr::from_bytes(&session.args()[0])).to_owned();
+    let file = PathBuf::from(&os_str(&session.args()[0]));
     let part = format!("{path}.part");
     let info = |logger, caller, message| log::record("info", logger, caller, message);
     let created =

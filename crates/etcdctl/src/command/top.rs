@@ -14,7 +14,6 @@ use std::time::Duration;
 use client::Client;
 use cobra::{Flag, Kind};
 use jiff::tz::TimeZone;
-use tokio::signal::unix::{SignalKind, signal};
 
 use self::busy::Report;
 use self::choice::{Choice, Screen, Sort};
@@ -26,7 +25,7 @@ use super::endpoint::endpoints;
 use crate::exit::{BAD_FEATURE, ERROR, Exit};
 use crate::printer::Format;
 use crate::session::Session;
-use crate::terminal::{self, FullScreen, Paint};
+use crate::terminal::{self, FullScreen, Paint, Resizes};
 use crate::{output, printable};
 
 #[rustfmt::skip]
@@ -132,8 +131,7 @@ impl Top {
     /// Fills the terminal until the user quits. The members are sampled in tasks, so that a key acts at once even while
     /// a member does not answer.
     async fn interact(&self, mut display: FullScreen, mut choice: Choice) -> Result<(), Exit> {
-        let mut resized =
-            signal(SignalKind::window_change()).map_err(|error| Exit::new(ERROR, error))?;
+        let mut resized = Resizes::new().map_err(|error| Exit::new(ERROR, error))?;
         // The overview is always sampled, since its rates need two samples. Hot spots are read only while they are
         // shown, since a member counts its watchers and leases for each request.
         let (mut overview, mut busy) = (Feed::overview(&self.members, self.pause), Feed::idle());
@@ -160,7 +158,7 @@ impl Top {
             tokio::select! {
                 sample = overview.next() => picture = Some(sample),
                 sample = busy.next() => report = Some(sample),
-                _ = resized.recv() => {}
+                () = resized.next() => {}
                 key = display.keys().recv(), if !quits => match key {
                     Some(b'q' | b'Q') | None => quits = true,
                     Some(key) => choice.press(key),

@@ -2,13 +2,12 @@
 //! line.
 
 use std::env;
-use std::ffi::OsStr;
 use std::io::{self, BufRead};
-use std::os::unix::ffi::OsStrExt;
 use std::process::Command as Process;
 
 use client::{Client, Error, EtcdError, Watch, Watcher};
 use cobra::{Flag, Input, Kind};
+use stdio::words::os_str;
 use tokio::sync::mpsc;
 
 use crate::answer::{Answer, Watched};
@@ -48,7 +47,7 @@ struct Arguments {
 }
 
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
-    let variable = |name| env::var_os(name).unwrap_or_default().as_bytes().to_vec();
+    let variable = |name| env::var_os(name).unwrap_or_default().as_encoded_bytes().to_vec();
     let environment = Environment { key: variable(KEY), range_end: variable(RANGE_END) };
     if environment.key.is_empty() && !environment.range_end.is_empty() {
         let quoted = gotext::quote(&environment.range_end);
@@ -143,8 +142,8 @@ fn execute(run: &[Vec<u8>], revision: i64, event: &client::Event) -> Result<(), 
     let Some((program, arguments)) = run.split_first() else { return Ok(()) };
     let kv = event.kv.clone().unwrap_or_default();
     let kind = event.r#type().as_str_name();
-    let status = Process::new(OsStr::from_bytes(program))
-        .args(arguments.iter().map(|argument| OsStr::from_bytes(argument)))
+    let status = Process::new(os_str(program))
+        .args(arguments.iter().map(|argument| os_str(argument)))
         .env("ETCD_WATCH_REVISION", revision.to_string())
         .env("ETCD_WATCH_EVENT_TYPE", gotext::quote(kind.as_bytes()))
         .env("ETCD_WATCH_KEY", gotext::quote(&kv.key))

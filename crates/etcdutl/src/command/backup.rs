@@ -13,7 +13,6 @@ use std::time::Duration;
 use backend::Reader;
 use backup::{Catalog, Point, Store, StoreOptions, Target, Timeline};
 use cobra::Input;
-use rustix::fs::Mode;
 use serde_json::json;
 use tokio::runtime::{Builder, Runtime};
 
@@ -78,7 +77,7 @@ impl<'a> Session<'a> {
             Format::Fields => return Err(Failure::arguments("use --write-out simple or json")),
         };
         // A backup holds all secrets of the cluster, and `object_store` has no option for the modes of files.
-        rustix::process::umask(Mode::RWXG | Mode::RWXO);
+        platform::keep_new_files_private();
         let options = StoreOptions {
             create,
             timeout: interval(input, "store-timeout")?,

@@ -1,16 +1,19 @@
 //! The command `defrag`: rewrites the database of a stopped member without its free pages.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
 use std::time::Instant;
 
 use cobra::Input;
+use platform::{Disk, OsDisk};
 use serde_json::Value;
 
 use crate::database::{self, Database, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::{log, progress};
+
+/// The most bytes of rows in one transaction of the copy.
+const TX_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) fn run(input: &Input) -> Result {
     let data_dir = super::path(input.bytes("data-dir"));
@@ -26,7 +29,7 @@ pub(crate) fn run(input: &Input) -> Result {
 }
 
 fn defragment(path: &Path, timeout: LockTimeout) -> Result {
-    let Database { mut backend, mut committer } = Database::open(path, timeout)?;
+    let database = Database::open(path, timeout)?;
     let old = fs::metadata(path).map_err(Failure::disk("stat", path))?;
     let describe = |size: u64| -> Vec<(&str, Value)> {
         vec![
@@ -35,18 +38,47 @@ fn defragment(path: &Path, timeout: LockTimeout) -> Result {
             ("current-db-size", gotext::size(size).into()),
         ]
     };
-    let (begun, size_before) = (Instant::now(), backend.size());
+    let (begun, size_before) = (Instant::now(), database.backend.size());
     log::info("defragmenting", &describe(size_before));
-    backend.handle_committed(progress::step("rewriting the database", || committer.defrag())?);
+    let rewrite = if platform::is_unix() { replace_while_open } else { replace_after_closing };
+    let (size, _lock) = progress::step("rewriting the database", || rewrite(database))?;
     // DIFF(etcd): etcd's tool leaves the new file to its caller, so a member can't open it after `sudo etcdutl defrag`.
-    if let Err(error) = lchown(path, Some(old.uid()), Some(old.gid())) {
+    if let Err(error) = platform::keep_owner(path, &old) {
         let message = "failed to keep the owner of the database; check that the member can open it";
         log::warn(message, &[("error", gotext::os_error(&error).into())]);
     }
-    let mut fields = describe(backend.size());
-    let change = backend.size().cast_signed() - size_before.cast_signed();
+    let mut fields = describe(size);
+    let change = size.cast_signed() - size_before.cast_signed();
     fields.push(("current-db-size-bytes-diff", change.into()));
     fields.push(("took", gotext::std_duration(begun.elapsed()).into()));
     log::info("finished defragmenting directory", &fields);
     Ok(())
+}
+
+/// Returns the new size, and the database, which stays locked.
+fn replace_while_open(mut database: Database) -> Result<(u64, Option<Database>)> {
+    database.backend.handle_committed(database.committer.defrag()?);
+    Ok((database.backend.size(), Some(database)))
+}
+
+/// Windows cannot replace a file that is mapped. If a member opens the old file after it was closed, Windows refuses the
+/// replacement.
+fn replace_after_closing(database: Database) -> Result<(u64, Option<Database>)> {
+    let path = database.committer.view().path().to_owned();
+    // A member removes what a crash has left under such a name.
+    let temporary = path.with_file_name("db.tmp.0");
+    let _ = fs::remove_file(&temporary);
+    let replace = || {
+        let options = bolt::Options { no_sync: true, ..bolt::Options::default() };
+        let mut copy = bolt::Db::open(OsDisk, &temporary, options)?;
+        bolt::compact(&database.committer.view(), &mut copy, TX_BYTES_MAX)?;
+        copy.sync()?;
+        let size = copy.begin_read().size();
+        drop((copy, database));
+        fs::rename(&temporary, &path).map_err(Failure::disk("rename", &temporary))?;
+        let folder = path.parent().unwrap_or(&path);
+        OsDisk.sync_dir(folder).map_err(Failure::disk("sync", folder))?;
+        Ok((size, None))
+    };
+    replace().inspect_err(|_| drop(fs::remove_file(&temporary)))
 }

@@ -4,14 +4,15 @@
 
 mod catalog;
 mod fetch;
+#[cfg(unix)]
 mod release;
+#[cfg(unix)]
 mod sample_cluster;
 
 use std::path::Path;
 
 use cobra::Input;
 
-use self::sample_cluster::SampleCluster;
 use super::{Out, path_flag};
 use crate::failure::{Failure, Result};
 use crate::progress;
@@ -25,13 +26,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
 async fn metrics_page(input: &Input) -> Result<String> {
     let (url, version) = (input.text("addr"), input.text("download-ver"));
     if url.is_empty() {
-        let mut cluster = SampleCluster::new()?;
-        let server = match version.as_str() {
-            "" => release::installed(),
-            version => release::download(version, cluster.dir())?,
-        };
-        cluster.start(&server, input.bool("debug"))?;
-        return cluster.metrics_page().await;
+        return page_of_sample_cluster(&version, input.bool("debug")).await;
     }
     if !version.is_empty() {
         return Err(Failure::new("specify either 'addr' or 'download-ver'"));
@@ -45,4 +40,21 @@ async fn metrics_page(input: &Input) -> Result<String> {
                 "--addr takes the URL of a running member, such as http://localhost:2379/metrics.",
             )
     })
+}
+
+#[cfg(unix)]
+async fn page_of_sample_cluster(version: &str, shows_log: bool) -> Result<String> {
+    let mut cluster = sample_cluster::SampleCluster::new()?;
+    let server = match version {
+        "" => release::installed(),
+        version => release::download(version, cluster.dir())?,
+    };
+    cluster.start(&server, shows_log)?;
+    cluster.metrics_page().await
+}
+
+#[cfg(not(unix))]
+fn page_of_sample_cluster(_: &str, _: bool) -> std::future::Ready<Result<String>> {
+    let failure = Failure::new("a temporary cluster needs Unix sockets, which this system lacks");
+    std::future::ready(Err(failure.with_advice("Name a running member with --addr.")))
 }

@@ -137,6 +137,27 @@ fn a_long_wait_is_reported_and_ends_with_the_lock() {
 }
 
 #[test]
+#[cfg(debug_assertions)]
+fn the_code_for_windows_restores_and_defragments_the_same_data() {
+    let folder = Folder::new("portable");
+    let run = |line: &str| {
+        let output = folder.command(line).env("QUORATE_PORTABLE", "1").output().expect("etcdutl");
+        (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
+    };
+    assert!(run("snapshot restore backup.db --data-dir new").0);
+    let (file, snap) = ("new/member/snap/db", folder.0.join("new/member/snap"));
+    let inode = || fs::metadata(folder.0.join(file)).expect("the database").ino();
+    let (old, member) = (inode(), folder.open(file));
+    assert!(!run("defrag --data-dir new --timeout 1ms").0);
+    drop(member);
+    folder.write("new/member/snap/db.tmp.0", b"left by a crash");
+    assert!(run("defrag --data-dir new").0);
+    assert_ne!(inode(), old);
+    assert!(!snap.join("db.tmp.0").exists());
+    assert_eq!(run(&format!("hashkv {file}")), (true, folder.succeeds(&format!("hashkv {DB}"))));
+}
+
+#[test]
 fn readers_share_a_backup_and_leave_it_unchanged() {
     let folder = Folder::new("readers");
     let before = folder.read("backup.db");

@@ -1,10 +1,9 @@
 //! The content of a file of a [`MemDisk`](super::MemDisk): its bytes, the changes since the last sync, and memory maps.
 
 use std::io;
-use std::ptr::NonNull;
 use std::sync::Arc;
 
-use rustix::mm::{MapFlags, ProtFlags};
+use memmap2::{MmapOptions, MmapRaw};
 
 use crate::Map;
 
@@ -37,9 +36,7 @@ pub(super) enum Change {
 
 /// Reserved address space that holds a mapped file; never moves.
 #[derive(Debug)]
-pub(super) struct Region {
-    start: NonNull<u8>,
-}
+pub(super) struct Region(MmapRaw);
 
 /// A map of a [`MemFile`](crate::MemFile).
 #[derive(Debug)]
@@ -48,34 +45,9 @@ pub struct MemMap {
     pub(super) len: u64,
 }
 
-// SAFETY: the region is plain memory owned by this value. Writers hold the lock of `Content`;
-// readers only use ranges that are not written at the same time, as the contract of
-// `Map::slice` demands.
-unsafe impl Send for Region {}
-
-// SAFETY: as above.
-unsafe impl Sync for Region {}
-
 impl Region {
     fn reserve() -> io::Result<Self> {
-        // SAFETY: a fresh anonymous mapping at an address of the kernel's choice.
-        let start = unsafe {
-            rustix::mm::mmap_anonymous(
-                std::ptr::null_mut(),
-                MAP_BYTES_MAX,
-                ProtFlags::READ | ProtFlags::WRITE,
-                MapFlags::PRIVATE | MapFlags::NORESERVE,
-            )?
-        };
-        Ok(Self { start: NonNull::new(start.cast()).ok_or(io::ErrorKind::OutOfMemory)? })
-    }
-}
-
-impl Drop for Region {
-    fn drop(&mut self) {
-        // SAFETY: made by `mmap_anonymous` with this length, and unmapped only here.
-        let unmapped = unsafe { rustix::mm::munmap(self.start.as_ptr().cast(), MAP_BYTES_MAX) };
-        debug_assert!(unmapped.is_ok());
+        Ok(Self(MmapOptions::new().len(MAP_BYTES_MAX).no_reserve_swap().map_anon()?.into()))
     }
 }
 
@@ -88,7 +60,7 @@ impl Map for MemMap {
         crate::assert_in_map(self, offset, len);
         // SAFETY: inside the region, which lives as long as `self`; the caller only uses ranges
         // that are not being written, as the contract of `Map::slice` demands.
-        unsafe { std::slice::from_raw_parts(self.region.start.as_ptr().add(offset as usize), len) }
+        unsafe { std::slice::from_raw_parts(self.region.0.as_mut_ptr().add(offset as usize), len) }
     }
 }
 
@@ -104,7 +76,7 @@ impl Content {
             // SAFETY: the first `len` bytes of the region are the file; the lock of this content is
             // held, so they are not written at the same time.
             Some((region, len)) => unsafe {
-                std::slice::from_raw_parts(region.start.as_ptr(), *len)
+                std::slice::from_raw_parts(region.0.as_mut_ptr(), *len)
             },
         }
     }
@@ -117,7 +89,7 @@ impl Content {
                 if len < *old {
                     // SAFETY: inside the region; by the contract of `Map::slice`, no bytes past the
                     // new end are borrowed.
-                    unsafe { region.start.as_ptr().add(len).write_bytes(0, *old - len) };
+                    unsafe { region.0.as_mut_ptr().add(len).write_bytes(0, *old - len) };
                 }
                 *old = len;
             }
@@ -151,11 +123,7 @@ impl Content {
             // SAFETY: inside the file's part of the region (grown above); readers of maps do not
             // use ranges that are being written.
             Some((region, _)) => unsafe {
-                region
-                    .start
-                    .as_ptr()
-                    .add(offset)
-                    .copy_from_nonoverlapping(NonNull::from(buf).cast::<u8>().as_ptr(), buf.len());
+                region.0.as_mut_ptr().add(offset).copy_from_nonoverlapping(buf.as_ptr(), buf.len());
             },
         }
     }

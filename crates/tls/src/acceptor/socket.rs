@@ -3,9 +3,8 @@
 use std::io;
 use std::net::IpAddr;
 
-use rustix::net::{RecvFlags, recv};
-use tokio::io::{AsyncRead, AsyncWrite, Interest};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 
 /// An accepted connection whose first byte can be peeked at.
 pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {
@@ -27,11 +26,13 @@ impl Socket for TcpStream {
     }
 }
 
-impl Socket for UnixStream {
+#[cfg(unix)]
+impl Socket for tokio::net::UnixStream {
     async fn first_byte(&self) -> io::Result<Option<u8>> {
+        use rustix::net::{RecvFlags, recv};
         let mut byte = [0];
         let peek = || Ok(recv(self, &mut byte, RecvFlags::PEEK)?.0);
-        let seen = self.async_io(Interest::READABLE, peek).await?;
+        let seen = self.async_io(tokio::io::Interest::READABLE, peek).await?;
         Ok((seen > 0).then_some(byte[0]))
     }
 

@@ -1,12 +1,11 @@
 //! The command `backup follow`.
 
-use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use backup::{Endpoint, Error, FollowOptions, MERGE_AFTER, Retention};
 use client::{Code, Config, EtcdError, Tls};
 use cobra::Input;
-use tokio::signal::unix::{SignalKind, signal};
+use stdio::stop::Stop;
 
 use super::{Session, age, interval, invalid, work_dir};
 use crate::command::{Out, path_flag};
@@ -19,15 +18,8 @@ pub(crate) fn run(input: &Input, _: Out<'_>) -> Result {
     let options = options(&with_environment(input)?)?;
     let session = Session::open_or_create(input)?;
     let result = session.runtime.block_on(async {
-        let mut terminate = signal(SignalKind::terminate())?;
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let stop = async {
-            tokio::select! {
-                _ = terminate.recv() => {}
-                _ = interrupt.recv() => {}
-            }
-        };
-        Box::pin(backup::follow(&session.store, &options, stop)).await.map_err(explain)
+        let mut stop = Stop::new()?;
+        Box::pin(backup::follow(&session.store, &options, stop.wait())).await.map_err(explain)
     });
     // A thread may still be checking a snapshot, or waiting for a disk that hangs.
     session.runtime.shutdown_background();
@@ -104,7 +96,7 @@ pub(super) fn with_environment(input: &Input) -> Result<Input> {
         let value = std::env::var_os(format!("ETCDCTL_{}", flag.to_uppercase()));
         if let Some(value) = value.filter(|value| !value.is_empty()) {
             merged
-                .set_from_environment(flag, value.as_bytes())
+                .set_from_environment(flag, value.as_encoded_bytes())
                 .map_err(|error| invalid(flag, error.0))?;
         }
     }

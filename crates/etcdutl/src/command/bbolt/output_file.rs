@@ -4,14 +4,14 @@
 //! into a file that exists.
 
 use std::fs::{self, File, Permissions};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::io::{Seek, SeekFrom, Write};
 use std::path::{self, Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use bolt::raw::RawFile;
 use bolt::surgery::Patch;
 use cobra::Input;
-use platform::{Disk, OsDisk};
+use platform::{CreateMode, Disk, OsDisk};
 
 use crate::command::{path_flag, quoted};
 use crate::failure::{Failure, Result};
@@ -34,7 +34,9 @@ pub(super) struct OutputFile<'a> {
 pub(super) fn write_patched(input: &Input, source: &RawFile, patches: &[Patch]) -> Result {
     let output = OutputFile::create(input)?;
     let write = |bytes, offset| {
-        output.file.write_all_at(bytes, offset).map_err(Failure::disk("write", &output.partial))
+        let mut file = &output.file;
+        let written = file.seek(SeekFrom::Start(offset)).and_then(|_| file.write_all(bytes));
+        written.map_err(Failure::disk("write", &output.partial))
     };
     progress::step_of_bytes("copying the database", source.bytes().len() as u64, |done| {
         let mut chunks = source.bytes().chunks(CHUNK_BYTES);

@@ -1,6 +1,6 @@
 //! Finds or downloads the server whose metrics are listed.
 
-use std::env::{self, consts};
+use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -23,19 +23,14 @@ pub(super) fn download(version: &str, dir: &Path) -> Result<PathBuf> {
             "--download-ver takes a release such as v3.6.8, not {version:?}"
         )));
     }
-    let architecture = match consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    };
-    let url = format!("{RELEASES}/{version}/etcd-{version}-linux-{architecture}.tar.gz");
-    run(
-        dir,
-        "curl",
-        &["-fsSL", "--proto", "=https", "--speed-time", "60", "-o", "etcd.tar.gz", &url],
-    )
-    .and_then(|()| run(dir, "tar", &["xzf", "etcd.tar.gz", "--strip-components=1"]))
-    .map_err(Failure::context(&format!("failed to download {url}")))?;
+    let (system, architecture) = platform::go_target();
+    // The `tar` of macOS also unpacks this format.
+    let ending = if system == "darwin" { "zip" } else { "tar.gz" };
+    let url = format!("{RELEASES}/{version}/etcd-{version}-{system}-{architecture}.{ending}");
+    let archive = format!("etcd.{ending}");
+    run(dir, "curl", &["-fsSL", "--proto", "=https", "--speed-time", "60", "-o", &archive, &url])
+        .and_then(|()| run(dir, "tar", &["xf", &archive, "--strip-components=1"]))
+        .map_err(Failure::context(&format!("failed to download {url}")))?;
     Ok(dir.join("etcd"))
 }
 

@@ -3,12 +3,12 @@
 use std::env;
 use std::fs::{self, DirBuilder};
 use std::hash::{BuildHasher, RandomState};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{self, Path, PathBuf};
 use std::process::{self, Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use client::{Client, Config};
+use platform::CreateMode;
 use tokio::time::{sleep, timeout};
 
 use super::catalog::ROUND_TRIP_TIME;

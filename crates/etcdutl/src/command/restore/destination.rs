@@ -2,11 +2,10 @@
 
 use std::fs::{self, DirBuilder, DirEntry, File, TryLockError};
 use std::io::ErrorKind;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{self, Path, PathBuf};
 
 use cobra::Input;
-use platform::{Disk, OsDisk};
+use platform::{CreateMode, Disk, OsDisk};
 
 use crate::command::{path_flag, quoted};
 use crate::failure::{Failure, Result};
@@ -67,8 +66,9 @@ impl Destination {
         let mut folders = Vec::from_iter((!member.is_dir()).then_some(member));
         folders.push(database::snap_dir(&self.data_dir));
         if self.wal_dir.is_dir() {
-            let folder = File::open(&self.wal_dir).map_err(Failure::disk("open", &self.wal_dir))?;
-            // Some network file systems cannot lock a folder. The check in `begin_log` remains there.
+            let folder = platform::open_folder(&self.wal_dir)
+                .map_err(Failure::disk("open", &self.wal_dir))?;
+            // Windows and some network file systems cannot lock a folder. The check in `begin_log` remains there.
             if matches!(folder.try_lock(), Err(TryLockError::WouldBlock)) {
                 return Err(self.wal_dir_exists().with_advice("Another restore is writing to it."));
             }

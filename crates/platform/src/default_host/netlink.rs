@@ -1,5 +1,4 @@
-//! Finds the address at which other machines reach this one: that of the default route, which the kernel returns by
-//! netlink.
+//! Asks Linux for the address of the default route.
 #![expect(clippy::host_endian_bytes, reason = "netlink has the byte order of the machine")]
 
 use std::io;

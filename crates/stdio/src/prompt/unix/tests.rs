@@ -1,4 +1,4 @@
-use super::{ask_at, read_line};
+use crate::prompt::ask_at;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, tcgetattr};
 use std::fs::{File, OpenOptions};
@@ -20,8 +20,7 @@ fn typed(keys: &[u8]) -> (std::io::Result<String>, String) {
     // Output may be lost when the last file descriptor of the program's side is closed.
     let _open = program.try_clone().expect("a terminal");
     let asking = std::thread::spawn(move || {
-        let (mut input, mut output) = (&program, &program);
-        let line = ask_at(&program, &mut input, &mut output, "Password: ");
+        let line = ask_at(&program, &mut &program, "Password: ");
         let modes = tcgetattr(&program).expect("a terminal").local_modes;
         assert!(modes.contains(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG));
         line
@@ -52,11 +51,4 @@ fn what_is_typed_is_not_shown() {
     assert_eq!((line.expect("a line").as_str(), seen.as_str()), ("secret", "Password: \r\n"));
     let (line, _) = typed(b"half\x03");
     assert_eq!(line.expect_err("given up").kind(), ErrorKind::Interrupted);
-}
-
-#[test]
-fn without_a_terminal_a_line_is_read_and_no_more() {
-    let mut input = &b"secret\r\nnext"[..];
-    assert_eq!(read_line(&mut input, None).expect("a slice is read").trim(), "secret");
-    assert_eq!(input, b"next");
 }

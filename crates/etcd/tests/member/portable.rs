@@ -1,0 +1,45 @@
+//! Runs a member on the code that macOS and Windows use instead of the calls and files of Linux.
+#![cfg(debug_assertions)]
+
+use api::etcdserverpb as pb;
+
+use crate::client::Client;
+use crate::support::{Launch, Scratch};
+
+/// With this many values, the database outgrows its first map.
+const VALUES: u8 = 20;
+
+fn value(number: u8) -> Vec<u8> {
+    vec![number; 1 << 20]
+}
+
+fn check_values(client: &Client) {
+    for number in 0..VALUES {
+        assert!(client.get(&[number]).expect("get").is_some_and(|it| it == value(number)));
+    }
+}
+
+#[test]
+fn a_member_grows_defragments_and_recovers_without_what_only_linux_has() {
+    let scratch = Scratch::new("portable");
+    let launch = Launch::new(&scratch.data()).env("QUORATE_PORTABLE", "1");
+    let launch = launch.flags(&["--backend-batch-limit=1"]);
+    let server = launch.start();
+    let client = server.client();
+    for number in 0..VALUES {
+        client.put(&[number], &value(number)).expect("put");
+    }
+    check_values(&client);
+    let _: pb::DefragmentResponse =
+        client.call("Maintenance/Defragment", &pb::DefragmentRequest {}).expect("defragmented");
+    check_values(&client);
+    let revision = client.put(b"last", b"").expect("put");
+    assert_eq!(server.metrics()["etcd_server_has_leader"], 1.0);
+    server.kill();
+
+    let server = launch.start();
+    let client = server.client();
+    check_values(&client);
+    assert_eq!(client.delete(b"last").expect("delete"), revision + 1);
+    server.terminate();
+}

@@ -1,0 +1,70 @@
+//! What programs that use `std::fs` themselves need to run on every system.
+
+use std::fs::{self, DirBuilder, Metadata, OpenOptions};
+use std::io;
+use std::path::Path;
+
+use crate::os::native;
+
+/// Sets the permission bits of what is about to be created. Windows has no such bits: as with etcd, a new file or directory
+/// inherits the access rights of its parent there.
+pub trait CreateMode {
+    /// Sets the bits, such as `0o600`.
+    fn mode(&mut self, mode: u32) -> &mut Self;
+}
+
+impl CreateMode for OpenOptions {
+    fn mode(&mut self, mode: u32) -> &mut Self {
+        native::set_file_mode(self, mode)
+    }
+}
+
+impl CreateMode for DirBuilder {
+    fn mode(&mut self, mode: u32) -> &mut Self {
+        native::set_folder_mode(self, mode)
+    }
+}
+
+/// Takes the permission bits for others than the owner from everything that this process creates from now on.
+pub fn keep_new_files_private() {
+    #[cfg(unix)]
+    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+}
+
+/// Gives a file the owner and group of the file that it has replaced. On Windows both inherit their rights from the directory.
+pub fn keep_owner(path: &Path, replaced: &Metadata) -> io::Result<()> {
+    native::keep_owner(path, replaced)
+}
+
+/// Opens a directory, which can then be locked on Unix.
+pub fn open_folder(path: &Path) -> io::Result<fs::File> {
+    native::open_folder(path)
+}
+
+/// Opens a file for reading. If it is a pipe or a terminal, this neither waits for it nor makes it the process's terminal.
+pub fn open_without_waiting(path: &Path) -> io::Result<fs::File> {
+    let mut options = OpenOptions::new();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::custom_flags(
+        &mut options,
+        libc::O_NONBLOCK | libc::O_NOCTTY,
+    );
+    options.read(true).open(path)
+}
+
+/// What tells a file from all others, and from its own earlier states.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Inode {
+    /// The numbers of the device and of the file on it.
+    pub id: (u64, u64),
+    /// When the content or the metadata last changed, in seconds and nanoseconds since 1970. Programs cannot set this time.
+    pub changed: (i64, i64),
+}
+
+impl Inode {
+    /// `None` on Windows, where the metadata has neither value.
+    #[must_use]
+    pub fn of(file: &Metadata) -> Option<Self> {
+        native::inode(file).filter(|_| crate::is_unix())
+    }
+}

@@ -1,0 +1,39 @@
+//! Reads a hidden line from a terminal of Unix.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+
+use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
+
+use super::{Key, read_line};
+
+/// The terminal's special characters.
+const SPECIAL: [(SpecialCodeIndex, Key); 5] = [
+    (SpecialCodeIndex::VEOF, Key::Enter),
+    (SpecialCodeIndex::VINTR, Key::GiveUp),
+    (SpecialCodeIndex::VQUIT, Key::GiveUp),
+    (SpecialCodeIndex::VKILL, Key::EraseLine),
+    (SpecialCodeIndex::VERASE, Key::EraseCharacter),
+];
+
+pub(super) fn unbuffered_stdin() -> io::Result<File> {
+    io::stdin().as_fd().try_clone_to_owned().map(File::from)
+}
+
+pub(super) fn read_hidden(terminal: &File) -> io::Result<String> {
+    let shown = tcgetattr(terminal)?;
+    let mut hidden = shown.clone();
+    // Read single keys, including those that end the program, so that the terminal's settings can be restored first.
+    hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
+    tcsetattr(terminal, OptionalActions::Drain, &hidden)?;
+    let line = read_line(terminal, |byte| {
+        let is_it = |(index, _): &(_, Key)| byte != 0 && shown.special_codes[*index] == byte;
+        SPECIAL.into_iter().find(is_it).map_or(Key::Byte(byte), |(_, key)| key)
+    });
+    tcsetattr(terminal, OptionalActions::Drain, &shown)?;
+    line
+}
+
+#[cfg(test)]
+mod tests;
