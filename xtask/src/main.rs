@@ -8,6 +8,7 @@
 mod cluster;
 mod known_bugs;
 mod known_bugs_sim;
+mod portable;
 mod programs;
 mod sim;
 mod tidy;
@@ -18,6 +19,7 @@ use std::process::{Command, ExitCode};
 const USAGE: &str = "usage: cargo xtask TASK
   ci                  everything that must be green, as CI runs it
   tidy                rules of this repository that neither rustc nor clippy knows
+  portable            the code for macOS and Windows compiles without warnings
   conformance [...]   the official clients, tools and files of etcd against ours
   cases [...]         situations of etcd's users as scripts, with our server and with etcd
   peers               a member of ours in a cluster with etcd: streams, snapshots and leadership both ways
@@ -50,6 +52,7 @@ fn main() -> ExitCode {
     let result = match task {
         "ci" => ci(),
         "tidy" => tidy(),
+        "portable" => portable::run(&root(), rest),
         "cluster" => cluster::run(&root(), rest),
         "known-bugs" | "mutants" if rest.first().is_some_and(|word| word == "sim") => {
             known_bugs_sim::run(&root(), &rest[1..], &mut std::io::stdout())
