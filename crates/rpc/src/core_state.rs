@@ -85,6 +85,8 @@ pub(crate) struct CoreState {
 
     // The requests of this turn. `hand_over` sends them to the other threads.
     proposals: Vec<replica::Proposal>,
+    /// How many of `proposals` no call waits for.
+    silent_proposals: usize,
     reads: ReadBatch,
     /// The id under which the read index for `reads` is going to be requested.
     reads_id: u64,
@@ -94,6 +96,8 @@ pub(crate) struct CoreState {
     // What calls wait for, by the id under which the answer comes.
     leaderless: LeaderlessProposals,
     pending_proposals: FxHashMap<u64, PendingProposal>,
+    /// Whether some of `pending_proposals` may have outlived their calls. This saves a lookup for each reply.
+    may_have_orphans: bool,
     pending_reads: FxHashMap<u64, ReadBatch>,
     pending_commands: FxHashMap<u64, PendingCommand>,
     pending_leased_keys: FxHashMap<u64, LeasedKeysSender>,
@@ -140,12 +144,14 @@ impl CoreState {
             received_bytes: 0,
             sent_bytes: 0,
             proposals: Vec::new(),
+            silent_proposals: 0,
             reads: ReadBatch::default(),
             reads_id: first_token.0,
             commands: VecDeque::new(),
             watch_commands: Vec::new(),
             leaderless: LeaderlessProposals::default(),
             pending_proposals: FxHashMap::default(),
+            may_have_orphans: false,
             pending_reads: FxHashMap::default(),
             pending_commands: FxHashMap::default(),
             pending_leased_keys: FxHashMap::default(),
@@ -268,6 +274,7 @@ impl CoreState {
 
     /// Like [`CoreState::fail`], for a call whose proposal was removed.
     fn fail_proposal(&mut self, proposal: PendingProposal, status: Status) {
+        self.count_failed(&proposal);
         self.failures.push((proposal.call.key, status, Some(KeptMessage::Entry(proposal.data))));
     }
 

@@ -272,7 +272,6 @@ impl<C: Clock> ConsensusThread<C> {
                 }
             }
             Effect::Refused(ids, refusal) => {
-                self.metrics.server_proposals_failed_total.inc_by(ids.len() as u64);
                 for id in ids {
                     match rpc::core_of(id) {
                         PEER_CORE => self.peers.requests.on_reply(id, Err(refusal)),

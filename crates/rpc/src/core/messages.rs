@@ -50,13 +50,18 @@ impl EventLoop {
     /// Answers the calls whose proposals were applied.
     fn on_replies(&mut self, replies: Vec<apply::Reply>) {
         let mut known = 0;
+        let may_have_orphans = self.core.may_have_orphans();
         for apply::Reply { id, result, side_effect } in replies {
             let Some(mut proposal) = self.core.take_pending_proposal(id) else {
                 self.core.record_late(id, result, side_effect);
                 continue;
             };
             let call = proposal.call;
-            known += 1;
+            known += i64::from(proposal.is_counted());
+            // As in etcd, a proposal has failed if its client has given up, even if it takes effect.
+            if may_have_orphans && proposal.is_counted() && !self.is_open(call.key) {
+                self.core.link.metrics.server_proposals_failed_total.inc();
+            }
             self.core.traces.add_event(call.key, "Receive raft result");
             let took = self.core.now.saturating_duration_since(call.begun);
             self.core.durations.record_applied(call.rpc, took);
@@ -77,6 +82,16 @@ impl EventLoop {
             self.complete(call.key, result, Some(KeptMessage::Entry(proposal.data)));
         }
         self.core.link.metrics.server_proposals_pending.sub(known);
+        self.core.forget_orphans();
+    }
+
+    /// Whether a call has not ended yet.
+    fn is_open(&mut self, call: CallKey) -> bool {
+        if internal_calls::is_internal(call) {
+            return self.internal_calls.call(call).is_some();
+        }
+        let http2 = self.connections.get(call.connection).and_then(|it| it.http2());
+        http2.is_some_and(|http2| http2.call(call.stream).is_some())
     }
 
     /// Ends the calls whose proposals did not enter the log.
@@ -88,10 +103,9 @@ impl EventLoop {
             };
             self.core.record_write(&proposal, None);
             let call = proposal.call;
-            let took = self.core.now.saturating_duration_since(call.begun);
-            self.core.durations.record_failed(call.rpc, took);
+            self.core.count_failed(&proposal);
             service::cluster::on_failed(&self.core, &call, error);
-            self.core.link.metrics.server_proposals_pending.dec();
+            self.core.link.metrics.server_proposals_pending.sub(proposal.is_counted().into());
             self.complete(call.key, Err(error.into()), Some(KeptMessage::Entry(proposal.data)));
         }
     }

@@ -80,10 +80,8 @@ impl CoreState {
                 self.note_withdrawn(call.key);
             } else {
                 self.note_expired(id, call.key);
-                self.link.metrics.server_proposals_pending.dec();
+                self.link.metrics.server_proposals_pending.sub(proposed.is_counted().into());
             }
-            self.link.metrics.server_proposals_failed_total.inc();
-            self.durations.record_failed(call.rpc, now - call.begun);
             self.fail_proposal(proposed, error.into());
         }
     }

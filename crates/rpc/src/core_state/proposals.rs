@@ -33,6 +33,14 @@ pub(crate) struct PendingProposal {
     pub(crate) login: Option<Box<service::auth::LoginAttempt>>,
 }
 
+impl PendingProposal {
+    /// Whether it counts among the pending or failed proposals. As in etcd, a change of the members, which has no data
+    /// here, does not.
+    pub(crate) fn is_counted(&self) -> bool {
+        !self.data.is_empty()
+    }
+}
+
 impl CoreState {
     /// Proposes a change to consensus. The outcome arrives as a reply.
     pub(crate) fn propose(&mut self, call: &CallInfo, op: OpRef<'_>) -> Result<Next, Status> {
@@ -83,7 +91,8 @@ impl CoreState {
         if self.link.state.has_leader() {
             self.proposals.push(proposal);
         } else {
-            self.leaderless.keep(call.key, proposal)?;
+            let failed = &self.link.metrics.server_proposals_failed_total;
+            self.leaderless.keep(call.key, proposal).inspect_err(|_| failed.inc())?;
         }
         self.note_write(call);
         self.traces.add_event(call.key, "Send raft proposal");
@@ -127,6 +136,7 @@ impl CoreState {
             let id = self.ids.next_id();
             let data = encode(id, &auth::Identity::default(), op);
             self.proposals.push(replica::Proposal { id, data });
+            self.silent_proposals += 1;
         }
     }
 
@@ -139,11 +149,31 @@ impl CoreState {
     pub(crate) fn withdraw(&mut self, call: CallKey) {
         if !self.leaderless.is_empty() {
             for id in self.leaderless.withdraw(call) {
-                self.pending_proposals.remove(&id);
+                if let Some(proposed) = self.pending_proposals.remove(&id) {
+                    self.count_failed(&proposed);
+                }
                 self.note_withdrawn(call);
             }
         }
+        self.may_have_orphans = !self.pending_proposals.is_empty();
         self.note_ended(call);
+    }
+
+    /// Whether a call may have ended before the reply to its proposal.
+    pub(crate) fn may_have_orphans(&self) -> bool {
+        self.may_have_orphans
+    }
+
+    /// Notes that no proposal has outlived its call, if none is pending.
+    pub(crate) fn forget_orphans(&mut self) {
+        self.may_have_orphans &= !self.pending_proposals.is_empty();
+    }
+
+    /// Counts a proposal that was refused, withdrawn or not answered in time.
+    pub(crate) fn count_failed(&mut self, proposed: &PendingProposal) {
+        let CallInfo { rpc, begun, .. } = proposed.call;
+        self.durations.record_failed(rpc, self.now.saturating_duration_since(begun));
+        self.link.metrics.server_proposals_failed_total.inc_by(proposed.is_counted().into());
     }
 
     /// Whether proposals wait because there is no leader.
@@ -180,7 +210,6 @@ impl CoreState {
     fn hand_over_change(&mut self, proposal: replica::ConfProposal) -> Result<(), Error> {
         let id = proposal.change.id;
         self.tell_consensus(replica::Event::ProposeConfChange(proposal))?;
-        self.link.metrics.server_proposals_pending.inc();
         if let Some(proposed) = self.pending_proposals.get_mut(&id) {
             // After this time, consensus drops a change that it could not propose.
             let timeout = self.now + self.link.limits.request_timeout();
@@ -192,7 +221,8 @@ impl CoreState {
     /// Sends the turn's proposals to consensus as one event. If its queue is full, their calls end.
     pub(super) fn hand_over_proposals(&mut self) {
         let proposals = std::mem::take(&mut self.proposals);
-        let count = i64::try_from(proposals.len()).unwrap_or(i64::MAX);
+        let awaited = proposals.len() - std::mem::take(&mut self.silent_proposals);
+        let count = i64::try_from(awaited).unwrap_or(i64::MAX);
         let (refused, error) =
             match self.link.consensus.try_send(replica::Event::Propose(proposals)) {
                 Ok(()) => {

@@ -36,7 +36,7 @@ pub(crate) async fn fill(client: &Client) {
 }
 
 /// The sum of all metrics whose names begin with `name`.
-fn sum(member: &Member, name: &str) -> f64 {
+pub(crate) fn sum(member: &Member, name: &str) -> f64 {
     let (_, _, page) = page(member, "GET", "/metrics");
     let metrics = metrics(&page);
     metrics.iter().filter(|(key, _)| key.starts_with(name)).map(|(_, value)| value).sum()

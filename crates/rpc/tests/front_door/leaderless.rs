@@ -9,6 +9,7 @@ use bytes::Bytes;
 use rpc::Limits;
 
 use crate::client::{Answer, Client, PUT, RANGE, TXN, WATCH, frame};
+use crate::deadlines::{SOON, settle, sum};
 use crate::member::Member;
 
 const COMPACT: &str = "/etcdserverpb.KV/Compact";
@@ -148,6 +149,43 @@ async fn a_write_waits_for_a_leader_as_long_as_its_client() {
     let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let found: pb::RangeResponse = client.call(RANGE, &all).await.ok();
     assert_eq!((found.count, member.machine.asked().0), (1, 1));
+}
+
+/// Makes three writes and two changes of the members, whose client gives up in each possible way.
+async fn give_up(client: &Client) {
+    let remove = pb::MemberRemoveRequest { id: 5 };
+    assert_ne!(client.call_with(PUT, &SOON, frame(&put("k"))).await.code, 0);
+    assert_ne!(client.call_with(MEMBER_REMOVE, &SOON, frame(&remove)).await.code, 0);
+    let mut calls = Vec::new();
+    for (path, request) in
+        [(PUT, frame(&put("k"))), (PUT, frame(&put("l"))), (MEMBER_REMOVE, frame(&remove))]
+    {
+        let mut call = client.open(path, &[]).await;
+        call.send_bytes(request, true);
+        calls.push(call);
+    }
+    // The member answers this after it has read what the client has sent before.
+    let catch_up = async || assert_eq!(client.call(RANGE, &get(true)).await.code, 0);
+    catch_up().await;
+    calls.into_iter().for_each(crate::client::Call::reset);
+    catch_up().await;
+}
+
+/// etcd's alert for failed proposals rests on this count. It leaves out changes of the members.
+#[tokio::test]
+async fn each_write_that_is_given_up_counts_as_one_failed_proposal() {
+    for (leader, refusal) in [(0, None), (1, None), (1, Some(api::Error::TooManyRequests))] {
+        let member = start(leader);
+        member.add(&cluster::Member { id: 5, is_learner: true, ..Default::default() }, Some(60));
+        member.machine.refuse(refusal);
+        let client = Client::connect(member.address).await;
+        give_up(&client).await;
+        member.state.leader.store(1, Ordering::Relaxed);
+        member.machine.resume();
+        settle(&member).await;
+        let failed = sum(&member, "etcd_server_proposals_failed_total");
+        assert_eq!(failed, 3.0, "leader {leader}, refusal {refusal:?}");
+    }
 }
 
 #[tokio::test]

@@ -236,6 +236,8 @@ async fn a_full_backend_raises_the_alarm() {
     assert_eq!(response.alarms, [pb::AlarmMember { member_id: 1, alarm: 1 }]);
     let delete = pb::DeleteRangeRequest { key: "k".into(), ..Default::default() };
     assert_eq!(client.call("/etcdserverpb.KV/DeleteRange", &delete).await.code, 0);
+    // No call has waited for the proposal of the alarm, so it must not stay pending.
+    crate::deadlines::settle(&member).await;
 }
 
 #[tokio::test]
