@@ -14,6 +14,68 @@ pub struct ExportRequest {
     pub resource_spans: Vec<ResourceSpans>,
 }
 
+/// The answer to an [`ExportRequest`] that the collector has taken.
+#[derive(Clone, PartialEq, Message)]
+pub struct ExportResponse {
+    /// What it has to say about the batch. An empty one means nothing.
+    #[prost(message, required, tag = "1")]
+    pub partial_success: PartialSuccess,
+}
+
+/// Spans that a collector has rejected, or a warning. The batch must not be sent again.
+#[derive(Clone, PartialEq, Message)]
+pub struct PartialSuccess {
+    /// How many spans it has rejected.
+    #[prost(int64, tag = "1")]
+    pub rejected_spans: i64,
+    /// A text for the operator.
+    #[prost(string, tag = "2")]
+    pub error_message: String,
+}
+
+/// The details of a collector's error: that part of `google.rpc.Status`.
+#[derive(Clone, PartialEq, Message)]
+pub struct ErrorDetails {
+    /// Messages of any types.
+    #[prost(message, repeated, tag = "3")]
+    pub details: Vec<Any>,
+}
+
+/// A message with the name of its type.
+#[derive(Clone, PartialEq, Message)]
+pub struct Any {
+    /// A URL whose last segment is the name.
+    #[prost(string, tag = "1")]
+    pub type_url: String,
+    /// The encoded message.
+    #[prost(bytes = "vec", tag = "2")]
+    pub value: Vec<u8>,
+}
+
+/// The detail with which a collector asks for a pause.
+#[derive(Clone, PartialEq, Message)]
+pub struct RetryInfo {
+    /// The least time before the next request.
+    #[prost(message, required, tag = "1")]
+    pub retry_delay: Duration,
+}
+
+impl RetryInfo {
+    /// The name of this type in an [`Any`].
+    pub const NAME: &str = "google.rpc.RetryInfo";
+}
+
+/// A `google.protobuf.Duration`. Both parts may be negative.
+#[derive(Clone, PartialEq, Message)]
+pub struct Duration {
+    /// The whole seconds.
+    #[prost(int64, tag = "1")]
+    pub seconds: i64,
+    /// The rest, in nanoseconds.
+    #[prost(int32, tag = "2")]
+    pub nanos: i32,
+}
+
 /// The spans of one process.
 #[derive(Clone, PartialEq, Message)]
 pub struct ResourceSpans {

@@ -4,8 +4,10 @@ use std::collections::VecDeque;
 
 use api::{Code, Status};
 use bytes::Bytes;
+use http2::HeaderList;
 
 use crate::assembly::{self, Assembly};
+use crate::status;
 
 /// The kind of response that a call gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +25,16 @@ pub struct End {
     pub status: Status,
     /// Whether it is certain that the server has not begun to process the request.
     pub is_unsent: bool,
+    /// The server's `grpc-status-details-bin`: a `google.rpc.Status` in base64. It is empty if there is none.
+    pub details: Box<[u8]>,
+}
+
+impl End {
+    /// An end without details.
+    #[must_use]
+    pub fn new(status: Status, is_unsent: bool) -> Self {
+        Self { status, is_unsent, details: Box::default() }
+    }
 }
 
 /// The next item of a call.
@@ -94,7 +106,17 @@ impl Call {
             ),
             _ => status,
         };
-        self.finish(End { status, is_unsent: false });
+        self.finish(End::new(status, false));
+    }
+
+    /// Ends the call with the status in the server's trailers, and keeps the details of an error.
+    pub(crate) fn take_trailers(&mut self, trailers: &HeaderList) {
+        let status = status::of_trailers(trailers);
+        if status.code == Code::Ok {
+            return self.take_status(status);
+        }
+        let details = trailers.find("grpc-status-details-bin").unwrap_or_default().into();
+        self.finish(End { status, is_unsent: false, details });
     }
 
     pub(crate) fn finish(&mut self, end: End) {

@@ -15,6 +15,10 @@ use crate::status;
 /// longer refilled, so that the server stops sending.
 pub const UNTAKEN_MAX: usize = 1 << 20;
 
+/// The fields without which gRPC servers refuse a call.
+pub const REQUIRED_FIELDS: [Field<'static>; 2] =
+    [Field::indexed("content-type", b"application/grpc"), Field::indexed("te", b"trailers")];
+
 /// The flow-control windows, in bytes: how much a server may send before the client has read it, for one call and for
 /// the whole connection.
 const WINDOW_BYTES: (u32, u32) = (4 << 20, 16 << 20);
@@ -68,7 +72,8 @@ impl Connection {
         }
     }
 
-    /// Begins a call. `length_max` limits the length of each response message.
+    /// Begins a call. `metadata` must include the [`REQUIRED_FIELDS`]; adding them here would cost a copy for each call.
+    /// `length_max` limits the length of each response message.
     ///
     /// # Errors
     /// The reason why the call can't begin. The connection is unchanged then.
@@ -79,6 +84,10 @@ impl Connection {
         kind: Kind,
         length_max: usize,
     ) -> Result<CallId, Unopened> {
+        debug_assert!(
+            REQUIRED_FIELDS.iter().all(|field| metadata.iter().any(|it| it.name == field.name)),
+            "a call of {path} lacks a required field"
+        );
         let request = Request {
             method: "POST",
             scheme: "http",
@@ -190,7 +199,7 @@ impl Connection {
                             (stream, None)
                         }
                         None if end => {
-                            call.take_status(status::of_trailers(head));
+                            call.take_trailers(head);
                             (stream, None)
                         }
                         failure => (stream, failure),
@@ -213,13 +222,13 @@ impl Connection {
                 }
                 Event::Trailers { stream, trailers } => {
                     let Some(call) = self.calls.get_mut(&CallId(stream)) else { continue };
-                    call.take_status(status::of_trailers(trailers));
+                    call.take_trailers(trailers);
                     (stream, None)
                 }
                 Event::Reset { stream, code, by_peer } => {
                     let Some(call) = self.calls.get_mut(&CallId(stream)) else { continue };
                     let is_unsent = by_peer && code == ErrorCode::REFUSED_STREAM;
-                    call.finish(End { status: status::of_reset(code), is_unsent });
+                    call.finish(End::new(status::of_reset(code), is_unsent));
                     (stream, None)
                 }
                 Event::GoAway { .. } => {
@@ -239,7 +248,7 @@ impl Connection {
     fn fail(&mut self, call: CallId, status: Status) {
         self.http2.reset(call.0, ErrorCode::CANCEL);
         if let Some(call) = self.calls.get_mut(&call) {
-            call.finish(End { status, is_unsent: false });
+            call.finish(End::new(status, false));
         }
     }
 
@@ -250,10 +259,7 @@ impl Connection {
         for id in &ended {
             let is_unsent = self.http2.is_unsent(id.0);
             if let Some(call) = self.calls.get_mut(id) {
-                call.finish(End {
-                    status: Status::new(Code::Unavailable, reason.to_owned()),
-                    is_unsent,
-                });
+                call.finish(End::new(Status::new(Code::Unavailable, reason.to_owned()), is_unsent));
             }
         }
         self.http2.go_away(ErrorCode::NO_ERROR, b"");

@@ -27,5 +27,5 @@ mod connection;
 mod status;
 
 pub use call::{End, Kind, Next};
-pub use connection::{CallId, Connection, UNTAKEN_MAX};
+pub use connection::{CallId, Connection, REQUIRED_FIELDS, UNTAKEN_MAX};
 pub use http2::{Field, Output, Unopened};

@@ -4,7 +4,7 @@ use api::etcdserverpb::RangeRequest;
 use api::frame;
 use api::{Code, Status};
 use bytes::Buf;
-use grpc::{CallId, Connection, End, Field, Kind, Next, Unopened};
+use grpc::{CallId, Connection, End, Field, Kind, Next, REQUIRED_FIELDS, Unopened};
 use http2::{Config, ErrorCode, Event, Server, StreamId};
 use proptest::{collection::vec, prelude::*};
 use prost::Message;
@@ -56,8 +56,7 @@ impl Pair {
     }
 
     fn start(&mut self, kind: Kind) -> (CallId, StreamId) {
-        let metadata = [Field::indexed("te", b"trailers")];
-        let call = self.client.start("/a.B/C", &metadata, kind, 1000).expect("room");
+        let call = self.client.start("/a.B/C", &REQUIRED_FIELDS, kind, 1000).expect("room");
         self.client.send(call, &request(), true);
         let heard = self.settle();
         let stream = heard.first().and_then(|line| line.split(' ').next()?.parse().ok());
@@ -97,7 +96,7 @@ fn framed(message: &[u8]) -> Vec<u8> {
 }
 
 fn ended(code: Code, text: &str) -> End {
-    End { status: Status::new(code, text.to_owned()), is_unsent: false }
+    End::new(Status::new(code, text.to_owned()), false)
 }
 
 proptest! {
@@ -138,7 +137,7 @@ proptest! {
 #[test]
 fn a_unary_call() {
     let mut pair = Pair::new(&Config::default(), 7);
-    let call = pair.client.start("/a.B/C", &[], Kind::Unary, 1000).expect("room");
+    let call = pair.client.start("/a.B/C", &REQUIRED_FIELDS, Kind::Unary, 1000).expect("room");
     pair.client.send(call, &request(), true);
     let length = frame::PREFIX_BYTES + request().encoded_len();
     let heard = pair.settle();
@@ -148,6 +147,24 @@ fn a_unary_call() {
     pair.answer(StreamId(1), &[b"answer"], &[OK]);
     assert_eq!(pair.client.next(call), Next::Message("answer".into()));
     assert_eq!(pair.end(call).status, Status::OK);
+}
+
+#[test]
+fn the_details_of_an_error_are_kept() {
+    let trailers =
+        [Field::literal("grpc-status", b"8"), Field::literal("grpc-status-details-bin", b"CAg")];
+    for has_head in [true, false] {
+        let mut pair = Pair::new(&Config::default(), 7);
+        let (call, stream) = pair.start(Kind::Unary);
+        if has_head {
+            pair.answer(stream, &[], &trailers);
+        } else {
+            pair.server.send_headers(stream, 200, &[&HEAD[..], &trailers].concat(), true);
+            pair.settle();
+        }
+        let end = pair.end(call);
+        assert_eq!((end.status.code, &*end.details), (Code::ResourceExhausted, &b"CAg"[..]));
+    }
 }
 
 #[test]
@@ -268,14 +285,14 @@ fn unprocessed_calls_can_be_retried() {
     pair.server.reset(other, ErrorCode::CANCEL);
     pair.settle();
     let text = "stream terminated by RST_STREAM with error code: REFUSED_STREAM";
-    let refused = End { status: Status::fixed(Code::Unavailable, text), is_unsent: true };
+    let refused = End::new(Status::fixed(Code::Unavailable, text), true);
     assert_eq!(pair.end(first), refused);
     assert_eq!(pair.end(second).status.code, Code::Canceled);
 
     let (sent, _) = pair.start(Kind::Unary);
-    let unsent = pair.client.start("/a.B/C", &[], Kind::Unary, 1000).expect("room");
+    let unsent = pair.client.start("/a.B/C", &REQUIRED_FIELDS, Kind::Unary, 1000).expect("room");
     assert_eq!(pair.client.close("gone"), [sent, unsent]);
-    let end = End { status: Status::fixed(Code::Unavailable, "gone"), is_unsent: false };
+    let end = End::new(Status::fixed(Code::Unavailable, "gone"), false);
     assert_eq!(pair.end(sent), end);
     assert_eq!(pair.end(unsent), End { is_unsent: true, ..end });
     assert_eq!(pair.client.can_start(), Err(Unopened::Ending));

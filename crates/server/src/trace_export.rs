@@ -1,31 +1,30 @@
 //! The thread `trace-export`: collects the spans of the front door into batches, and sends them to a collector.
 
 mod collector;
+mod report;
+mod retry;
 
 use std::collections::BTreeMap;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::otlp::{
     Attribute, ExportRequest, Resource, ResourceSpans, Scope, ScopeSpans, Span, Value,
 };
-use api::{Code, Status};
 use rpc::Tracer;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
-use tracing::{info, warn};
+use tracing::info;
 
 use crate::StartError;
 use crate::queues::SPANS_MAX;
 use crate::threads::{join, new_runtime, start_thread};
 use collector::Collector;
+use report::Report;
 
 /// The most spans in one request, and how long a span waits for others.
 const BATCH_SPANS_MAX: usize = 512;
 const BATCH_DELAY: Duration = Duration::from_secs(1);
-/// The seconds before each further attempt to send a batch. The first is made at once, because the collector may only
-/// have closed an idle connection.
-const RETRY_SECONDS: [u64; 6] = [0, 1, 2, 4, 8, 16];
 /// How long the last spans may delay the stop of the member.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -94,19 +93,25 @@ pub(crate) fn start(settings: &Tracing) -> Result<(Tracer, Exporter), StartError
 
 async fn run(settings: Tracing, mut queue: mpsc::Receiver<Span>) {
     let mut collector = Collector::new(&settings.address);
-    let mut outage = Outage { address: &settings.address, is_logged: false };
+    let mut report = Report::new(&settings.address);
     while let Some(batch) = next_batch(&mut queue).await {
-        let request = request(&settings, batch);
-        let mut result = collector.export(&request).await;
-        for seconds in RETRY_SECONDS {
-            if !result.as_ref().is_err_and(is_temporary) {
-                break;
-            }
-            sleep(Duration::from_secs(seconds)).await;
-            result = collector.export(&request).await;
-            outage.update(&result);
+        send(&request(&settings, batch), &mut collector, &mut report).await;
+    }
+}
+
+/// Sends a batch until the collector has taken it, or it is given up.
+async fn send(request: &ExportRequest, collector: &mut Collector<'_>, report: &mut Report<'_>) {
+    for attempt in 0.. {
+        let failure = match collector.export(request).await {
+            Ok(partial) => return report.on_success(&partial, Instant::now()),
+            Err(failure) => failure,
+        };
+        report.on_failure(&failure);
+        let next = retry::after(&failure, attempt);
+        sleep(next.pause).await;
+        if !next.repeats {
+            return;
         }
-        outage.update(&result);
     }
 }
 
@@ -135,32 +140,4 @@ fn request(settings: &Tracing, spans: Vec<Span>) -> ExportRequest {
     let attributes = attributes.map(|(key, value)| Attribute::new(key, Value::Text(value.clone())));
     let resource = Resource { attributes: attributes.collect() };
     ExportRequest { resource_spans: vec![ResourceSpans { resource, scope_spans }] }
-}
-
-fn is_temporary(status: &Status) -> bool {
-    matches!(
-        status.code,
-        Code::Unavailable | Code::DeadlineExceeded | Code::Aborted | Code::Canceled
-    )
-}
-
-/// Logs only the beginning and the end of a time in which exports fail.
-struct Outage<'a> {
-    address: &'a str,
-    is_logged: bool,
-}
-
-impl Outage<'_> {
-    fn update(&mut self, result: &Result<(), Status>) {
-        let address = self.address;
-        match (result, std::mem::replace(&mut self.is_logged, result.is_err())) {
-            (Err(error), false) => {
-                let hint =
-                    "check that an OTLP/gRPC collector listens at --distributed-tracing-address";
-                warn!(address, %error, hint, "failed to export traces");
-            }
-            (Ok(()), true) => info!(address, "resumed exporting traces"),
-            _ => {}
-        }
-    }
 }

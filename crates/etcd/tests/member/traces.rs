@@ -6,7 +6,10 @@ use std::thread;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use api::otlp::{Attribute, EXPORT_PATH, ExportRequest, ResourceSpans, Span, Value};
+use api::otlp::{
+    Attribute, EXPORT_PATH, ExportRequest, ExportResponse, PartialSuccess, ResourceSpans, Span,
+    Value,
+};
 use bytes::{Bytes, BytesMut};
 use h2::server::SendResponse;
 use prost::Message as _;
@@ -14,7 +17,10 @@ use prost::Message as _;
 use crate::cluster::Cluster;
 use crate::support::{Launch, Scratch, Server};
 
-/// A collector on `h2`.
+/// A batch with this key is a partial success.
+const REJECTED: &[u8] = b"rejected";
+
+/// A collector on `h2`, for what is in the spans. The conformance part `traces` uses OpenTelemetry's own.
 struct Collector {
     address: String,
     batches: Receiver<ResourceSpans>,
@@ -52,6 +58,8 @@ async fn serve(listener: TcpListener, batches: Sender<ResourceSpans>) {
         let Ok(mut connection) = h2::server::handshake(socket).await else { continue };
         while let Some(Ok((request, respond))) = connection.accept().await {
             assert_eq!(request.uri().path(), EXPORT_PATH);
+            assert_eq!(request.headers()["content-type"], "application/grpc");
+            assert_eq!(request.headers()["te"], "trailers");
             tokio::spawn(export(request.into_body(), respond, batches.clone()));
         }
     }
@@ -71,7 +79,13 @@ async fn export(
         batches.send(ExportRequest::decode(&frame[5..]).expect("spans").resource_spans.remove(0));
     let head = http::Response::builder().header("content-type", "application/grpc");
     let mut response = respond.send_response(head.body(()).expect("a head"), false)?;
-    response.send_data(Bytes::from_static(&[0; 5]), false)?;
+    let mut partial_success = PartialSuccess::default();
+    if frame.windows(REJECTED.len()).any(|part| part == REJECTED) {
+        partial_success = PartialSuccess { rejected_spans: 1, error_message: "over quota".into() };
+    }
+    let mut answer = Vec::new();
+    api::frame::encode_message(&mut answer, &ExportResponse { partial_success }).expect("short");
+    response.send_data(answer.into(), false)?;
     response.send_trailers(
         [(http::HeaderName::from_static("grpc-status"), 0.into())].into_iter().collect(),
     )
@@ -175,6 +189,18 @@ fn a_member_serves_without_a_collector_and_finds_it_later() {
     let mut collector = Collector::start(&address);
     collector.take("range");
     server.wait_for("resumed exporting traces");
+}
+
+#[test]
+fn a_partial_success_is_logged_and_not_repeated() {
+    let (scratch, mut collector) = (Scratch::new("partial"), Collector::start("127.0.0.1:0"));
+    let mut server = start(&scratch, &collector.address, "1000000");
+    server.client().put(REJECTED, b"v").expect("written");
+    server.wait_for_text(r#""error":"over quota","rejected-spans":1"#);
+    // Batches are sent in order, so a repetition would arrive before this span.
+    server.client().delete(b"k").expect("deleted");
+    collector.take("delete_range");
+    assert_eq!(collector.spans.iter().filter(|span| span.name == "put").count(), 1);
 }
 
 #[test]

@@ -3,15 +3,20 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use api::otlp::{EXPORT_PATH, ExportRequest};
+use api::otlp::{EXPORT_PATH, ExportRequest, ExportResponse, PartialSuccess};
 use api::{Code, Status};
-use grpc::{Kind, Next};
+use bytes::Bytes;
+use grpc::{End, Field, Kind, Next};
+use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
+
+use super::retry::Failure;
 
 /// The time limit for connecting and for one call together.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
+const USER_AGENT: &str = concat!("quorate/", env!("CARGO_PKG_VERSION"));
 
 /// A collector, to which there may be a connection.
 pub(super) struct Collector<'a> {
@@ -24,24 +29,57 @@ impl<'a> Collector<'a> {
         Self { address, connection: None }
     }
 
-    /// Sends a batch. After any failure, the next call uses a new connection.
-    pub(super) async fn export(&mut self, request: &ExportRequest) -> Result<(), Status> {
-        let call = async {
-            let mut connection = match self.connection.take() {
-                Some(connection) => connection,
-                None => Connection::open(self.address).await?,
-            };
-            io::Result::Ok((connection.call(request).await?, connection))
-        };
-        let (status, connection) = tokio::time::timeout(EXPORT_TIMEOUT, call)
-            .await
-            .map_err(|_| api::Error::ContextDeadlineExceeded)?
-            .map_err(|err| Status::new(Code::Unavailable, gotext::os_error(&err)))?;
-        if status.code != Code::Ok {
-            return Err(status);
+    /// Sends a batch, and returns what the collector says about it. After any failure, the next call uses a new connection.
+    pub(super) async fn export(
+        &mut self,
+        request: &ExportRequest,
+    ) -> Result<PartialSuccess, Failure> {
+        let (connection, (response, end)) =
+            tokio::time::timeout(EXPORT_TIMEOUT, self.call(request))
+                .await
+                .map_err(|_| Status::from(api::Error::ContextDeadlineExceeded))?
+                .map_err(|err| Status::new(Code::Unavailable, gotext::os_error(&err)))?;
+        if end.status.code != Code::Ok {
+            return Err(end.into());
         }
+        let response = ExportResponse::decode(response).map_err(|err| {
+            Status::new(Code::Internal, format!("the response is not one of OTLP: {err}"))
+        })?;
         self.connection = Some(connection);
-        Ok(())
+        Ok(response.partial_success)
+    }
+
+    /// Makes the call on the open connection, or else on a new one.
+    async fn call(&mut self, request: &ExportRequest) -> io::Result<(Connection, (Bytes, End))> {
+        // Nothing reads from an idle connection, so only this call finds out whether the collector has closed it.
+        if let Some(mut connection) = self.connection.take()
+            && let Ok((response, end)) = connection.call(request).await
+            && !end.is_unsent
+        {
+            return Ok((connection, (response, end)));
+        }
+        let mut connection = Connection::open(self.address).await?;
+        let answer = connection.call(request).await?;
+        Ok((connection, answer))
+    }
+}
+
+/// The place of a collector.
+#[derive(Debug, PartialEq, Eq)]
+enum Target<'a> {
+    Unix(&'a str),
+    /// `host:port`.
+    Tcp(&'a str),
+}
+
+impl<'a> Target<'a> {
+    /// Reads an address in one of the forms of gRPC, or a URL with `http`.
+    fn parse(address: &'a str) -> Self {
+        let after = |schemes: &[&str]| schemes.iter().find_map(|it| address.strip_prefix(it));
+        match after(&["unix://", "unix:"]) {
+            Some(path) => Self::Unix(path),
+            None => Self::Tcp(after(&["dns:///", "passthrough:///", "http://"]).unwrap_or(address)),
+        }
     }
 }
 
@@ -53,30 +91,34 @@ struct Connection {
 
 impl Connection {
     async fn open(address: &str) -> io::Result<Self> {
-        let (socket, authority): (Box<dyn transport::Connection>, _) =
-            if let Some(path) = address.strip_prefix("unix://") {
-                (Box::new(UnixStream::connect(path).await?), "localhost")
-            } else {
-                let address = address.trim_start_matches("dns:///").trim_start_matches("http://");
+        let (socket, authority): (Box<dyn transport::Connection>, _) = match Target::parse(address)
+        {
+            Target::Unix(path) => (Box::new(UnixStream::connect(path).await?), "localhost"),
+            Target::Tcp(address) => {
                 let socket = TcpStream::connect(address).await?;
                 socket.set_nodelay(true)?;
                 (Box::new(socket), address)
-            };
+            }
+        };
         Ok(Self { socket, grpc: grpc::Connection::new(authority), opened: Instant::now() })
     }
 
-    async fn call(&mut self, request: &ExportRequest) -> io::Result<Status> {
+    /// Returns the response, which is empty after an error, and how the call has ended.
+    async fn call(&mut self, request: &ExportRequest) -> io::Result<(Bytes, End)> {
         while !self.grpc.is_established() {
             self.exchange().await?;
         }
-        let call = self.grpc.start(EXPORT_PATH, &[], Kind::Unary, RESPONSE_BYTES_MAX);
+        let [content_type, te] = grpc::REQUIRED_FIELDS;
+        let fields = [content_type, te, Field::indexed("user-agent", USER_AGENT.as_bytes())];
+        let call = self.grpc.start(EXPORT_PATH, &fields, Kind::Unary, RESPONSE_BYTES_MAX);
         let call = call.map_err(|_| io::Error::other("the collector takes no calls"))?;
         self.grpc.send(call, request, true);
+        let mut response = Bytes::new();
         loop {
             match self.grpc.next(call) {
                 Next::Pending => self.exchange().await?,
-                Next::Message(_) => {}
-                Next::End(end) => return Ok(end.status),
+                Next::Message(message) => response = message,
+                Next::End(end) => return Ok((response, end)),
             }
         }
     }
@@ -94,5 +136,24 @@ impl Connection {
         let now_ms = self.opened.elapsed().as_millis() as u64;
         while self.grpc.receive(now_ms, &mut input).map_err(io::Error::other)?.is_some() {}
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Target::{self, Tcp, Unix};
+
+    #[test]
+    fn addresses_have_the_forms_of_grpc() {
+        for (address, want) in [
+            ("otel:4317", Tcp("otel:4317")),
+            ("dns:///otel:4317", Tcp("otel:4317")),
+            ("passthrough:///[::1]:4317", Tcp("[::1]:4317")),
+            ("http://otel:4317", Tcp("otel:4317")),
+            ("unix:///run/otel", Unix("/run/otel")),
+            ("unix:otel.sock", Unix("otel.sock")),
+        ] {
+            assert_eq!(Target::parse(address), want);
+        }
     }
 }

@@ -1,0 +1,98 @@
+//! Tells the operator what becomes of exports, without a line for each batch.
+
+use std::time::{Duration, Instant};
+
+use api::Code;
+use api::otlp::PartialSuccess;
+use gotext::std_duration;
+use tracing::{info, warn};
+
+use super::retry::Failure;
+
+/// The least time between two lines about partial successes.
+const PARTIAL_INTERVAL: Duration = Duration::from_secs(60);
+/// How much of a collector's text is logged.
+const TEXT_CHARS_MAX: usize = 1024;
+
+/// What the log has said about a collector.
+pub(super) struct Report<'a> {
+    address: &'a str,
+    /// The code of the failure that was logged last, until an export succeeds.
+    failure: Option<Code>,
+    /// When a partial success was logged last.
+    partial_at: Option<Instant>,
+    /// The spans that were rejected since then.
+    rejected: u64,
+}
+
+impl<'a> Report<'a> {
+    pub(super) fn new(address: &'a str) -> Self {
+        Self { address, failure: None, partial_at: None, rejected: 0 }
+    }
+
+    /// Logs the first failure of a series, and each one with another code than the one before.
+    pub(super) fn on_failure(&mut self, Failure { status, throttle }: &Failure) {
+        if self.failure.replace(status.code) == Some(status.code) {
+            return;
+        }
+        let (address, error) = (self.address, shortened(&status.to_string()));
+        let hint = match throttle {
+            Some(pause) => format!(
+                "the collector asks for a pause of {}; give it more capacity, or lower --distributed-tracing-sampling-rate",
+                std_duration(*pause)
+            ),
+            None => "check that an OTLP/gRPC collector listens at --distributed-tracing-address, and see its log"
+                .to_owned(),
+        };
+        warn!(address, error, hint, "failed to export traces");
+    }
+
+    /// Logs the end of a series of failures, and what the collector has said about a batch that it has taken.
+    pub(super) fn on_success(&mut self, partial: &PartialSuccess, now: Instant) {
+        let address = self.address;
+        if self.failure.take().is_some() {
+            info!(address, "resumed exporting traces");
+        }
+        if let Some(rejected) = self.rejected_to_log(partial, now) {
+            let error = shortened(&partial.error_message);
+            warn!(address, error, "rejected-spans" = rejected, "OTLP partial success");
+        }
+    }
+
+    /// If a line about this partial success is due, the number of spans that were rejected since the last line.
+    fn rejected_to_log(&mut self, partial: &PartialSuccess, now: Instant) -> Option<u64> {
+        self.rejected =
+            self.rejected.saturating_add(partial.rejected_spans.try_into().unwrap_or(0));
+        let is_recent = self.partial_at.is_some_and(|at| now < at + PARTIAL_INTERVAL);
+        if is_recent || *partial == PartialSuccess::default() {
+            return None;
+        }
+        self.partial_at = Some(now);
+        Some(std::mem::take(&mut self.rejected))
+    }
+}
+
+fn shortened(text: &str) -> String {
+    text.chars().take(TEXT_CHARS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partial_successes_are_summed_up_once_a_minute() {
+        let (mut report, begun) = (Report::new("collector"), Instant::now());
+        for (seconds, rejected_spans, text, want) in [
+            (0, 0, "", None),
+            (1, 0, "a warning", Some(0)),
+            (2, 3, "over quota", None),
+            (60, -1, "", None),
+            (61, 4, "", Some(7)),
+        ] {
+            let partial = PartialSuccess { rejected_spans, error_message: text.to_owned() };
+            let now = begun + Duration::from_secs(seconds);
+            assert_eq!(report.rejected_to_log(&partial, now), want, "after {seconds} s");
+        }
+    }
+}

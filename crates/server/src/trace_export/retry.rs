@@ -1,0 +1,133 @@
+//! OTLP's rules for a failed export: whether the batch is sent again, and how long the exporter waits.
+//!
+//! DIFF(etcd): etcd gives a batch up after ten seconds, and then sends the next one even if the collector has asked for a
+//! longer pause.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::time::Duration;
+
+use api::otlp::{ErrorDetails, RetryInfo};
+use api::{Code, Status};
+use gotext::base64::{self, Alphabet};
+use prost::Message as _;
+
+/// The least pause before each further attempt to send a batch, in seconds.
+const BACKOFF_SECONDS: [u64; 5] = [1, 2, 4, 8, 16];
+/// The longest pause that a collector can ask for. One wrong answer must not end tracing until the member restarts.
+const THROTTLE_MAX: Duration = Duration::from_secs(600);
+
+/// Why a collector has not taken a batch.
+#[derive(Debug)]
+pub(super) struct Failure {
+    pub(super) status: Status,
+    /// The pause for which the collector has asked.
+    pub(super) throttle: Option<Duration>,
+}
+
+impl From<Status> for Failure {
+    fn from(status: Status) -> Self {
+        Self { status, throttle: None }
+    }
+}
+
+impl From<grpc::End> for Failure {
+    fn from(end: grpc::End) -> Self {
+        Self { status: end.status, throttle: throttle(&end.details) }
+    }
+}
+
+/// Finds the `RetryInfo` in the details of a status. Details that cannot be read count as none.
+fn throttle(details: &[u8]) -> Option<Duration> {
+    let mut bytes = Vec::new();
+    // gRPC allows base64 with and without padding.
+    base64::decode(details, Alphabet::Standard, details.ends_with(b"="), &mut bytes).ok()?;
+    let details = ErrorDetails::decode(&bytes[..]).ok()?.details;
+    let info = details.iter().find(|it| it.type_url.rsplit('/').next() == Some(RetryInfo::NAME))?;
+    let delay = RetryInfo::decode(&info.value[..]).ok()?.retry_delay;
+    let seconds = Duration::from_secs(delay.seconds.try_into().unwrap_or(0));
+    let nanos = Duration::from_nanos(delay.nanos.try_into().unwrap_or(0));
+    Some(seconds.saturating_add(nanos).min(THROTTLE_MAX))
+}
+
+/// What follows a failure.
+#[derive(Debug)]
+pub(super) struct Next {
+    /// The time before the next request, with this batch or another one.
+    pub(super) pause: Duration,
+    /// Whether to send this batch again.
+    pub(super) repeats: bool,
+}
+
+/// Decides what follows the failure of an attempt. The first attempt of a batch has the number 0.
+pub(super) fn after(failure: &Failure, attempt: usize) -> Next {
+    use Code::{Aborted, Canceled, DataLoss, DeadlineExceeded, OutOfRange, Unavailable};
+    let is_temporary = match failure.status.code {
+        Canceled | DeadlineExceeded | Aborted | OutOfRange | Unavailable | DataLoss => true,
+        // Without a `RetryInfo` the batch may be too large, which no pause changes.
+        Code::ResourceExhausted => failure.throttle.is_some(),
+        _ => false,
+    };
+    if !is_temporary {
+        return Next { pause: Duration::ZERO, repeats: false };
+    }
+    let backoff = BACKOFF_SECONDS.get(attempt).map(|seconds| Duration::from_secs(*seconds));
+    let pause = backoff.max(failure.throttle).unwrap_or_default();
+    Next { pause: with_jitter(pause), repeats: backoff.is_some() }
+}
+
+/// Adds up to a fifth at random, so that the members of a cluster do not all return at once.
+fn with_jitter(pause: Duration) -> Duration {
+    let thousandths = (RandomState::new().hash_one(()) % 200) as u32;
+    pause + pause * thousandths / 1000
+}
+
+#[cfg(test)]
+mod tests {
+    use api::otlp::{self, Any};
+
+    use super::*;
+
+    fn failure(code: Code, throttle: Option<u64>) -> Failure {
+        Failure { status: Status::fixed(code, ""), throttle: throttle.map(Duration::from_secs) }
+    }
+
+    #[test]
+    fn only_the_codes_that_otlp_names_are_retried() {
+        let retried = |throttle| -> Vec<u64> {
+            let repeats = |code| after(&failure(Code::from_number(code), throttle), 0).repeats;
+            (1..=16).filter(|code| repeats(*code)).collect()
+        };
+        assert_eq!(retried(None), [1, 4, 10, 11, 14, 15]);
+        assert_eq!(retried(Some(0)), [1, 4, 8, 10, 11, 14, 15]);
+    }
+
+    #[test]
+    fn pauses_grow_and_are_never_shorter_than_the_collector_has_asked() {
+        for (throttle, seconds) in [(None, [1, 2, 4, 8, 16, 0]), (Some(9), [9, 9, 9, 9, 16, 9])] {
+            for (attempt, least) in seconds.map(Duration::from_secs).into_iter().enumerate() {
+                let next = after(&failure(Code::Unavailable, throttle), attempt);
+                assert!((least..=least * 6 / 5).contains(&next.pause), "{attempt}: {next:?}");
+                assert_eq!(next.repeats, attempt < 5);
+            }
+        }
+    }
+
+    #[test]
+    fn any_delay_is_read_within_limits() {
+        for (seconds, nanos, want) in [
+            (0, 0, Duration::ZERO),
+            (2, 500_000_000, Duration::from_millis(2500)),
+            (-3, -1, Duration::ZERO),
+            (i64::MAX, i32::MAX, THROTTLE_MAX),
+        ] {
+            let value =
+                RetryInfo { retry_delay: otlp::Duration { seconds, nanos } }.encode_to_vec();
+            let info = Any { type_url: "type.googleapis.com/google.rpc.RetryInfo".into(), value };
+            let mut text = String::new();
+            base64::encode(&ErrorDetails { details: vec![info] }.encode_to_vec(), &mut text);
+            let unpadded = text.trim_end_matches('=').as_bytes();
+            assert_eq!([text.as_bytes(), unpadded].map(throttle), [Some(want); 2]);
+            assert!((0..unpadded.len()).all(|len| throttle(&unpadded[..len]).is_none()));
+        }
+    }
+}
