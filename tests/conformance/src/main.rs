@@ -9,10 +9,12 @@
 //! them members of one cluster, `bad` sends bad input, and `http2` runs test suites for the protocol.
 //! `routes` checks that no port answers more than etcd's.
 //! `backup` restores points in time from the backups of both, and `backup-s3` uses a real S3 server.
+//! `alerts` has Prometheus evaluate etcd's alert rules, and `traces` sends spans to OpenTelemetry's receiver.
 //! `ui` tests the page of `etcdctl ui` in a browser.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
+mod alerts;
 mod answers;
 mod backup;
 mod bad;
@@ -30,6 +32,7 @@ mod patroni;
 mod raftexample;
 mod routes;
 mod rust;
+mod traces;
 mod ui;
 mod utl;
 mod zoo;
@@ -66,7 +69,7 @@ type Part = (&'static str, fn(&Setup<'_>, &mut Outcome) -> Result<(), String>);
 
 /// This part runs only if it is named, because `patroni` covers almost all of it.
 const PLAIN_PATRONI: &str = "patroni-plain";
-const PARTS: [Part; 23] = [
+const PARTS: [Part; 25] = [
     ("cli", cli::run),
     ("ctl", ctl::run),
     ("utl", utl::run),
@@ -88,12 +91,14 @@ const PARTS: [Part; 23] = [
     ("http2", http2::run),
     ("raftexample", raftexample::run),
     ("metrics", metrics::run),
+    ("alerts", alerts::run),
+    ("traces", traces::run),
     ("ui", ui::run),
     (ui::MILLION, ui::run),
 ];
 /// These parts take long. They run only if they are named, or with `--all`.
 const LONG_PARTS: [&str; 3] = ["rust", "zoo", "patroni"];
-const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [tools|cli|ctl|utl|backup|backup-long|backup-s3|gateway|routes|auth|tls|client|rust|zoo|patroni|patroni-plain|files|mixed|bad|http2|raftexample|metrics|ui|ui-million ...]";
+const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [tools|cli|ctl|utl|backup|backup-long|backup-s3|gateway|routes|auth|tls|client|rust|zoo|patroni|patroni-plain|files|mixed|bad|http2|raftexample|metrics|alerts|traces|ui|ui-million ...]";
 
 fn main() -> ExitCode {
     harness::main(USAGE, parse, run)

@@ -291,6 +291,20 @@ pub fn http_get(port: u16, path: &str) -> std::io::Result<String> {
     http(port, &format!("GET {path}"), "\r\n", Duration::from_secs(2))
 }
 
+/// Returns the body of a page, if its status is 200. With HTTP/1.0 the body arrives without chunks.
+pub fn http_page(port: u16, path: &str, limit: Duration) -> std::io::Result<String> {
+    let address = SocketAddr::from(([127, 0, 0, 1], port));
+    let mut stream = TcpStream::connect_timeout(&address, limit)?;
+    stream.set_read_timeout(Some(limit))?;
+    write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer)?;
+    match answer.split_once("\r\n\r\n") {
+        Some((head, body)) if head.contains(" 200 ") => Ok(body.to_owned()),
+        _ => Err(std::io::Error::other(format!("no page {path}"))),
+    }
+}
+
 /// Sends a POST request with JSON, and waits longer for the answer.
 pub fn http_post(port: u16, path: &str, json: &str) -> std::io::Result<String> {
     let length = json.len();

@@ -76,11 +76,9 @@ impl Tools {
         let tests = self.bin.join(format!("{package}.test"));
         let path = format!("{TESTS}/{package}");
         go(&module, &["test", "-c", "-tags", "e2e"], &tests, &path)?;
-        let mut list = Command::new("go");
-        list.current_dir(&module).args(["list", "-m", "-f", "{{.Dir}}", TESTS]);
-        let folder = process::run(&mut list, b"", Duration::from_secs(60))?.success("go list")?;
+        let module = self.module_folder("suite", TESTS)?;
         let last_release = self.last_release()?;
-        Ok(Suite { tests, last_release, module: PathBuf::from(folder.trim()) })
+        Ok(Suite { tests, last_release, module })
     }
 
     /// `etcdctl` 3.7.4 for this endpoint.
@@ -113,6 +111,31 @@ impl Tools {
     /// Builds the client with grpc-go's interoperability cases.
     pub fn interop(&self) -> Result<PathBuf, String> {
         self.build("http2", "interop", "./cmd/interop")
+    }
+
+    /// Builds the program around OpenTelemetry's receiver of traces.
+    pub fn collector(&self) -> Result<PathBuf, String> {
+        self.build("observers", "collector", "./cmd/collector")
+    }
+
+    /// The alert rules of etcd's `contrib/mixin`, as a rule file for Prometheus in JSON. They come from the same module
+    /// as the benchmark tool.
+    pub fn alert_rules(&self) -> Result<String, String> {
+        const RULES: &str =
+            "((import 'config.libsonnet') + (import 'alerts/alerts.libsonnet')).prometheusAlerts";
+        let jsonnet =
+            self.build("observers", "jsonnet", "github.com/google/go-jsonnet/cmd/jsonnet")?;
+        let mixin = self.module_folder("benchmark", "go.etcd.io/etcd/v3")?.join("contrib/mixin");
+        let mut render = Command::new(jsonnet);
+        render.arg("--jpath").arg(mixin).args(["--exec", RULES]);
+        process::succeed(&mut render, Duration::from_secs(60))
+    }
+
+    /// The folder of a module that a module in the sources requires. A build must have downloaded it.
+    fn module_folder(&self, module: &str, required: &str) -> Result<PathBuf, String> {
+        let mut list = Command::new("go");
+        list.current_dir(self.source.join(module)).args(["list", "-m", "-f", "{{.Dir}}", required]);
+        Ok(process::succeed(&mut list, Duration::from_secs(60))?.trim().into())
     }
 
     /// Builds a Go program from a module in the sources, and returns its path.

@@ -2,12 +2,12 @@
 //! within a chapter are seen, too.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
+
+use harness::server::http_page;
 
 use super::scrape::{About, Scrape};
 
@@ -118,19 +118,6 @@ fn look(seen: &Mutex<Seen>, timeout: Duration) {
     }
 }
 
-/// Reads and parses the metrics page. With HTTP/1.0 the text arrives without chunks.
 fn scrape(port: u16, timeout: Duration) -> Result<Scrape, String> {
-    let get = || {
-        let address = std::net::SocketAddr::from(([127, 0, 0, 1], port));
-        let mut stream = TcpStream::connect_timeout(&address, timeout)?;
-        stream.set_read_timeout(Some(timeout))?;
-        write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).map(|_| answer)
-    };
-    let answer = get().map_err(|err: std::io::Error| err.to_string())?;
-    match answer.split_once("\r\n\r\n") {
-        Some((head, body)) if head.contains(" 200 ") => Scrape::parse(body),
-        _ => Err("no metrics".to_owned()),
-    }
+    Scrape::parse(&http_page(port, "/metrics", timeout).map_err(|err| err.to_string())?)
 }
