@@ -81,8 +81,6 @@ pub(crate) fn start(settings: &Tracing) -> Result<(Tracer, Exporter), StartError
             let _ = stopped.await;
             let _ = timeout(FLUSH_TIMEOUT, task).await;
         });
-        // A lookup of the collector's name may still be blocked.
-        runtime.shutdown_background();
     })?;
     info!("distributed tracing setup enabled");
     Ok((

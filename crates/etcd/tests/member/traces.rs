@@ -196,11 +196,12 @@ fn a_partial_success_is_logged_and_not_repeated() {
     let (scratch, mut collector) = (Scratch::new("partial"), Collector::start("127.0.0.1:0"));
     let mut server = start(&scratch, &collector.address, "1000000");
     server.client().put(REJECTED, b"v").expect("written");
-    server.wait_for_text(r#""error":"over quota","rejected-spans":1"#);
+    server.wait_for("OTLP partial success");
     // Batches are sent in order, so a repetition would arrive before this span.
     server.client().delete(b"k").expect("deleted");
     collector.take("delete_range");
     assert_eq!(collector.spans.iter().filter(|span| span.name == "put").count(), 1);
+    assert!(server.terminate().log().contains(r#""error":"over quota","rejected-spans":1"#));
 }
 
 #[test]

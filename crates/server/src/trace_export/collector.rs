@@ -9,12 +9,14 @@ use bytes::Bytes;
 use grpc::{End, Field, Kind, Next};
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 
 use super::retry::Failure;
 
 /// The time limit for connecting and for one call together.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// This is shorter, so that a lookup without an answer fails with its own error.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(9);
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 const USER_AGENT: &str = concat!("quorate/", env!("CARGO_PKG_VERSION"));
 
@@ -95,9 +97,7 @@ impl Connection {
         {
             Target::Unix(path) => (Box::new(UnixStream::connect(path).await?), "localhost"),
             Target::Tcp(address) => {
-                let socket = TcpStream::connect(address).await?;
-                socket.set_nodelay(true)?;
-                (Box::new(socket), address)
+                (Box::new(dial::connect(address, DIAL_TIMEOUT).await?), address)
             }
         };
         Ok(Self { socket, grpc: grpc::Connection::new(authority), opened: Instant::now() })
