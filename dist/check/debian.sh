@@ -1,5 +1,6 @@
 #!/bin/bash
-# The life of the package on a machine that has run Debian's etcd. Each case continues where the one before has stopped.
+# The life of the package on a machine that has run Debian's etcd. The argument names a list of cases, and each case
+# continues where the one before has stopped.
 # It installs and purges packages, so `cargo xtask dist --check deb` runs it in a root of its own.
 # shellcheck disable=SC2317 # The loop at the end calls the cases by their names.
 set -u
@@ -37,12 +38,12 @@ await_writes() {
     done
 }
 
-# Installs a package while a client writes. The new server must run afterwards, and have every acknowledged key.
+# Installs packages while a client writes. The new server must run afterwards, and have every acknowledged key.
 install_while_writing() {
     touch /writing /acknowledged
     write_keys "$1" &
     await_writes
-    apt-get install --yes "$1"
+    apt-get install --yes "$@"
     [[ /proc/$(server_pid)/exe -ef /usr/bin/etcd ]]
     await_writes
     rm /writing
@@ -60,17 +61,66 @@ debians_etcd_stores_data() {
     ctl put old 'from Debian'
 }
 
-package_replaces_it_during_writes() {
-    install_while_writing /quorate.deb
-    etcd --version | grep quorate
-    [[ $(dpkg-query --show --showformat '${db:Status-Status}' etcd-server) == config-files ]]
+# The package has neither diverted a file nor changed the script of another.
+follows_policy() {
+    [[ $(dpkg-query --show --showformat '${db:Status-Status}' quorate) == installed ]]
+    [[ -z $(dpkg-divert --list quorate) && -z $(dpkg --verify quorate etcd-server) ]]
+    dpkg-deb --info /etcd-server.deb postrm | cmp - "$(dpkg-query --control-path etcd-server postrm)"
+    [[ -z $(find /etc/default /etc/init.d /etc/rc?.d -name '*etcd*' ! -path /etc/default/etcd) ]]
 }
 
-purging_debians_etcd_keeps_data_and_settings() {
+packages_replace_it_during_writes() {
+    install_while_writing /quorate.deb /etcd-server.deb
+    etcd --version | grep quorate
+    follows_policy
+}
+
+purging_etcd_server_keeps_data_and_settings() {
+    # A user without processes could be deleted.
+    systemctl stop etcd.service
     dpkg --purge etcd-server etcd-client
-    systemctl restart etcd.service
+    systemctl start etcd.service
     serves_old_data
     [[ -z $(dpkg --verify quorate) ]]
+}
+
+package_alone_serves_but_asks_for_the_transitional_one() {
+    # Unlike apt, dpkg removes the old package after it has unpacked the new one.
+    dpkg --install /quorate.deb &>/advice && return 1
+    grep -F 'etcd-server_*_all.deb' /advice
+    serves_old_data
+    local pid
+    pid=$(server_pid)
+    dpkg --configure --pending && return 1
+    [[ $(server_pid) == "$pid" ]]
+}
+
+packages_take_over_from_removed_etcd_server() {
+    apt-get remove --yes etcd-server
+    apt-get install --yes /quorate.deb /etcd-server.deb
+    serves_old_data
+    follows_policy
+}
+
+first_release_replaces_it() {
+    dpkg-deb --raw-extract /quorate.deb /first
+    sed -i -e 's/^Version: .*/&~first/' -e 's/ (<< 1:0)//' /first/DEBIAN/control
+    install /first-preinst /first/DEBIAN/preinst
+    sed -i '/^if diverts/,/^fi/d' /first/DEBIAN/postinst
+    dpkg-deb -Znone --build /first /first.deb
+    install_while_writing /first.deb
+    [[ $(dpkg-divert --list quorate | wc -l) == 2 ]]
+}
+
+upgrade_keeps_the_diversion_that_protects_the_settings() {
+    install_while_writing /quorate.deb
+    [[ $(dpkg-divert --list quorate) == 'diversion of /etc/default/etcd to /etc/default/etcd.distrib by quorate' ]]
+}
+
+transitional_package_completes_the_move() {
+    apt-get install --yes /etcd-server.deb
+    serves_old_data
+    follows_policy
 }
 
 man_pages_and_completions_are_installed() {
@@ -121,10 +171,28 @@ echo '127.0.0.1 localhost' >/etc/hosts
 # Maintainer scripts take this folder as the sign that systemd runs.
 mkdir -p /run/systemd/system
 
+case ${1:-} in
+    from_debian)
+        cases=(packages_replace_it_during_writes purging_etcd_server_keeps_data_and_settings
+            man_pages_and_completions_are_installed upgrade_during_writes_loses_nothing
+            removal_stops_the_server_and_can_be_undone purge_keeps_only_the_data first_installation_starts_a_member)
+        ;;
+    in_two_steps)
+        cases=(package_alone_serves_but_asks_for_the_transitional_one transitional_package_completes_the_move
+            purging_etcd_server_keeps_data_and_settings)
+        ;;
+    from_removed_debian)
+        cases=(packages_take_over_from_removed_etcd_server purging_etcd_server_keeps_data_and_settings)
+        ;;
+    from_first_release)
+        cases=(first_release_replaces_it upgrade_keeps_the_diversion_that_protects_the_settings
+            transitional_package_completes_the_move purging_etcd_server_keeps_data_and_settings)
+        ;;
+    *) echo "no such history: ${1:-}" >&2; exit 2 ;;
+esac
+
 passed=0
-for case in debians_etcd_stores_data package_replaces_it_during_writes purging_debians_etcd_keeps_data_and_settings \
-    man_pages_and_completions_are_installed upgrade_during_writes_loses_nothing \
-    removal_stops_the_server_and_can_be_undone purge_keeps_only_the_data first_installation_starts_a_member; do
+for case in debians_etcd_stores_data "${cases[@]}"; do
     # In a condition, bash would continue after an error inside the case.
     (set -ex; "$case") &>"/var/log/$case.log"
     status=$?

@@ -8,8 +8,32 @@ fi
 if [ ! -e /var/lib/etcd ]; then
     install -d -m 700 -o etcd -g "$(id -g etcd)" /var/lib/etcd
 fi
+# The transitional etcd-server has moved the settings aside, and is configured only after the start below.
+if [ -e /etc/default/etcd.dpkg-kept ]; then
+    mv /etc/default/etcd.dpkg-kept /etc/default/etcd
+fi
+# The settings are not a conffile, because dpkg would then offer to replace those of a member from etcd-server.
 if [ "$1" = configure ] && [ -z "$2" ] && [ ! -e /etc/default/etcd ]; then
     install -D -m 644 /usr/share/quorate/etcd.default /etc/default/etcd
+fi
+
+diverts() {
+    [ "$(dpkg-divert --listpackage "$1")" = quorate ]
+}
+
+if diverts /lib/systemd/system/etcd.service; then
+    dpkg-divert --quiet --package quorate --no-rename --remove /lib/systemd/system/etcd.service
+fi
+
+# Purging Debian's etcd-server deletes /var/lib/etcd, the settings and the user etcd. It can happen years after its
+# removal, in a routine cleanup. Only an upgrade to our transitional etcd-server replaces the script that does it. The
+# first release of this package has changed that script and diverted the settings instead, which stays until then.
+is_safe=true
+version=$(dpkg-query --show --showformat '${Version}' etcd-server 2>/dev/null || true)
+if dpkg --compare-versions "$version" lt-nl 1:0; then
+    diverts /etc/default/etcd || is_safe=false
+elif diverts /etc/default/etcd; then
+    dpkg-divert --quiet --package quorate --no-rename --remove /etc/default/etcd
 fi
 
 # Older releases of etcd-server mask the unit when they are removed. What the administrator has masked or disabled stays so.
@@ -23,6 +47,17 @@ fi
 # During an upgrade, the old server keeps serving until this restart.
 if [ -d /run/systemd/system ]; then
     systemctl --system daemon-reload || true
-    deb-systemd-invoke restart etcd.service ||
+    # After the failure below, each run of apt repeats this script, and must not interrupt the member.
+    if $is_safe; then action=restart; else action=start; fi
+    deb-systemd-invoke "$action" etcd.service ||
         echo 'quorate: etcd.service is not ready. For the reason, run: journalctl -u etcd' >&2
+fi
+
+if ! $is_safe; then
+    cat >&2 <<END
+quorate: The installation is not complete. Do NOT purge Debian's etcd-server: that would delete /var/lib/etcd.
+quorate: Replace it by the transitional package of quorate's release, which keeps data and settings:
+quorate:     apt install ./etcd-server_*_all.deb
+END
+    exit 1
 fi

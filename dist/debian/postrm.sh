@@ -4,6 +4,7 @@ set -e
 
 case $1 in
     remove | abort-install)
+        # See postinst for the first diversion, and preinst for the second.
         for file in /etc/default/etcd /lib/systemd/system/etcd.service; do
             [ "$(dpkg-divert --listpackage "$file")" = quorate ] || continue
             dpkg-divert --quiet --package quorate --no-rename --remove "$file"
@@ -13,7 +14,7 @@ case $1 in
         fi
         ;;
     purge)
-        # The settings and the service may belong to etcd-server again.
+        # The settings and the service may belong to Debian's etcd-server again.
         if ! dpkg-query --search /etc/default/etcd >/dev/null 2>&1; then
             rm -f /etc/default/etcd
             deb-systemd-helper purge etcd.service >/dev/null || true

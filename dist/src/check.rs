@@ -55,6 +55,14 @@ fn check_binaries(
     if options.has(Part::Image) && is_native && can_run("buildah", "buildah", outcome) {
         case(outcome, "the container image", |_| image::check(release, binaries));
     }
+    if options.has(Part::Deb) {
+        match find("lintian", "lintian") {
+            Ok(_) => case(outcome, &format!("Debian's policy on {arch}"), |_| {
+                debian::lintian(release, binaries)
+            }),
+            Err(why) => outcome.skipped.push(why),
+        }
+    }
     if options.has(Part::Deb) && is_native && can_run("mmdebstrap", "mmdebstrap", outcome) {
         case(outcome, "the Debian package", |outcome| {
             debian::check(release, binaries, &options.suite, outcome)
@@ -83,9 +91,11 @@ fn expect_text(text: &str, expected: &str) -> Result {
     if text.contains(expected) { Ok(()) } else { Err(format!("expected {expected:?} in {text:?}")) }
 }
 
-/// Writes, reads and backs up a key with the three programs. `program` makes the command for a program's name.
-fn round_trip(log: &Path, program: impl Fn(&str) -> Command) -> Result {
-    let member = Member::new("data".into());
+/// Writes, reads and backs up a key with the three programs. `program` makes the command for a program's name, and
+/// `folder` is where the programs keep their files.
+fn round_trip(log: &Path, folder: &str, program: impl Fn(&str) -> Command) -> Result {
+    let member = Member::new(format!("{folder}/data").into());
+    let backup = format!("{folder}/backup.db");
     let file = File::create(log).map_err(|err| format!("{}: {err}", log.display()))?;
     // The default URLs name `localhost`, which an empty root can't resolve.
     let args = member.args().into_iter().map(|arg| arg.replace("127.0.0.1", "localhost"));
@@ -104,9 +114,8 @@ fn round_trip(log: &Path, program: impl Fn(&str) -> Command) -> Result {
     let etcdctl = |args: &[&str]| output(program("etcdctl").args(flags).args(args));
     etcdctl(&["put", "greeting", "hello"])?;
     expect_text(&etcdctl(&["get", "greeting"])?, "hello")?;
-    etcdctl(&["snapshot", "save", "backup.db"])?;
-    let status =
-        output(program("etcdutl").args(["snapshot", "status", "backup.db", "-w", "json"]))?;
+    etcdctl(&["snapshot", "save", &backup])?;
+    let status = output(program("etcdutl").args(["snapshot", "status", &backup, "-w", "json"]))?;
     expect_text(&status, "\"revision\":2")
 }
 

@@ -1,4 +1,7 @@
 //! The Debian package. Its unit and maintainer scripts are in `dist/debian`.
+//!
+//! Purging Debian's `etcd-server` deletes the data, even long after the package was removed. Debian's policy has one way
+//! to be rid of that script: an upgrade of its package. So a release also has an empty, transitional `etcd-server`.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +15,7 @@ use crate::sbom::Sbom;
 use crate::{Result, files, man};
 
 /// The files of `dist/debian`, and their places in the package.
-const FILES: [(&str, &str); 7] = [
+const FILES: [(&str, &str); 8] = [
     ("preinst.sh", "DEBIAN/preinst"),
     ("postinst.sh", "DEBIAN/postinst"),
     ("prerm.sh", "DEBIAN/prerm"),
@@ -20,10 +23,25 @@ const FILES: [(&str, &str); 7] = [
     ("etcd.service", "usr/lib/systemd/system/etcd.service"),
     ("etcd.default", "usr/share/quorate/etcd.default"),
     ("copyright", "usr/share/doc/quorate/copyright"),
+    ("lintian-overrides", "usr/share/lintian/overrides/quorate"),
 ];
+const TRANSITIONAL: &str = "etcd-server";
+const TRANSITIONAL_FILES: [(&str, &str); 5] = [
+    ("etcd-server/preinst.sh", "DEBIAN/preinst"),
+    ("etcd-server/postinst.sh", "DEBIAN/postinst"),
+    ("etcd-server/postrm.sh", "DEBIAN/postrm"),
+    ("etcd-server/lintian-overrides", "usr/share/lintian/overrides/etcd-server"),
+    ("copyright", "usr/share/doc/etcd-server/copyright"),
+];
+/// Sorts the transitional package after all of Debian's versions. The maintainer scripts compare with it, too.
+const EPOCH: &str = "1:";
 
 pub(crate) fn path(release: &Release, binaries: &Binaries) -> PathBuf {
     release.out.join(format!("{NAME}_{}_{}.deb", version(), binaries.arch.name))
+}
+
+pub(crate) fn transitional_path(release: &Release) -> PathBuf {
+    release.out.join(format!("{TRANSITIONAL}_{}_all.deb", version()))
 }
 
 /// Debian sorts `1.0.0~rc.1` before `1.0.0`, but `1.0.0-rc.1` after it.
@@ -45,13 +63,40 @@ pub(crate) fn build(
     }
     add_manuals(manuals, &tree.join("usr/share"))?;
     add_documents(release, sbom, &tree.join("usr/share/doc").join(NAME))?;
-    add_control_files(release, binaries, &tree)?;
-    files::normalize_modes(&tree)?;
-    let mut dpkg = tool("dpkg-deb", &tree);
+    let fields = control(binaries);
+    pack(release, &tree, &fields, &path(release, binaries))
+}
+
+pub(crate) fn build_transitional(release: &Release) -> Result {
+    let tree = release.scratch("deb-transitional")?;
+    for (from, to) in TRANSITIONAL_FILES {
+        files::copy_source(&format!("dist/debian/{from}"), &tree.join(to))?;
+    }
+    let version = format!("{EPOCH}{}", version());
+    let folder = tree.join("usr/share/doc").join(TRANSITIONAL);
+    add_changelog(release, &folder, TRANSITIONAL, &version)?;
+    let fields = format!(
+        "\
+Package: {TRANSITIONAL}
+Version: {version}
+Architecture: all
+Depends: {NAME}
+Section: oldlibs
+Description: transitional package from Debian's etcd to {NAME}
+ This empty package hands the data, settings and user of Debian's etcd-server
+ over to {NAME}. It can be purged afterwards, which deletes nothing.
+"
+    );
+    pack(release, &tree, &fields, &transitional_path(release))
+}
+
+/// Makes a package of a tree. `fields` are those of its control file that differ between the packages.
+fn pack(release: &Release, tree: &Path, fields: &str, package: &Path) -> Result {
+    add_control_files(release, tree, fields)?;
+    files::normalize_modes(tree)?;
+    let mut dpkg = tool("dpkg-deb", tree);
     dpkg.env("SOURCE_DATE_EPOCH", &release.timestamp);
-    run(dpkg
-        .args(["--root-owner-group", "-Zgzip", "-z6", "--build", "."])
-        .arg(path(release, binaries)))
+    run(dpkg.args(["--root-owner-group", "-Zgzip", "-z6", "--build", "."]).arg(package))
 }
 
 fn add_manuals(manuals: &[Manual], share: &Path) -> Result {
@@ -74,9 +119,13 @@ fn add_documents(release: &Release, sbom: &Sbom, folder: &Path) -> Result {
     files::write(&folder.join("sbom.cdx.json"), &sbom.json)?;
     write_compressed(folder, "THIRD-PARTY-LICENSES", &sbom.licenses)?;
     write_compressed(folder, "NEWS", &files::read(&harness::root().join("CHANGELOG.md"))?)?;
-    let (version, maintainer, date) = (version(), &release.maintainer, last_commit("%cD")?);
+    add_changelog(release, folder, NAME, &version())
+}
+
+fn add_changelog(release: &Release, folder: &Path, package: &str, version: &str) -> Result {
+    let (maintainer, date) = (&release.maintainer, last_commit("%cD")?);
     let entry = format!(
-        "{NAME} ({version}) unstable; urgency=medium\n\n  * NEWS.gz lists the changes.\n\n -- {maintainer}  {date}\n"
+        "{package} ({version}) unstable; urgency=medium\n\n  * /usr/share/doc/{NAME}/NEWS.gz lists the changes.\n\n -- {maintainer}  {date}\n"
     );
     write_compressed(folder, "changelog", &entry)
 }
@@ -86,35 +135,36 @@ fn write_compressed(folder: &Path, name: &str, text: &str) -> Result {
     run(tool("gzip", folder).args(["--best", "--no-name", name]))
 }
 
-fn add_control_files(release: &Release, binaries: &Binaries, tree: &Path) -> Result {
+fn add_control_files(release: &Release, tree: &Path, fields: &str) -> Result {
     let listing = output(tool("find", tree).args(["usr", "-type", "f"]))?;
     let mut paths: Vec<&str> = listing.lines().collect();
     paths.sort_unstable();
     files::write(&tree.join("DEBIAN/md5sums"), &output(tool("md5sum", tree).args(&paths))?)?;
     let found = paths.iter().filter_map(|path| tree.join(path).metadata().ok());
-    let size_kib = found.map(|file| file.len().div_ceil(1024)).sum();
-    files::write(&tree.join("DEBIAN/control"), &control(release, binaries, size_kib))
+    let size_kib: u64 = found.map(|file| file.len().div_ceil(1024)).sum();
+    let homepage = release.repository.as_ref().map(|url| format!("Homepage: {url}\n"));
+    let (maintainer, homepage) = (&release.maintainer, homepage.unwrap_or_default());
+    let control = format!(
+        "{fields}Maintainer: {maintainer}\nInstalled-Size: {size_kib}\nPriority: optional\n{homepage}"
+    );
+    files::write(&tree.join("DEBIAN/control"), &control)
 }
 
-fn control(release: &Release, binaries: &Binaries, size_kib: u64) -> String {
-    let (version, arch, maintainer) = (version(), binaries.arch.name, &release.maintainer);
+fn control(binaries: &Binaries) -> String {
+    let (version, arch) = (version(), binaries.arch.name);
     let libraries = binaries.glibc_minor.map(|minor| format!(", libc6 (>= 2.{minor}), libgcc-s1"));
-    let homepage = release.repository.as_ref().map(|url| format!("Homepage: {url}\n"));
-    let (libraries, homepage) = (libraries.unwrap_or_default(), homepage.unwrap_or_default());
+    let libraries = libraries.unwrap_or_default();
     format!(
         "\
 Package: {NAME}
 Version: {version}
 Architecture: {arch}
-Maintainer: {maintainer}
-Installed-Size: {size_kib}
 Depends: adduser{libraries}
 Provides: etcd-server (= {ETCD_VERSION}), etcd-client (= {ETCD_VERSION})
-Conflicts: etcd-server, etcd-client
-Replaces: etcd-server, etcd-client
+Conflicts: etcd-server (<< {EPOCH}0), etcd-client
+Replaces: etcd-server (<< {EPOCH}0), etcd-client
 Section: net
-Priority: optional
-{homepage}Description: replicated key-value store that takes etcd's place
+Description: replicated key-value store that takes etcd's place
  The programs etcd, etcdctl and etcdutl, with the protocols, files, flags and
  metrics of etcd {ETCD_VERSION}. The package takes over the data and the
  configuration of etcd-server.

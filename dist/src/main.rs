@@ -19,6 +19,7 @@ mod crates;
 mod deb;
 mod files;
 mod help;
+mod image;
 mod man;
 mod metadata;
 mod options;
@@ -71,6 +72,9 @@ fn build(options: &Options, release: &Release) -> Result<Vec<Binaries>> {
     if options.has(Part::Archive) || options.has(Part::Deb) {
         package_binaries(options, release, &binaries)?;
     }
+    if options.has(Part::Image) {
+        image::build(release)?;
+    }
     if options.has(Part::Crates) {
         crates::build(release)?;
     }
@@ -89,6 +93,9 @@ fn package_binaries(options: &Options, release: &Release, all: &[Binaries]) -> R
         if options.has(Part::Deb) {
             deb::build(release, binaries, &manuals, &sbom)?;
         }
+    }
+    if options.has(Part::Deb) {
+        deb::build_transitional(release)?;
     }
     release.write_checksums()
 }

@@ -10,8 +10,8 @@ use crate::binaries::Arch;
 pub(crate) const USAGE: &str = "usage: cargo xtask dist [OPTION...] [PART...]
 Builds the parts in target/dist; all of them if none is named.
   archive             etcd's release archive, with debug information and an SBOM beside it
-  deb                 the Debian package
-  image               the binaries that Containerfile copies
+  deb                 the Debian package, and the transitional one that replaces Debian's etcd-server
+  image               the binaries and other files that Containerfile copies
   crates              the library crates, as quorate-*
 Parts that are only checks:
   git                 cargo install, and a program that uses the crates, from the git URL of the last commit

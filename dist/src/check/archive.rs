@@ -31,7 +31,7 @@ pub(super) fn content(release: &Release, binaries: &Binaries) -> Result {
     if !binaries.arch.is_native() {
         return Ok(());
     }
-    round_trip(&scratch.join("etcd.log"), |program| {
+    round_trip(&scratch.join("etcd.log"), ".", |program| {
         let mut command = Command::new(folder.join(program));
         command.current_dir(&scratch);
         command
@@ -57,7 +57,7 @@ pub(super) fn empty_root(release: &Release, binaries: &Binaries) -> Result {
     if let Some(emulator) = &emulator {
         files::copy(emulator, &root.join("qemu"))?;
     }
-    round_trip(&root.with_extension("log"), |program| {
+    round_trip(&root.with_extension("log"), ".", |program| {
         let mut command = chroot(&root);
         command.args(emulator.is_some().then_some("/qemu")).arg(format!("/{program}"));
         command

@@ -5,9 +5,13 @@ use std::path::PathBuf;
 use harness::Outcome;
 
 use crate::binaries::Binaries;
-use crate::command::{TIMEOUT, output, tool};
+use crate::command::{TIMEOUT, output, run, tool};
 use crate::release::Release;
 use crate::{Result, deb, files};
+
+/// The histories of a machine in the script. Each begins in a new root.
+const HISTORIES: [&str; 4] =
+    ["from_debian", "in_two_steps", "from_removed_debian", "from_first_release"];
 
 pub(super) fn check(
     release: &Release,
@@ -15,17 +19,38 @@ pub(super) fn check(
     suite: &str,
     outcome: &mut Outcome,
 ) -> Result {
-    let root = release.scratch("debian-root")?;
-    files::extract(&bootstrap(release, suite)?, &root)?;
-    files::copy(&deb::path(release, binaries), &root.join("quorate.deb"))?;
-    files::copy_source("dist/check/debian.sh", &root.join("check.sh"))?;
-    files::copy_source("dist/check/systemctl.sh", &root.join("usr/bin/systemctl"))?;
-    // With namespaces of its own, the server can use the default ports, and no process or mount outlives the check.
-    let mut check = tool("unshare", &root);
-    check.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
-    check.args(["--net", "--pid", "--kill-child", "--mount", "chroot", ".", "/check.sh"]);
-    outcome.lines(suite, &harness::process::run(&mut check, b"", TIMEOUT)?);
+    for history in HISTORIES {
+        let root = release.scratch("debian-root")?;
+        files::extract(&bootstrap(release, suite)?, &root)?;
+        files::copy(&deb::path(release, binaries), &root.join("quorate.deb"))?;
+        files::copy(&deb::transitional_path(release), &root.join("etcd-server.deb"))?;
+        files::copy_source("dist/check/debian.sh", &root.join("check.sh"))?;
+        files::copy_source("dist/check/first-preinst.sh", &root.join("first-preinst"))?;
+        files::copy_source("dist/check/systemctl.sh", &root.join("usr/bin/systemctl"))?;
+        // With namespaces of its own, the server can use the default ports, and no process or mount outlives the check.
+        let mut check = tool("unshare", &root);
+        check.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
+        check.args([
+            "--net",
+            "--pid",
+            "--kill-child",
+            "--mount",
+            "chroot",
+            ".",
+            "/check.sh",
+            history,
+        ]);
+        let name = format!("{suite} {history}");
+        outcome.lines(&name, &harness::process::run(&mut check, b"", TIMEOUT)?);
+    }
     Ok(())
+}
+
+/// Runs Debian's checker of its policy on both packages.
+pub(super) fn lintian(release: &Release, binaries: &Binaries) -> Result {
+    let mut lintian = tool("lintian", &release.out);
+    lintian.args(["--fail-on=error,warning", "--allow-root"]);
+    run(lintian.args([deb::path(release, binaries), deb::transitional_path(release)]))
 }
 
 /// Returns a tar file of the root, which is kept for later runs.

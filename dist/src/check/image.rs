@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
-use super::{chroot, round_trip};
-use crate::Result;
+use super::{expect_text, round_trip};
 use crate::binaries::Binaries;
 use crate::command::{output, tool};
+use crate::image::NONROOT;
 use crate::release::{NAME, Release};
+use crate::{Result, files};
 
 pub(super) fn check(release: &Release, binaries: &Binaries) -> Result {
     if !binaries.is_static() {
@@ -28,9 +29,29 @@ pub(super) fn check(release: &Release, binaries: &Binaries) -> Result {
     )?;
     let container = output(buildah().args(["from", "--pull-never", NAME]))?;
     let root = output(buildah().args(["mount", container.trim()]))?;
-    round_trip(&scratch.join("etcd.log"), |program| {
-        let mut command = chroot(Path::new(root.trim()));
-        command.arg(format!("/usr/local/bin/{program}"));
+    let root = Path::new(root.trim());
+    content(root)?;
+    let log = scratch.join("etcd.log");
+    // Charts run the image as a user who owns no folder in it.
+    round_trip(&log, "/tmp", |program| {
+        let mut command = tool("chroot", root);
+        command.arg(format!("--userspec={NONROOT}:{NONROOT}")).arg(root);
         command
-    })
+            .arg(format!("/usr/local/bin/{program}"))
+            .env_remove("TMPDIR")
+            .env("TZ", "Asia/Kathmandu");
+        command
+    })?;
+    expect_text(&files::read(&log)?, "+0545\",\"caller\"")
+}
+
+/// Checks the files that etcd's image has, too.
+fn content(root: &Path) -> Result {
+    let folders = ["tmp", "var/tmp", "var/etcd", "var/lib/etcd", "root", "home/nonroot"];
+    let modes = output(tool("stat", root).arg("--printf=%a %u, ").args(folders))?;
+    expect_text(&modes, "1777 0, 1777 0, 755 0, 755 0, 700 0, 700 65532, ")?;
+    expect_text(&files::read(&root.join("etc/passwd"))?, "\nnonroot:x:65532:65532:")?;
+    let bundle = "etc/ssl/certs/ca-certificates.crt";
+    let authorities = output(tool("openssl", root).args(["storeutl", "-noout", "-text", bundle]))?;
+    expect_text(&authorities, "ISRG Root X1")
 }

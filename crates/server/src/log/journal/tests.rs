@@ -1,10 +1,11 @@
 use std::fs::File;
-use std::io::{Read as _, Seek as _};
+use std::io::{self, Read as _, Seek as _};
 use std::mem::MaybeUninit;
+use std::os::unix::net::UnixDatagram;
 
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 
-use super::*;
+use super::Journal;
 use crate::log::{Format, Log, LogOptions, Sink};
 
 /// Receives an entry as journald does: in a datagram, or in a file that comes with an empty one.

@@ -1,0 +1,76 @@
+//! The files of the container image besides the programs: those of etcd's base image that the programs or users need.
+
+use std::path::Path;
+
+use crate::command::{output, run, tool};
+use crate::release::Release;
+use crate::{Result, files};
+
+/// The folders that begin empty, with their modes.
+const FOLDERS: [(&str, &str); 7] = [
+    ("home", "755"),
+    ("root", "700"),
+    ("run", "755"),
+    ("tmp", "1777"),
+    ("var/etcd", "755"),
+    ("var/lib/etcd", "755"),
+    ("var/tmp", "1777"),
+];
+/// The user `nonroot` of `dist/image/passwd`.
+pub(crate) const NONROOT: &str = "65532";
+/// Mozilla's authorities, as Debian ships them. The bundle in `/etc` also has those that only this machine trusts.
+const AUTHORITIES: &str = "/usr/share/ca-certificates/mozilla";
+const ZONES: &str = "/usr/share/zoneinfo";
+
+/// Writes `image/root.tar`. Unlike a folder, it keeps owners and modes on its way into the image.
+pub(crate) fn build(release: &Release) -> Result {
+    let root = release.scratch("image-root")?;
+    for name in ["passwd", "group"] {
+        files::copy_source(&format!("dist/image/{name}"), &root.join("etc").join(name))?;
+    }
+    add_authorities(&root)?;
+    add_zones(&root)?;
+    files::normalize_modes(&root)?;
+    for (folder, mode) in FOLDERS {
+        run(tool("install", &root).args(["-d", "-m", mode, folder]))?;
+    }
+    let archive = files::empty_folder(release.out.join("image"))?.join("root.tar");
+    let pack = |action: &str, owner: &str, folder: &str| {
+        let mut tar = tool("tar", &root);
+        tar.args([action, "--sort=name", "--numeric-owner", "--owner", owner, "--group", owner]);
+        tar.arg(format!("--mtime=@{}", release.timestamp));
+        run(tar.arg("--file").arg(&archive).arg(folder))
+    };
+    pack("--create", "0", ".")?;
+    run(tool("install", &root).args(["-d", "-m", "700", "home/nonroot"]))?;
+    pack("--append", NONROOT, "./home/nonroot")
+}
+
+fn add_authorities(root: &Path) -> Result {
+    let folder = Path::new(AUTHORITIES);
+    require(folder, "ca-certificates", root)?;
+    let read = |name| Ok(format!("{}\n", files::read(&folder.join(name))?.trim_end()));
+    let bundle: Result<String> = files::list(folder)?.into_iter().map(read).collect();
+    files::write(&root.join("etc/ssl/certs/ca-certificates.crt"), &bundle?)
+}
+
+/// Copies the zones that `TZ` can name for the times in the log.
+fn add_zones(root: &Path) -> Result {
+    let folder = Path::new(ZONES);
+    require(folder, "tzdata", root)?;
+    let names = output(tool("find", folder).args([".", "-xtype", "f", "-printf", "%P\n"]))?;
+    // `localtime` is the zone of this machine, and the two folders have variants of all zones.
+    let is_zone =
+        |name: &&str| !["localtime", "posix/", "right/"].iter().any(|it| name.starts_with(it));
+    let copy = |name| files::copy(&folder.join(name), &root.join("usr/share/zoneinfo").join(name));
+    names.lines().filter(is_zone).try_for_each(copy)
+}
+
+/// Checks that a Debian package has installed `folder`, and copies the package's licence into the image.
+fn require(folder: &Path, package: &str, root: &Path) -> Result {
+    if !folder.is_dir() {
+        return Err(format!("the image needs {}: apt-get install {package}", folder.display()));
+    }
+    let licence = format!("usr/share/doc/{package}/copyright");
+    files::copy(&Path::new("/").join(&licence), &root.join(licence))
+}
