@@ -42,9 +42,11 @@ pub(crate) fn is_domain_name(text: &str) -> bool {
         && name.contains(|c: char| c != '.' && !c.is_ascii_digit())
 }
 
-/// Whether the last label of a name is `localhost`.
-pub(crate) fn is_in_localhost(name: &str) -> bool {
-    without_root(name).rsplit('.').next().is_some_and(|last| last.eq_ignore_ascii_case("localhost"))
+/// Whether a name is below `localhost` or `invalid`. hickory's resolver answers for these by itself (RFC 6761), while Go
+/// asks the name servers, and private ones do have such zones.
+pub(crate) fn is_reserved(name: &str) -> bool {
+    let last = without_root(name).rsplit('.').next().unwrap_or_default();
+    ["localhost", "invalid"].iter().any(|zone| last.eq_ignore_ascii_case(zone))
 }
 
 /// A name without its final dot.

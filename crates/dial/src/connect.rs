@@ -37,6 +37,12 @@ pub async fn connect_from(
 ) -> io::Result<TcpStream> {
     let start = Instant::now();
     let mut targets = resolve(address, limit).await?;
+    // A machine without IPv6 is still reached at `::`.
+    if let [only] = targets[..]
+        && only.ip() == Ipv6Addr::UNSPECIFIED
+    {
+        targets.push((Ipv4Addr::UNSPECIFIED, only.port()).into());
+    }
     let source = source.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_unspecified());
     targets.retain(|target| source.is_none_or(|ip| ip.is_ipv4() == target.is_ipv4()));
     if targets.is_empty() {

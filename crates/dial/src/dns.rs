@@ -20,7 +20,7 @@ use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::{NameServerPool, PoolContext, Resolver, TlsConfig};
 use tokio::sync::Semaphore;
 
-use crate::address::is_domain_name;
+use crate::address::{is_domain_name, is_reserved};
 use crate::settings::Settings;
 use crate::{Error, Reason};
 use server::Servers;
@@ -39,8 +39,11 @@ pub(crate) async fn addresses(host: &str, settings: &Settings) -> Result<Vec<IpA
 }
 
 /// The SRV records of a name.
-pub(crate) async fn services(name: &str, settings: &Settings) -> Result<Vec<RData>, Error> {
-    look_up(name, settings, async |name, servers| {
+pub(crate) async fn services(text: &str, settings: &Settings) -> Result<Vec<RData>, Error> {
+    look_up(text, settings, async |name, servers| {
+        if is_reserved(text) {
+            return ask_pool(name, RecordType::SRV, settings, servers).await;
+        }
         let found = resolver(settings, servers)?.srv_lookup(name).await?;
         Ok(found.answers().iter().map(|record| record.data.clone()).collect())
     })
@@ -50,16 +53,26 @@ pub(crate) async fn services(name: &str, settings: &Settings) -> Result<Vec<RDat
 /// The PTR records of an address.
 pub(crate) async fn pointers(ip: IpAddr, settings: &Settings) -> Result<Vec<RData>, Error> {
     look_up(&Name::from(ip).to_ascii(), settings, async |name, servers| {
-        // For a loopback address, hickory's resolver would answer `localhost` without asking. Its pool always asks.
-        let context = Arc::new(PoolContext::new(options(settings), TlsConfig::new()?));
-        let pool = NameServerPool::from_config(name_servers(settings), context, servers);
-        let question = Query::query(name, RecordType::PTR);
-        let answer = RetryDnsHandle::new(pool, settings.attempts - 1)
-            .lookup(question, DnsRequestOptions::default())
-            .first_answer();
-        Ok(answer.await?.into_message().answers.into_iter().map(|record| record.data).collect())
+        ask_pool(name, RecordType::PTR, settings, servers).await
     })
     .await
+}
+
+/// Asks the servers for just this name. hickory's resolver would not ask them for a reserved name or for the name of a
+/// loopback address.
+async fn ask_pool(
+    mut name: Name,
+    kind: RecordType,
+    settings: &Settings,
+    servers: Servers,
+) -> Result<Vec<RData>, NetError> {
+    name.set_fqdn(true);
+    let context = Arc::new(PoolContext::new(options(settings), TlsConfig::new()?));
+    let pool = NameServerPool::from_config(name_servers(settings), context, servers);
+    let answer = RetryDnsHandle::new(pool, settings.attempts - 1)
+        .lookup(Query::query(name, kind), DnsRequestOptions::default())
+        .first_answer();
+    Ok(answer.await?.into_message().answers.into_iter().map(|record| record.data).collect())
 }
 
 /// Runs `ask` when it is its turn, and words its error as Go does.

@@ -1,12 +1,12 @@
-//! A name server on the loopback interface, for tests of programs that look up SRV records.
+//! A name server on the loopback interface, for tests of programs that look up names.
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::Arc;
 use std::thread;
 
 use hickory_resolver::proto::op::{Message, ResponseCode};
-use hickory_resolver::proto::rr::rdata::SRV;
+use hickory_resolver::proto::rr::rdata::{PTR, SRV};
 use hickory_resolver::proto::rr::{self, Name, RData};
 
 use crate::srv::Record;
@@ -35,6 +35,20 @@ pub fn serve<'a>(records: impl IntoIterator<Item = (&'a str, Record)>) -> io::Re
     let address = ports.address;
     ports.serve(move |query, is_udp| vec![encode(query, &answer(query, &zone), is_udp)]);
     Ok(address.to_string())
+}
+
+/// Serves the addresses of hosts, and the names of these addresses, at `address` until the process ends.
+///
+/// # Errors
+/// If a name is too long, or the port can't be opened.
+pub fn serve_hosts(address: SocketAddr, hosts: &[(String, IpAddr)]) -> io::Result<()> {
+    let mut zone = Vec::new();
+    for &(ref host, ip) in hosts {
+        zone.extend([(name(host)?, RData::from(ip)), (ip.into(), RData::PTR(PTR(name(host)?)))]);
+    }
+    let ports = Ports::bind(address)?;
+    ports.serve(move |query, is_udp| vec![encode(query, &answer(query, &zone), is_udp)]);
+    Ok(())
 }
 
 /// Takes any characters, so that tests can serve invalid names.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use hickory_resolver::proto::rr::RData;
 use tokio::sync::Semaphore;
 
-use crate::address::{is_domain_name, is_in_localhost, without_root};
+use crate::address::{is_domain_name, is_reserved, without_root};
 use crate::background::Lookups;
 use crate::settings::{DNS_PORT, Settings};
 use crate::sources::{self, Library, Source};
@@ -72,9 +72,8 @@ impl Resolver {
             }
             sources.remove(0);
         }
-        // The library reads addresses such as `127.1`. It also asks the servers for names below `localhost`, which
-        // containers may have, while hickory always gives the loopback addresses for them.
-        if !is_domain_name(host) || is_in_localhost(host) {
+        // Every C library reads addresses such as `127.1`, and asks the name servers for reserved names.
+        if !is_domain_name(host) || is_reserved(host) {
             sources.retain(|source| *source != Source::Library);
             sources.insert(0, Source::Library);
         }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::Error;
-use crate::address::{is_domain_name, is_in_localhost, literal};
+use crate::address::{is_domain_name, is_reserved, literal};
 
 pub(crate) const DNS_PORT: u16 = 53;
 /// The limits of resolv.conf(5).
@@ -44,7 +44,7 @@ impl Settings {
             search.extend(conf.get_system_domain());
         }
         // Within `localhost`, hickory would find every name at the loopback address.
-        search.retain(|domain| is_domain_name(domain) && !is_in_localhost(domain));
+        search.retain(|domain| is_domain_name(domain) && !is_reserved(domain));
         Self {
             servers,
             search,

@@ -186,6 +186,14 @@ mod tests {
     }
 
     #[test]
+    fn servers_are_asked_for_reserved_names() {
+        for name in ["a.localhost", "a.invalid.", "a.local"] {
+            let server = server([(name, record("b.test", 1))]);
+            assert_eq!(wait(records(&server, name, Duration::MAX)), Ok(vec![record("b.test", 1)]));
+        }
+    }
+
+    #[test]
     fn errors_name_their_reason() {
         let server = server([("a.test", record("a,b=c", 1)), ("b.test", record(".", 1))]);
         for (name, reason) in [

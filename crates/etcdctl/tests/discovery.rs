@@ -1,6 +1,6 @@
 //! `--discovery-srv`, with a name server that the test runs itself.
 
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::process::Command;
 
 use dial::mock::{record, serve};
@@ -40,4 +40,20 @@ fn srv_records_replace_the_endpoints() {
     let [secure, plain] = ["-ssl", ""]
         .map(|ssl| format!("lookup _etcd-client{ssl}._tcp.a.test on {dns}: no such host"));
     assert_eq!(errors(&[]), format!("Error: dns lookup errors: {secure} and {plain}\n"));
+}
+
+#[test]
+fn a_silent_name_server_does_not_outlast_the_time_limits() {
+    let silent = UdpSocket::bind("127.0.0.1:0").expect("a port");
+    let output = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
+        .env_clear()
+        .env(srv::SERVERS_VARIABLE, silent.local_addr().expect("an address").to_string())
+        .args(["get", "a", "--command-timeout=10ms", "--dial-timeout=10ms", "-d", "a.test"])
+        .output()
+        .expect("etcdctl runs");
+    // After the resolver's own limit, the error would name the server.
+    let [secure, plain] =
+        ["-ssl", ""].map(|ssl| format!("lookup _etcd-client{ssl}._tcp.a.test: i/o timeout"));
+    let expected = format!("Error: dns lookup errors: {secure} and {plain}\n");
+    assert_eq!(String::from_utf8_lossy(&output.stderr), expected);
 }

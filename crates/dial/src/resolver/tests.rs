@@ -291,6 +291,7 @@ fn changes_of_the_files_have_effect_at_once() {
 fn the_library_finds_what_only_it_knows() {
     let mut machine = Machine::new(&[Healthy], "");
     assert_eq!(machine.find("127.1"), "127.0.9.9");
+    assert_eq!(machine.find("x.invalid"), "127.0.9.9");
     assert_eq!(machine.find("x.test"), "lookup x.test on 127.0.0.1: no such host");
     machine.resolver.library = Library::Modular;
     assert_eq!(machine.find("x.test"), "127.0.9.9");

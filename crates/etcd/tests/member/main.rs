@@ -21,6 +21,7 @@ mod memory_lock;
 mod metrics;
 mod migration;
 mod mistakes;
+mod names;
 mod observed;
 mod old_entries;
 mod portable;
