@@ -67,6 +67,8 @@ impl Target {
             }
             // Without a host, the address is on this machine.
             Some(("", port)) => Self::Tcp(format!("localhost:{port}")),
+            // In a URL, the percent sign before the zone of an IPv6 address is escaped.
+            Some(_) if endpoint.contains("://[") => Self::Tcp(address.replacen("%25", "%", 1)),
             Some(_) => Self::Tcp(address.to_owned()),
         })
     }

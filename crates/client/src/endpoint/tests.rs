@@ -14,6 +14,8 @@ fn endpoints_are_parsed_into_addresses() {
         ("http://10.0.0.1:2379", "Tcp(\"10.0.0.1:2379\") as 10.0.0.1:2379"),
         ("10.0.0.1:2379", "Tcp(\"10.0.0.1:2379\") as 10.0.0.1:2379"),
         ("http://[::1]:2379/", "Tcp(\"[::1]:2379\") as [::1]:2379"),
+        ("http://[fe80::1%25lo]:1", "Tcp(\"[fe80::1%lo]:1\") as [fe80::1%lo]:1"),
+        ("[fe80::1%25]:1", "Tcp(\"[fe80::1%25]:1\") as [fe80::1%25]:1"),
         ("http://etcd:2379/some/path", "Tcp(\"etcd:2379\") as etcd:2379"),
         ("unix:///run/etcd.sock", "Unix(\"/run/etcd.sock\") as etcd.sock"),
         ("unix://etcd.sock:1", "Unix(\"etcd.sock:1\") as etcd.sock:1"),
