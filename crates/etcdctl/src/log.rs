@@ -130,15 +130,7 @@ fn connection_error(why: &str) -> String {
     if reason.starts_with("lookup ") {
         return dialing(&format!("tcp: {reason}"));
     }
-    let known = [
-        ("os error 2)", "no such file or directory"),
-        ("os error 111)", "connection refused"),
-        ("os error 113)", "no route to host"),
-    ];
-    match known.iter().find(|(code, _)| reason.contains(code)) {
-        Some((_, what)) => dial(address, what),
-        None => dial(address, reason),
-    }
+    dial(address, &gotext::os_error(&io::Error::other(reason)))
 }
 
 /// Host and port of an endpoint; for a Unix socket, the name of its file.
