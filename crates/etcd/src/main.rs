@@ -24,7 +24,6 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use server::log::{Journal, List};
 use server::settings::SettingsCall;
 use server::{DebugPages, LaunchOptions, Member, MemberNotice, systemd};
@@ -56,7 +55,7 @@ const EXIT_PANIC: i32 = 2;
 
 fn main() -> ExitCode {
     mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_immediate_size, RETURNED_BUFFER_KIB);
-    raise_descriptor_limit();
+    platform::raise_descriptor_limit();
     #[cfg(feature = "failpoints")]
     if let Err(err) = start_failpoints() {
         println!("{err}");
@@ -96,14 +95,6 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
-}
-
-/// Raises the soft limit on descriptors to the hard one, as Go's runtime does. Shells and systemd set it to 1,024, which
-/// would leave room for fewer than a thousand clients.
-fn raise_descriptor_limit() {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    // After a failure the old limit applies, and the server reports it if it is too low.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
 /// Enables the failpoints of gofail's environment variables.

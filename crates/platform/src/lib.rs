@@ -25,11 +25,13 @@ mod layered;
 mod mem;
 mod os;
 mod process;
+mod resources;
 #[cfg(unix)]
 pub mod signals;
 #[cfg(unix)]
 mod socket;
 mod system;
+mod usage;
 mod yielder;
 
 use std::io;
@@ -49,9 +51,11 @@ pub use os::{OsDisk, OsFile, OsMap};
 #[cfg(unix)]
 pub use process::raise_descriptor_limit;
 pub use process::{process_scope, process_state};
+pub use resources::Resources;
 #[cfg(unix)]
 pub use socket::limit_unsent;
 pub use system::{go_target, is_linux, is_unix, random};
+pub use usage::Usage;
 pub use yielder::Yielder;
 
 /// How [`Disk::open`] opens a file.

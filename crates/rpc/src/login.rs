@@ -169,18 +169,8 @@ impl Login {
 
 /// Fills `bytes` with random numbers of the operating system, which cannot be guessed.
 pub(crate) fn random(bytes: &mut [u8]) -> Result<(), api::Error> {
-    let mut filled = 0;
-    while let Some(rest) = bytes.get_mut(filled..)
-        && !rest.is_empty()
-    {
-        match rustix::rand::getrandom(rest, rustix::rand::GetRandomFlags::empty()) {
-            Ok(read) => filled += read,
-            Err(rustix::io::Errno::INTR) => {}
-            Err(error) => {
-                tracing::error!(%error, "failed to get random numbers from the system; logins will fail");
-                return Err(api::Error::Stopped);
-            }
-        }
-    }
-    Ok(())
+    platform::random(bytes).map_err(|error| {
+        tracing::error!(%error, "failed to get random numbers from the system; logins will fail");
+        api::Error::Stopped
+    })
 }

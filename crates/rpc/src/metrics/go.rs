@@ -17,7 +17,7 @@ pub(super) const PAUSES: About = About {
 #[rustfmt::skip]
 pub(super) const VALUES: [(Fact, About); 27] = [
     (Fact::None, About::gauge("go_gc_gogc_percent", "Heap size target percentage configured by the user, otherwise 100. This value is set by the GOGC environment variable, and the runtime/debug.SetGCPercent function. Sourced from /gc/gogc:percent.")),
-    (Fact::None, About::gauge("go_gc_gomemlimit_bytes", "Go runtime memory limit configured by the user, otherwise math.MaxInt64. This value is set by the GOMEMLIMIT environment variable, and the runtime/debug.SetMemoryLimit function. Sourced from /gc/gomemlimit:bytes.")),
+    (Fact::MemoryLimit, About::gauge("go_gc_gomemlimit_bytes", "Go runtime memory limit configured by the user, otherwise math.MaxInt64. This value is set by the GOMEMLIMIT environment variable, and the runtime/debug.SetMemoryLimit function. Sourced from /gc/gomemlimit:bytes.")),
     (Fact::Threads, About::gauge("go_goroutines", "Number of goroutines that currently exist.")),
     (Fact::ResidentBytes, About::gauge("go_memstats_alloc_bytes", "Number of bytes allocated in heap and currently in use. Equals to /memory/classes/heap/objects:bytes.")),
     (Fact::None, About::gauge("go_memstats_buck_hash_sys_bytes", "Number of bytes used by the profiling bucket hash table. Equals to /memory/classes/profiling/buckets:bytes.")),

@@ -1,0 +1,114 @@
+//! What this process uses, as far as the system tells.
+
+use std::fs;
+
+/// What this process uses. A value that the system does not tell is 0.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Usage {
+    /// The time on processors, in user mode and in the kernel.
+    pub cpu_seconds: f64,
+    /// When the process began, in seconds since the Unix epoch.
+    pub start_time: f64,
+    /// The number of threads.
+    pub threads: u64,
+    /// The memory that is in RAM, with the pages of mapped files.
+    pub resident_bytes: u64,
+    /// The size of the address space.
+    pub virtual_bytes: u64,
+    /// The number of open descriptors.
+    pub open_files: u64,
+    /// What the IP layer of the process's network namespace has received.
+    pub received_bytes: u64,
+    /// What it has sent.
+    pub sent_bytes: u64,
+}
+
+impl Usage {
+    /// Asks the system. Linux tells all values, and other Unix systems the CPU time and the descriptors.
+    #[must_use]
+    pub fn read() -> Self {
+        #[cfg(target_os = "linux")]
+        if crate::is_linux()
+            && let Some(usage) = linux::read()
+        {
+            return usage;
+        }
+        Self { cpu_seconds: cpu_seconds(), open_files: open_files("/dev/fd"), ..Self::default() }
+    }
+}
+
+#[cfg(unix)]
+fn cpu_seconds() -> f64 {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    std::time::Duration::try_from(time).unwrap_or_default().as_secs_f64()
+}
+
+#[cfg(not(unix))]
+fn cpu_seconds() -> f64 {
+    0.0
+}
+
+/// Counts the entries of a directory of descriptors, except for the one that reads it.
+fn open_files(directory: &str) -> u64 {
+    fs::read_dir(directory).map_or(0, |entries| entries.count().saturating_sub(1) as u64)
+}
+
+#[cfg(target_os = "linux")]
+mod linux {
+    use super::{Usage, fs, open_files};
+
+    /// `None` if `/proc` is not mounted.
+    #[expect(clippy::cast_precision_loss, reason = "times need no more than 53 bits")]
+    pub(super) fn read() -> Option<Usage> {
+        let stat = text("/proc/self/stat");
+        // The command name may hold spaces and parentheses; the fields after it are numbers.
+        let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
+        // The first of them is field 3 of proc_pid_stat(5).
+        let field = |place: usize| number(fields.get(place - 3).copied());
+        let seconds = |ticks| ticks as f64 / rustix::param::clock_ticks_per_second().max(1) as f64;
+        let boot_time = number(text("/proc/stat").lines().find_map(|it| it.strip_prefix("btime ")));
+        let (received_bytes, sent_bytes) = network_bytes(&text("/proc/self/net/netstat"));
+        Some(Usage {
+            cpu_seconds: seconds(field(14) + field(15)),
+            start_time: boot_time as f64 + seconds(field(22)),
+            threads: field(20),
+            resident_bytes: field(24).saturating_mul(rustix::param::page_size() as u64),
+            virtual_bytes: field(23),
+            open_files: open_files("/proc/self/fd"),
+            received_bytes,
+            sent_bytes,
+        })
+    }
+
+    /// The received and the sent bytes in the text of `netstat`, where each protocol has a line of names and a line of numbers.
+    fn network_bytes(netstat: &str) -> (u64, u64) {
+        let mut lines = netstat.lines().filter_map(|line| line.strip_prefix("IpExt: "));
+        let (Some(names), Some(numbers)) = (lines.next(), lines.next()) else { return (0, 0) };
+        let of = |wanted: &str| {
+            let mut both = names.split_ascii_whitespace().zip(numbers.split_ascii_whitespace());
+            number(both.find(|(name, _)| *name == wanted).map(|(_, text)| text))
+        };
+        (of("InOctets"), of("OutOctets"))
+    }
+
+    fn number(text: Option<&str>) -> u64 {
+        text.and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+    }
+
+    fn text(path: &str) -> String {
+        String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+    }
+
+    #[cfg(test)]
+    mod tests {
+        use super::*;
+
+        #[test]
+        fn bytes_of_the_network_are_found_by_name() {
+            let text = "TcpExt: SyncookiesSent InOctets\nTcpExt: 1 2\nIpExt: InNoRoutes InOctets OutOctets\nIpExt: 3 4 5\n";
+            assert_eq!(network_bytes(text), (4, 5));
+            assert_eq!(network_bytes("IpExt: InOctets\n"), (0, 0));
+            assert_eq!(network_bytes(""), (0, 0));
+        }
+    }
+}
