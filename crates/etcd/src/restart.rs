@@ -4,9 +4,9 @@
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
-use std::sync::mpsc::{self, Sender};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use std::{env, io, thread};
+use std::{env, io};
 
 use tracing::{error, warn};
 
@@ -19,34 +19,28 @@ const SHORT_RUN: Duration = Duration::from_secs(60);
 /// The most restarts in a row after short runs. Repeated replacements stay below this, because their pauses grow.
 const COUNT_MAX: u32 = 8;
 
-/// The handle of the thread that restarts the program. The thread that panics cannot do so, because the new program would
-/// inherit its priority.
+/// Restarts the program with the arguments of its start.
 #[derive(Debug)]
-pub(crate) struct Restarter(Sender<()>);
+pub(crate) struct Restarter {
+    /// A second thread that panics waits for this lock until the program is replaced.
+    command: Mutex<Command>,
+    started: Instant,
+}
 
 impl Restarter {
     pub(crate) fn start() -> io::Result<Self> {
         let mut command = Command::new(env::current_exe()?);
         let mut arguments = env::args_os();
         command.arg0(arguments.next().unwrap_or_default()).args(arguments);
-        let started = Instant::now();
-        let (sender, requests) = mpsc::channel();
-        thread::Builder::new().name("restart".to_owned()).spawn(move || {
-            if requests.recv().is_ok() {
-                let error = exec(command, started.elapsed());
-                error!(level = "fatal", error, "self-heal: failed to restart");
-                std::process::exit(EXIT_PANIC);
-            }
-        })?;
-        Ok(Self(sender))
+        Ok(Self { command: Mutex::new(command), started: Instant::now() })
     }
 
     /// Restarts the program, or ends it.
     pub(crate) fn restart(&self) -> ! {
-        let _ = self.0.send(());
-        loop {
-            thread::park();
-        }
+        let mut command = self.command.lock().unwrap_or_else(PoisonError::into_inner);
+        let error = exec(&mut command, self.started.elapsed());
+        error!(level = "fatal", error, "self-heal: failed to restart");
+        std::process::exit(EXIT_PANIC);
     }
 }
 
@@ -56,7 +50,7 @@ pub(crate) fn has_restarted() -> bool {
 }
 
 /// Replaces the program. Returns only if it does not, with the reason.
-fn exec(mut command: Command, uptime: Duration) -> String {
+fn exec(command: &mut Command, uptime: Duration) -> String {
     let count = env::var(COUNT_VARIABLE).ok().and_then(|count| count.parse::<u32>().ok());
     let count = count.filter(|_| uptime < SHORT_RUN).unwrap_or(0);
     if count >= COUNT_MAX {

@@ -18,7 +18,7 @@
 //! two members. A member that accepts no connections can still receive on the streams that it opens, and send through
 //! the pipeline.
 //!
-//! Snapshots travel on a second thread, `snapshots`, which has a lower priority. [`codec`] does no I/O.
+//! Snapshots travel on a second thread, `snapshots`. [`codec`] does no I/O.
 
 mod accept;
 mod body;

@@ -1,7 +1,8 @@
 //! The threads that hash passwords, which is expensive on purpose.
 //!
-//! No other work waits for it: these threads have a lower priority, their queue is limited, and clients take turns,
-//! so that a client that logs in 100,000 times at once only delays itself.
+//! A flood of logins cannot starve other requests, because these threads take at most half of the processors, or share
+//! the only one evenly. Their queue is limited, and clients take turns, so that a client that logs in 100,000 times at once
+//! only delays itself. They have the usual priority: with a lower one, logins would time out on a busy machine.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use std::thread;
 
 use parking_lot::{Condvar, Mutex};
+use platform::Resources;
 use rustc_hash::FxHashMap;
 
 use crate::call::ConnectionKey;
@@ -17,8 +19,8 @@ use crate::call::ConnectionKey;
 const EACH_MAX: usize = 256;
 /// The most passwords of all clients that may wait.
 const ALL_MAX: usize = 4096;
-/// The nice value of these threads. 19 would be the lowest priority.
-const NICENESS: i32 = 10;
+/// The most threads, however many processors there are.
+const THREADS_MAX: usize = 32;
 
 /// Identifies a client: the number of its core, and its connection there.
 pub(crate) type Client = (u8, ConnectionKey);
@@ -76,8 +78,8 @@ impl Passwords {
     /// Starts one thread for every two processors.
     pub(crate) fn start() -> Self {
         let shared = Arc::new(Shared::default());
-        let processors = thread::available_parallelism().map_or(1, usize::from);
-        for number in 0..(processors / 2).max(1) {
+        let processors = Resources::read().processors;
+        for number in 0..(processors / 2).clamp(1, THREADS_MAX) {
             let shared = Arc::clone(&shared);
             let thread = thread::Builder::new().name(format!("passwords-{number}"));
             if let Err(error) = thread.spawn(move || run(&shared)) {
@@ -115,8 +117,6 @@ impl fmt::Debug for Passwords {
 }
 
 fn run(shared: &Shared) {
-    // On Linux, this applies only to the calling thread. If it fails, the thread keeps its normal priority.
-    let _ = rustix::process::setpriority_process(None, NICENESS);
     loop {
         let job = {
             let mut queue = shared.queue.lock();

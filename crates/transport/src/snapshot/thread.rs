@@ -7,12 +7,11 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tracing::warn;
 
-/// At this niceness a transfer yields to requests, but still gets a tenth of a busy processor.
-const NICENESS: i32 = 10;
 /// The most threads that read and write databases, one for each transfer.
 const DISK_THREADS_MAX: usize = 64;
 
-/// A runtime whose threads have a low priority.
+/// The runtime of the transfers. Its threads have the usual priority, because the receiver's clients wait for a transfer,
+/// and all writes do if the quorum needs the receiver.
 pub(crate) struct SnapshotThread {
     handle: Handle,
     /// The thread ends when this is dropped.
@@ -26,12 +25,10 @@ impl SnapshotThread {
             .enable_all()
             .max_blocking_threads(DISK_THREADS_MAX)
             .thread_name("snapshot-disk")
-            .on_thread_start(lower_priority)
             .build()?;
         let handle = runtime.handle().clone();
         let (running, stopped) = oneshot::channel();
         let thread = std::thread::Builder::new().name("snapshots".to_owned()).spawn(move || {
-            lower_priority();
             let _ = runtime.block_on(stopped);
             // Does not wait for threads that read or write databases, because they may be waiting for a disk.
             runtime.shutdown_background();
@@ -50,9 +47,4 @@ impl SnapshotThread {
             warn!("the thread of the snapshots has panicked");
         }
     }
-}
-
-/// On Linux this concerns only the calling thread. If it fails, the thread runs at the usual priority.
-fn lower_priority() {
-    let _ = rustix::process::setpriority_process(None, NICENESS);
 }
