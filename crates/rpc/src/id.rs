@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 /// The core number of the server's own proposals; no front-door core has it.
-pub const SERVER_CORE: u8 = 15;
+pub const SERVER_CORE: u8 = 63;
 
 /// The core number of requests that the server makes for other members; no front-door core has it.
-pub const PEER_CORE: u8 = 14;
+pub const PEER_CORE: u8 = 62;
 
 const MEMBER_SHIFT: u32 = 48;
-const CORE_SHIFT: u32 = 44;
-const COUNTER_BITS: u32 = 44;
+const CORE_SHIFT: u32 = 42;
+const COUNTER_BITS: u32 = 42;
 
 /// Generates request ids that are unique across members, cores and restarts.
 ///
-/// The bits from the top: 16 of the member id, 4 of the core, 36 of the start time in milliseconds since the Unix
-/// epoch, and 8 of a counter. The lower 44 bits simply count up from the start, so ids stay unique as long as fewer
-/// than 256 per millisecond are taken on average.
+/// The bits from the top: 16 of the member id, 6 of the core, 34 of the start time in milliseconds since the Unix
+/// epoch, and 8 of a counter. The lower 42 bits simply count up from the start, so ids stay unique as long as fewer
+/// than 256 per millisecond are taken on average. The time repeats after 198 days, long after any request has ended.
 #[derive(Clone, Debug)]
 pub struct RequestIds {
     high: u64,
@@ -24,13 +24,13 @@ pub struct RequestIds {
 }
 
 impl RequestIds {
-    /// Creates the ids of `core` (0 to 15) of a member. `wall` is the time since the Unix epoch.
+    /// Creates the ids of `core` (0 to 63) of a member. `wall` is the time since the Unix epoch.
     ///
     /// # Panics
-    /// If `core` does not fit into four bits.
+    /// If `core` does not fit into six bits.
     #[must_use]
     pub fn new(member_id: u64, core: u8, wall: Duration) -> Self {
-        assert!(core <= SERVER_CORE, "a core number has four bits");
+        assert!(core <= SERVER_CORE, "a core number has six bits");
         let millis = u64::try_from(wall.as_millis()).unwrap_or(u64::MAX);
         Self {
             high: (member_id << MEMBER_SHIFT) | (u64::from(core) << CORE_SHIFT),
@@ -55,7 +55,7 @@ impl RequestIds {
 /// The core that waits for this request id.
 #[must_use]
 pub fn core_of(id: u64) -> u8 {
-    u8::try_from((id >> CORE_SHIFT) & 0xf).unwrap_or(SERVER_CORE)
+    u8::try_from((id >> CORE_SHIFT) & 0x3f).unwrap_or(SERVER_CORE)
 }
 
 /// Identifies what a core waits for: a read index, the answer to a command or to a question for the leader, or the
@@ -96,14 +96,14 @@ mod tests {
     #[test]
     fn an_id_names_member_core_and_time() {
         let mut ids = RequestIds::new(0xabc_1234, 5, Duration::from_millis(0x12_3456_789a));
-        assert_eq!(ids.next_id(), 0x1234_5234_5678_9a01, "36 bits of milliseconds");
-        assert_eq!(ids.next_id(), 0x1234_5234_5678_9a02);
-        assert_eq!((ids.core(), core_of(0x1234_5234_5678_9a01)), (5, 5));
+        assert_eq!(ids.next_id(), 0x1234_1634_5678_9a01, "34 bits of milliseconds");
+        assert_eq!(ids.next_id(), 0x1234_1634_5678_9a02);
+        assert_eq!((ids.core(), core_of(0x1234_1634_5678_9a01)), (5, 5));
     }
 
     #[test]
     fn the_counter_does_not_run_into_the_core() {
-        let mut ids = RequestIds::new(1, SERVER_CORE, Duration::from_millis((1 << 36) - 1));
+        let mut ids = RequestIds::new(1, SERVER_CORE, Duration::from_millis((1 << 34) - 1));
         let last: Vec<u64> = (0..300).map(|_| ids.next_id()).collect();
         assert!(last.iter().all(|id| core_of(*id) == SERVER_CORE && id >> 48 == 1));
         let mut unique = last.clone();
@@ -115,12 +115,12 @@ mod tests {
     #[test]
     fn a_token_names_its_core() {
         let token = Token::start(PEER_CORE).next();
-        assert_eq!((token.0, token.core()), (0x000e_0000_0000_0001, PEER_CORE));
+        assert_eq!((token.0, token.core()), (0x003e_0000_0000_0001, PEER_CORE));
     }
 
     #[test]
     fn no_id_is_zero() {
-        let mut ids = RequestIds::new(0, 0, Duration::from_millis((1 << 36) - 1));
+        let mut ids = RequestIds::new(0, 0, Duration::from_millis((1 << 34) - 1));
         assert!((0..300).all(|_| ids.next_id() != 0));
     }
 }

@@ -113,6 +113,14 @@ impl Inbox {
         }
     }
 
+    /// Makes the core take a turn.
+    pub(crate) fn wake(&self) {
+        let core = self.queue.lock().core.take();
+        if let Some(core) = core {
+            core.wake();
+        }
+    }
+
     /// Swaps all messages into `into`, which must be empty. The next push wakes `core`.
     pub(crate) fn take(&self, into: &mut Vec<CoreMessage>, core: &Waker) {
         let mut queue = self.queue.lock();

@@ -23,15 +23,17 @@ pub struct Limits {
     pub handshake_timeout: Duration,
     /// How long a client may take to send the head of an HTTP/1 request; etcd's `ReadHeaderTimeout`.
     pub header_timeout: Duration,
-    /// The most open calls on all connections of a core. Beyond it, a connection may not open more calls than its even
+    /// The most open calls on all connections of the member. Beyond it, a connection may not open more calls than its even
     /// share.
     pub calls_max: usize,
-    /// The most bytes of incomplete requests on all connections of a core. Beyond it, the oldest of them are ended.
+    /// The most bytes of incomplete requests on all connections of the member. Beyond it, the oldest of them are ended.
     pub incomplete_bytes_max: usize,
-    /// The most bytes of unwritten responses on all connections of a core. Beyond it, a client for which more than its
+    /// The most bytes of unwritten responses on all connections of the member. Beyond it, a client for which more than its
     /// even share waits gets no further responses, and is disconnected if it reads nothing for
     /// [`Limits::stall_timeout`].
     pub unwritten_bytes_max: usize,
+    /// The most bytes of large changes that wait for their outcome. Further ones are refused.
+    pub proposal_bytes_max: usize,
     /// How long a client may read none of its responses when memory for them is short.
     pub stall_timeout: Duration,
     /// `--warning-unary-request-duration`: a slower unary call is logged.
@@ -99,6 +101,7 @@ impl Default for Limits {
             calls_max: 1_000_000,
             incomplete_bytes_max: 512 << 20,
             unwritten_bytes_max: 512 << 20,
+            proposal_bytes_max: usize::MAX,
             stall_timeout: Duration::from_secs(10),
             warning_unary_request_duration: Duration::from_millis(300),
             warning_apply_duration: Duration::from_millis(100),

@@ -9,7 +9,9 @@ use cluster::Cluster;
 use parking_lot::RwLock;
 use replica::heal;
 
+use crate::ledger::Ledger;
 use crate::login::TokenOwner;
+use crate::pool::Pool;
 use crate::{DebugPages, Login};
 
 /// The member's state as its front door sees it. Single values are atomics that are read without any order between
@@ -57,6 +59,12 @@ pub struct State {
     /// The options of `/debug/busy` and `/debug/settings`.
     pub debug_pages: DebugPages,
     self_heal: RwLock<Option<heal::Status>>,
+    /// What the clients of each core use.
+    pub(crate) ledger: Arc<Ledger>,
+    /// The memory of the credentials of open calls.
+    pub(crate) credentials_memory: Pool,
+    /// The memory of proposals whose calls wait.
+    pub(crate) proposals_memory: Pool,
 }
 
 impl State {
@@ -85,6 +93,9 @@ impl State {
             login: Login::default(),
             debug_pages: DebugPages::default(),
             self_heal: RwLock::default(),
+            ledger: Arc::default(),
+            credentials_memory: Pool::default(),
+            proposals_memory: Pool::default(),
         }
     }
 

@@ -5,18 +5,39 @@
 
 use api::Error;
 
+use super::CoreState;
 use crate::call::CallKey;
+use crate::pool::Reservation;
 
 /// The most proposals of one kind that wait in a core. More are refused.
 const PROPOSALS_MAX: usize = 4096;
-/// The most bytes of the proposals that wait in a core.
+/// The most bytes of the proposals that wait in all cores together.
 const BYTES_MAX: usize = 256 << 20;
+/// The bytes of smaller proposals are not counted. The limits on their number bound them.
+const COUNTED_BYTES_MIN: usize = 1 << 10;
+
+impl CoreState {
+    /// Counts the bytes of a proposal while its call waits, or refuses it if the member holds too many.
+    #[inline]
+    pub(super) fn reserve_proposal(&self, bytes: usize) -> Result<Option<Reservation>, Error> {
+        if bytes < COUNTED_BYTES_MIN {
+            return Ok(None);
+        }
+        let (state, max) = (&self.link.state, self.link.limits.proposal_bytes_max);
+        let has_leader = state.has_leader();
+        let max = if has_leader { max } else { max.min(BYTES_MAX) };
+        let reservation = state.proposals_memory.reserve(bytes, max);
+        if reservation.is_none() && !has_leader {
+            self.link.metrics.server_proposals_failed_total.inc();
+        }
+        reservation.map(Some).ok_or(Error::TooManyRequests)
+    }
+}
 
 /// Proposals that were not handed to consensus yet, in the order of their requests.
 #[derive(Debug, Default)]
 pub(super) struct LeaderlessProposals {
     proposals: Vec<(CallKey, replica::Proposal)>,
-    bytes: usize,
     changes: Vec<(CallKey, replica::ConfProposal)>,
 }
 
@@ -26,11 +47,9 @@ impl LeaderlessProposals {
     }
 
     pub(super) fn keep(&mut self, call: CallKey, proposal: replica::Proposal) -> Result<(), Error> {
-        let bytes = self.bytes + proposal.data.len();
-        if self.proposals.len() >= PROPOSALS_MAX || bytes > BYTES_MAX {
+        if self.proposals.len() >= PROPOSALS_MAX {
             return Err(Error::TooManyRequests);
         }
-        self.bytes = bytes;
         self.proposals.push((call, proposal));
         Ok(())
     }
@@ -49,18 +68,15 @@ impl LeaderlessProposals {
 
     /// Removes and returns everything: there is a leader again, or the core is shutting down.
     pub(super) fn take(&mut self) -> (Vec<replica::Proposal>, Vec<replica::ConfProposal>) {
-        let Self { proposals, changes, .. } = std::mem::take(self);
+        let Self { proposals, changes } = std::mem::take(self);
         let proposals = proposals.into_iter().map(|(_, proposal)| proposal);
         (proposals.collect(), changes.into_iter().map(|(_, change)| change).collect())
     }
 
     /// Drops the proposals of this call, and returns their ids.
     pub(super) fn withdraw(&mut self, call: CallKey) -> Vec<u64> {
-        let mut ids: Vec<u64> = Vec::new();
-        for (_, proposal) in self.proposals.extract_if(.., |(key, _)| *key == call) {
-            self.bytes -= proposal.data.len();
-            ids.push(proposal.id);
-        }
+        let proposals = self.proposals.extract_if(.., |(key, _)| *key == call);
+        let mut ids: Vec<u64> = proposals.map(|(_, proposal)| proposal.id).collect();
         let changes = self.changes.extract_if(.., |(key, _)| *key == call);
         ids.extend(changes.map(|(_, proposal)| proposal.change.id));
         ids
@@ -80,31 +96,23 @@ mod tests {
         CallKey { connection, stream: StreamId(stream) }
     }
 
-    fn proposal(id: u64, bytes: usize) -> replica::Proposal {
-        replica::Proposal { id, data: Bytes::from(vec![0; bytes]) }
+    fn proposal(id: u64) -> replica::Proposal {
+        replica::Proposal { id, data: Bytes::new() }
     }
 
     #[test]
-    fn withdrawn_proposals_free_their_capacity() {
+    fn the_number_of_held_proposals_is_limited_and_withdrawn_ones_make_room() {
         let mut held = LeaderlessProposals::default();
-        held.keep(call(1), proposal(1, BYTES_MAX / 2)).expect("room");
-        held.keep(call(3), proposal(2, BYTES_MAX / 2)).expect("room");
-        assert_eq!(held.keep(call(5), proposal(3, 1)), Err(Error::TooManyRequests));
-        assert_eq!(held.withdraw(call(1)), [1]);
-        assert_eq!(held.withdraw(call(1)), [0; 0]);
-        held.keep(call(5), proposal(3, 1)).expect("room");
-        let ids: Vec<u64> = held.take().0.iter().map(|proposal| proposal.id).collect();
-        assert_eq!(ids, [2, 3]);
-        assert!(held.is_empty());
-        held.keep(call(7), proposal(4, BYTES_MAX)).expect("room for all again");
-    }
-
-    #[test]
-    fn the_number_of_held_proposals_is_limited() {
-        let mut held = LeaderlessProposals::default();
-        for id in 0..PROPOSALS_MAX as u64 {
-            held.keep(call(1), proposal(id, 0)).expect("room");
+        held.keep(call(1), proposal(0)).expect("room");
+        for id in 1..PROPOSALS_MAX as u64 {
+            held.keep(call(3), proposal(id)).expect("room");
         }
-        assert_eq!(held.keep(call(1), proposal(0, 0)), Err(Error::TooManyRequests));
+        let last = || proposal(PROPOSALS_MAX as u64);
+        assert_eq!(held.keep(call(5), last()), Err(Error::TooManyRequests));
+        assert_eq!(held.withdraw(call(1)), [0]);
+        assert_eq!(held.withdraw(call(1)), [0; 0]);
+        held.keep(call(5), last()).expect("room");
+        assert!(held.take().0.iter().map(|proposal| proposal.id).eq(1..=PROPOSALS_MAX as u64));
+        assert!(held.is_empty());
     }
 }

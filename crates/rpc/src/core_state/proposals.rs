@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::CoreState;
 use crate::call::{CallInfo, CallKey, Next};
+use crate::pool::Reservation;
 use crate::service;
 
 /// Committed entries that may wait to be applied before proposals are refused, as in etcd.
@@ -31,6 +32,8 @@ pub(crate) struct PendingProposal {
     pub(crate) added: Option<Box<cluster::Member>>,
     /// The login whose password was checked, for an `Authenticate`.
     pub(crate) login: Option<Box<service::auth::LoginAttempt>>,
+    /// Counts the data against the member's limit.
+    _memory: Option<Reservation>,
 }
 
 impl PendingProposal {
@@ -86,6 +89,7 @@ impl CoreState {
         if data.len() > self.link.limits.max_request_bytes {
             return Err(Error::RequestTooLarge.into());
         }
+        let _memory = self.reserve_proposal(data.len())?;
         let proposal = replica::Proposal { id, data: data.clone() };
         self.note_proposal(call, id);
         if self.link.state.has_leader() {
@@ -97,7 +101,8 @@ impl CoreState {
         self.note_write(call);
         self.traces.add_event(call.key, "Send raft proposal");
         let deadline = Some(self.deadline(call));
-        let proposed = PendingProposal { call: *call, deadline, data, purge, added: None, login };
+        let proposed =
+            PendingProposal { call: *call, deadline, data, purge, added: None, login, _memory };
         self.pending_proposals.insert(id, proposed);
         Ok(Next::Wait)
     }
@@ -116,8 +121,15 @@ impl CoreState {
             needs_ready_learner: call.rpc == Rpc::ClusterMemberPromote,
         };
         let (deadline, data) = (call.deadline, Bytes::new());
-        let proposed =
-            PendingProposal { call: *call, deadline, data, purge: None, added, login: None };
+        let proposed = PendingProposal {
+            call: *call,
+            deadline,
+            data,
+            purge: None,
+            added,
+            login: None,
+            _memory: None,
+        };
         self.pending_proposals.insert(id, proposed);
         let result = if self.link.state.has_leader() || proposal.needs_ready_learner {
             self.hand_over_change(proposal)

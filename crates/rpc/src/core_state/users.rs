@@ -21,12 +21,13 @@ use tokio::time::Instant;
 
 use crate::State;
 use crate::login::TokenOwner;
+use crate::pool::Reservation;
 pub(crate) use credentials::{ConnectionCredentials, Credentials, CredentialsId, without_scheme};
 
 /// How long the user of a id is cached. Simple tokens must be looked up while they are used, because they
 /// expire otherwise.
 const CACHE_TIME: Duration = Duration::from_millis(500);
-/// The most bytes of credentials that all open calls of a core may hold.
+/// The most bytes of credentials that all open calls of the member may hold.
 const BYTES_MAX: usize = 64 << 20;
 
 /// Why the user of a call is not known.
@@ -46,6 +47,8 @@ struct Entry {
     uses: usize,
     credentials: Arc<Credentials>,
     cached: Option<CachedIdentity>,
+    /// Counts the credentials while they are used.
+    memory: Option<Reservation>,
 }
 
 /// The result of a lookup.
@@ -66,7 +69,6 @@ pub(crate) struct Users {
     now: Instant,
     entries: Vec<Entry>,
     free: Vec<u32>,
-    bytes: usize,
 }
 
 impl Users {
@@ -79,7 +81,6 @@ impl Users {
             now,
             entries: Vec::new(),
             free: Vec::new(),
-            bytes: 0,
         }
     }
 
@@ -110,13 +111,12 @@ impl Users {
 
     /// Stores credentials and returns their id. [`Users::release`] takes it back.
     pub(crate) fn add(&mut self, credentials: Arc<Credentials>) -> CredentialsId {
-        let bytes = credentials.len();
-        if self.bytes + bytes > BYTES_MAX {
+        let memory = self.state.credentials_memory.reserve(credentials.len(), BYTES_MAX);
+        if memory.is_none() {
             // There is no room for these credentials, so the call is treated as if its token were not valid.
             return self.add(Arc::new(Credentials::Token(Box::default())));
         }
-        self.bytes += bytes;
-        let entry = |generation| Entry { generation, uses: 1, credentials, cached: None };
+        let entry = |generation| Entry { generation, uses: 1, credentials, cached: None, memory };
         if let Some(index) = self.free.pop()
             && let Some(free) = self.entries.get_mut(index as usize)
         {
@@ -150,10 +150,9 @@ impl Users {
         let Some(entry) = self.entry(id) else { return };
         entry.uses -= 1;
         if entry.uses == 0 {
-            let nothing = Arc::new(Credentials::Token(Box::default()));
-            let bytes = std::mem::replace(&mut entry.credentials, nothing).len();
+            entry.credentials = Arc::new(Credentials::Token(Box::default()));
             entry.cached = None;
-            self.bytes -= bytes;
+            entry.memory = None;
             self.free.push(id.index);
         }
     }

@@ -33,6 +33,8 @@ pub(crate) struct Member {
     connections: ConnectionPermit,
     inbox: Arc<Inbox>,
     core: Option<JoinHandle<()>>,
+    link: Link,
+    other_cores: Vec<Arc<Inbox>>,
 }
 
 /// The member's state, and whether it goes on.
@@ -134,9 +136,37 @@ impl Member {
             }
         });
         let ids = RequestIds::new(1, 0, OsClock::new().unix_time());
-        let core = Core::new(link, ids, Arc::clone(&inbox));
+        let core = Core::new(link.clone(), ids, Arc::clone(&inbox));
         let core = Some(std::thread::spawn(move || core.run().expect("a runtime")));
-        Self { address, state, machine, metrics, connections, inbox, core }
+        Self {
+            address,
+            state,
+            machine,
+            metrics,
+            connections,
+            inbox,
+            core,
+            link,
+            other_cores: Vec::new(),
+        }
+    }
+
+    /// Starts another core, and connects a client to it. That core gets no replies, so it serves only serializable reads.
+    pub(crate) async fn connect_to_new_core(&mut self) -> Client {
+        let inbox = Arc::new(Inbox::new());
+        self.other_cores.push(Arc::clone(&inbox));
+        let number = u8::try_from(self.other_cores.len()).expect("few cores");
+        let ids = RequestIds::new(1, number, OsClock::new().unix_time());
+        let core = Core::new(self.link.clone(), ids, Arc::clone(&inbox));
+        std::thread::spawn(move || core.run().expect("a runtime"));
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let (address, permit) =
+            (listener.local_addr().expect("an address"), self.connections.clone());
+        std::thread::spawn(move || {
+            let (stream, _) = listener.accept().expect("a client");
+            inbox.push(CoreMessage::Socket(Socket::Tcp(stream), permit, Port::Client));
+        });
+        Client::connect(address).await
     }
 
     /// The number of open connections.
@@ -209,7 +239,9 @@ impl Member {
 
     /// Asks the core to end, and does not wait for it.
     pub(crate) fn begin_shutdown(&self) {
-        self.inbox.push(CoreMessage::Shutdown);
+        for inbox in self.other_cores.iter().chain([&self.inbox]) {
+            inbox.push(CoreMessage::Shutdown);
+        }
     }
 
     /// Ends the core, and waits for it.

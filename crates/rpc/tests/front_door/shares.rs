@@ -140,6 +140,69 @@ async fn with_too_many_calls_each_connection_has_its_share() {
     assert_eq!(hostile.call(RANGE, &get()).await.code, 0);
 }
 
+#[tokio::test]
+async fn the_oldest_incomplete_requests_of_all_cores_are_ended() {
+    let mut member = Member::with_limits(Limits { incomplete_bytes_max: 4 << 20, ..limits() });
+    let mut left = Vec::new();
+    for _ in 0..3 {
+        let client = member.connect_to_new_core().await;
+        assert_eq!(client.call(RANGE, &get()).await.code, 0);
+        for _ in 0..2 {
+            left.push(half_a_call(&client, 900 << 10).await);
+        }
+        // When this is answered, the core has begun to receive the other calls.
+        assert_eq!(client.call(RANGE, &get()).await.code, 0);
+    }
+    // No core exceeds the limit by itself, and the first one has no further input.
+    for call in left.drain(..2) {
+        assert_eq!(call.answer().await.error(), "8 too many incomplete requests");
+    }
+}
+
+#[tokio::test]
+async fn the_calls_of_all_cores_count_against_one_limit() {
+    let mut member = Member::with_limits(Limits { calls_max: 100, ..limits() });
+    let (first, second) = (member.connect_to_new_core().await, member.connect_to_new_core().await);
+    let mut left = Vec::new();
+    for _ in 0..90 {
+        left.push(half_a_call(&first, 1).await);
+    }
+    assert!(!is_refused(&first).await, "a connection may use more than the share of its core");
+    for _ in 0..20 {
+        left.push(half_a_call(&second, 1).await);
+    }
+    while !is_refused(&first).await {}
+    assert!(!is_refused(&second).await, "it has less than its share");
+    left.drain(90..).for_each(Call::reset);
+    while is_refused(&first).await {}
+}
+
+#[tokio::test]
+async fn the_memory_of_waiting_changes_is_limited() {
+    let member = Member::with_limits(Limits { proposal_bytes_max: 25_000, ..limits() });
+    let client = Client::connect(member.address).await;
+    let put = |bytes| pb::PutRequest {
+        key: "k".into(),
+        value: vec![0; bytes].into(),
+        ..Default::default()
+    };
+    member.machine.pause();
+    let mut calls = Vec::new();
+    for bytes in [10_000, 10_000, 10, 10_000] {
+        let mut call = client.open(PUT, &[]).await;
+        call.send_bytes(frame(&put(bytes)), true);
+        calls.push(call);
+        assert_eq!(client.call(RANGE, &get()).await.code, 0);
+    }
+    let refused = calls.pop().expect("four").answer().await;
+    assert_eq!(refused.error(), "2 etcdserver: too many requests");
+    member.machine.resume();
+    for call in calls {
+        assert_eq!(call.answer().await.code, 0);
+    }
+    assert_eq!(client.call(PUT, &put(20_000)).await.code, 0);
+}
+
 /// Whether a complete call is refused instead of answered.
 async fn is_refused(client: &Client) -> bool {
     let mut call = client.open(RANGE, &[]).await;

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, TrySendError};
+use std::time::Duration;
 
 use apply::Output;
 use bytes::Bytes;
 use raft::ConfChangeV2;
 use replica::{Event, Proposal};
-use rpc::SERVER_CORE;
+use rpc::{RequestIds, SERVER_CORE};
 
 use crate::applied_index::AppliedIndex;
 
@@ -95,7 +96,7 @@ impl ConsensusOutbox {
             return;
         }
         // Only the core in the id matters, because no call waits for these proposals.
-        let id = u64::from(SERVER_CORE) << 44;
+        let id = RequestIds::new(0, SERVER_CORE, Duration::ZERO).next_id();
         let proposals =
             self.proposals.iter().map(|data| Proposal { id, data: data.clone() }).collect();
         if !matches!(self.queue.try_send(Event::Propose(proposals)), Err(TrySendError::Full(_))) {

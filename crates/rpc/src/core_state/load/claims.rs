@@ -35,7 +35,7 @@ impl Load {
         let claim = claims.entry(id).or_insert_with(|| {
             self.last_claim += 1;
             if purpose == Purpose::Request {
-                self.incomplete.push_back(Holder::Claim { id, number: self.last_claim });
+                self.incomplete.push_back((now, Holder::Claim { id, number: self.last_claim }));
             }
             Counted { bytes: 0, end, number: self.last_claim, progress: now }
         });
@@ -81,8 +81,9 @@ impl Load {
         if !self.is_unwritten_too_much(limits) {
             return;
         }
-        let share =
-            limits.unwritten_bytes_max / (self.connections + self.response_claims.len()).max(1);
+        let others = self.others.total.connections + self.others.total.response_claims;
+        let clients = self.connections + self.response_claims.len() + others;
+        let share = limits.unwritten_bytes_max / clients.max(1);
         let stalled = self.response_claims.extract_if(|_, claim| {
             claim.bytes >= share && claim.progress + limits.stall_timeout <= now
         });

@@ -1,0 +1,146 @@
+//! Tells each core what the others use, so that the [`Limits`] hold for the whole member, and one connection gets as much
+//! with many cores as with one.
+//!
+//! A core reports its usage when it has changed by a step, and once a second. Ordinary requests stay below a step, so they
+//! write to no shared memory. The steps of all cores together are a sixteenth of a limit.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::{Inbox, Limits};
+
+/// A core's even share of a limit has this many steps.
+const STEPS: usize = 16;
+
+/// What the clients of one or more cores use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Usage {
+    /// Open HTTP/2 connections.
+    pub(crate) connections: usize,
+    /// Responses that tasks hold for HTTP clients.
+    pub(crate) response_claims: usize,
+    pub(crate) calls: usize,
+    pub(crate) incomplete_bytes: usize,
+    /// The part of `incomplete_bytes` that connections only keep as buffers.
+    pub(crate) buffer_bytes: usize,
+    pub(crate) unwritten_bytes: usize,
+    /// When the oldest incomplete request began.
+    pub(crate) oldest: Option<Instant>,
+}
+
+/// What all other cores have reported.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Others {
+    pub(crate) cores: usize,
+    pub(crate) total: Usage,
+    /// The most `buffer_bytes` of one core.
+    pub(crate) buffer_bytes_max: usize,
+}
+
+impl Others {
+    fn add(&mut self, usage: &Usage) {
+        self.cores += 1;
+        self.buffer_bytes_max = self.buffer_bytes_max.max(usage.buffer_bytes);
+        let total = &mut self.total;
+        total.connections += usage.connections;
+        total.response_claims += usage.response_claims;
+        total.calls += usage.calls;
+        total.incomplete_bytes += usage.incomplete_bytes;
+        total.buffer_bytes += usage.buffer_bytes;
+        total.unwritten_bytes += usage.unwritten_bytes;
+        total.oldest = total.oldest.into_iter().chain(usage.oldest).min();
+    }
+}
+
+/// The last report of each core.
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    entries: Mutex<Vec<Entry>>,
+    /// Counts the changes of `entries`, so that a core needs the lock only after one.
+    version: AtomicU64,
+}
+
+#[derive(Debug)]
+struct Entry {
+    usage: Usage,
+    inbox: Weak<Inbox>,
+}
+
+/// One core's access to the [`Ledger`].
+#[derive(Debug)]
+pub(crate) struct Account {
+    ledger: Arc<Ledger>,
+    index: usize,
+    /// The version of the ledger that this core has read.
+    version: u64,
+    reported: Usage,
+    calls_step: usize,
+    bytes_step: usize,
+}
+
+impl Account {
+    /// Adds the core with this inbox to the ledger.
+    pub(crate) fn open(ledger: &Arc<Ledger>, inbox: &Arc<Inbox>) -> Self {
+        let (ledger, reported) = (Arc::clone(ledger), Usage::default());
+        let mut entries = ledger.entries.lock();
+        let index = entries.len();
+        entries.push(Entry { usage: reported, inbox: Arc::downgrade(inbox) });
+        let version = ledger.version.fetch_add(1, Ordering::Relaxed);
+        drop(entries);
+        Self { ledger, index, version, reported, calls_step: 0, bytes_step: 0 }
+    }
+
+    /// Whether the ledger has changed since [`Account::read`].
+    #[inline]
+    pub(crate) fn has_news(&self) -> bool {
+        self.ledger.version.load(Ordering::Relaxed) != self.version
+    }
+
+    /// Adds up the reports of the other cores, and fits the steps to their number.
+    pub(crate) fn read(&mut self, limits: &Limits) -> Others {
+        let entries = self.ledger.entries.lock();
+        self.version = self.ledger.version.load(Ordering::Relaxed);
+        let steps = STEPS * entries.len();
+        self.calls_step = limits.calls_max / steps;
+        self.bytes_step = limits.incomplete_bytes_max.min(limits.unwritten_bytes_max) / steps;
+        let mut others = Others::default();
+        for (_, entry) in entries.iter().enumerate().filter(|(index, _)| *index != self.index) {
+            others.add(&entry.usage);
+        }
+        others
+    }
+
+    /// Whether one of these values is more than a step away from the last report.
+    #[inline]
+    pub(crate) fn is_report_due(&self, calls: usize, incomplete: usize, unwritten: usize) -> bool {
+        let Usage { incomplete_bytes, unwritten_bytes, .. } = self.reported;
+        calls.abs_diff(self.reported.calls) > self.calls_step
+            || incomplete.abs_diff(incomplete_bytes) > self.bytes_step
+            || unwritten.abs_diff(unwritten_bytes) > self.bytes_step
+    }
+
+    pub(crate) fn report(&mut self, usage: Usage) {
+        if std::mem::replace(&mut self.reported, usage) != usage
+            && let Some(entry) = self.ledger.entries.lock().get_mut(self.index)
+        {
+            entry.usage = usage;
+            self.ledger.version.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Wakes the other core whose report has the lowest `rank`. Reports without a rank are left out.
+    pub(crate) fn wake_first<R: Ord>(&self, rank: impl Fn(&Usage) -> Option<R>) {
+        let entries = self.ledger.entries.lock();
+        let others = entries.iter().enumerate().filter(|(index, _)| *index != self.index);
+        let ranked = others.filter_map(|(_, entry)| Some((rank(&entry.usage)?, entry)));
+        let first = ranked.min_by(|one, other| one.0.cmp(&other.0));
+        let inbox = first.and_then(|(_, entry)| entry.inbox.upgrade());
+        drop(entries);
+        if let Some(inbox) = inbox {
+            inbox.wake();
+        }
+    }
+}
