@@ -24,10 +24,6 @@ use crate::{AutoCompaction, DefragNeed, DefragRatio, DefragState, Stats};
 
 pub use restore::RestoreError;
 
-/// A snapshot is due after this many bytes of entries, because a restart reads all entries after the last snapshot into
-/// memory. DIFF(etcd): etcd only counts the entries, and 10,000 of them can have 15 GB.
-const SNAPSHOT_BYTES: usize = 128 << 20;
-
 /// Options of an [`Applier`].
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -37,6 +33,9 @@ pub struct Options {
     pub settings: Settings,
     /// The number of applied entries between two snapshots.
     pub snapshot_count: u64,
+    /// A snapshot is also due after this many bytes of entries, because the entries after the last snapshot are kept in
+    /// memory, and a restart reads them all. DIFF(etcd): etcd only counts the entries, and 10,000 of them can have 15 GB.
+    pub snapshot_bytes: usize,
     /// The shortest TTL that is granted to a lease, in seconds.
     pub lease_ttl_min: i64,
     /// The time that is added to all leases after a change of leader.
@@ -93,6 +92,7 @@ impl Default for Options {
             member_id: 1,
             settings: Settings::default(),
             snapshot_count: 10_000,
+            snapshot_bytes: 128 << 20,
             lease_ttl_min: 2,
             election_timeout: Duration::from_secs(1),
             lease_checkpoint: false,
@@ -389,16 +389,27 @@ impl Applier {
         self.is_snapshot_forced = true;
     }
 
+    /// Whether a snapshot still waits for the backend's file although [`Options::snapshot_bytes`] of entries have followed.
+    /// All of them are in memory twice, as entries and as rows.
+    #[must_use]
+    pub fn is_file_behind(&self) -> bool {
+        self.bytes_since_snapshot > self.options.snapshot_bytes && self.commits.has_snapshot()
+    }
+
     /// Prepares a snapshot if one is due by the number or size of entries or was requested. It may be saved
     /// only after the backend has everything up to its index on disk.
     pub(crate) fn propose_snapshot(&mut self) {
         let is_forced = std::mem::take(&mut self.is_snapshot_forced);
         let is_due = self.applied.index - self.snapshot_index > self.options.snapshot_count
-            || self.bytes_since_snapshot > SNAPSHOT_BYTES;
-        if !is_forced && !is_due {
+            || self.bytes_since_snapshot > self.options.snapshot_bytes;
+        // A snapshot that newer ones keep replacing would never be saved, and the log would never be cut.
+        if !is_forced && (!is_due || self.is_file_behind()) {
             return;
         }
-        (self.snapshot_index, self.bytes_since_snapshot) = (self.applied.index, 0);
+        self.snapshot_index = self.applied.index;
+        if !self.commits.has_snapshot() {
+            self.bytes_since_snapshot = 0;
+        }
         self.commits.wait_for_snapshot(Snapshot {
             data: self.cluster.v2_snapshot(),
             metadata: SnapshotMetadata {

@@ -107,6 +107,11 @@ impl Commits {
         self.snapshot = Some(snapshot);
     }
 
+    /// Whether a snapshot waits for the file.
+    pub(crate) fn has_snapshot(&self) -> bool {
+        self.snapshot.is_some()
+    }
+
     pub(crate) fn begin_compaction(&mut self) {
         self.compactions_open += 1;
     }

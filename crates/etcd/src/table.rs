@@ -133,6 +133,8 @@ pub(crate) const FLAGS: &[Flag] = &[
     flag(MEMBER,     "max-txn-ops",                          Uint,                   "128",                           Full,             "Maximum number of operations permitted in a transaction."),
     flag(MEMBER,     "max-request-bytes",                    Uint,                   "1572864",                       Full,             "Maximum client request size in bytes the server will accept."),
     flag(MEMBER,     "max-concurrent-streams",               Uint32,                 "4294967295",                    Full,             "Maximum concurrent streams that each client can open at a time."),
+    // etcd does not have this flag.
+    flag(MEMBER,     "front-door-threads",                   Uint,                   "0",                             Full,             "Number of threads that serve clients, up to 62 (0 is one for every second processor that the cgroup or GOMAXPROCS allows, up to 16)."),
     flag(MEMBER,     "grpc-keepalive-min-time",              Duration,               "5s",                            Full,             "Minimum duration interval that a client should wait before pinging server."),
     flag(MEMBER,     "grpc-keepalive-interval",              Duration,               "2h",                            Full,             "Frequency duration of server-to-client ping to check if a connection is alive (0 to disable)."),
     flag(MEMBER,     "grpc-keepalive-timeout",               Duration,               "20s",                           Full,             "Additional duration of wait before closing a non-responsive connection (0 to disable)."),

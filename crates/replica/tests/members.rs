@@ -16,6 +16,7 @@ fn options(id: u64, seed: u64) -> Options {
         pre_vote: false,
         change_ticks: 70,
         catchup_entries: 5,
+        catchup_bytes: Some(100),
         inflight_messages_max: INFLIGHT_MESSAGES_MAX,
         seed,
         log_level: None,
@@ -397,6 +398,25 @@ fn a_change_of_the_members_waits_for_a_leader() {
     let effects = step(&mut follower, Event::Stop);
     let is_refused = |effect: &Effect| matches!(effect, Effect::Refused(ids, api::Error::Stopped) if ids == &[77]);
     assert!(effects.iter().any(is_refused), "{effects:?}");
+}
+
+#[test]
+fn the_log_in_memory_keeps_fewer_entries_if_they_are_large() {
+    for (bytes, expected) in [(20, "log 8..=12"), (21, "log 9..=12"), (100, "log 12..=12")] {
+        let mut replica = leader(7);
+        let conf_state = ConfState::from_voters(vec![1, 2, 3]);
+        let metadata = SnapshotMetadata { conf_state, index: 12, term: 2 };
+        let snapshot = Some(Snapshot { metadata, ..Snapshot::default() });
+        for event in [
+            Event::ProposeAsLeader { term: 2, data: vec![Bytes::from(vec![0; bytes]); 10] },
+            Event::Peer(Message { index: 12, ..from(2, MessageType::AppResp, 2) }),
+            Event::Applied { index: 12, conf_changes: Vec::new(), snapshot },
+        ] {
+            let effects = step(&mut replica, event);
+            settle(&mut replica, effects);
+        }
+        assert!(replica.describe().contains(expected), "{}", replica.describe());
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::{Cluster, hex};
 use gotext::std_duration;
-use platform::{Disk, OsDisk};
+use platform::{Disk, OsDisk, Resources};
 use tracing::{info, warn};
 use transport::human_size;
 
@@ -18,6 +18,9 @@ const V2_DEPRECATION: &str = "write-only";
 
 /// The names that a data directory may contain. `proxy` belongs to the proxy of etcd 2.
 const KNOWN_NAMES: [&str; 2] = ["member", "proxy"];
+/// Below this memory limit, a start may fail: it loads the key index, and up to 128 MiB of a log that was written without a
+/// limit. The kernel leaves no time for an error then, so the member warns before.
+const SMALL_MEMORY_BYTES: u64 = 256 << 20;
 /// The permissions that etcd gives its directories.
 const PRIVATE_MODE: u32 = 0o700;
 
@@ -86,7 +89,7 @@ fn go_mode(mode: u32) -> String {
     std::iter::once('d').chain(special).chain(bits).collect()
 }
 
-/// Logs the whole configuration on one line.
+/// Logs the whole configuration on one line, and on another what the host allows.
 pub(crate) fn configuration(config: &Config, is_initialized: bool) {
     let wal_dir = config.wal_dir.as_deref().unwrap_or_else(|| Path::new(""));
     let (mode, retention) = match config.auto_compaction {
@@ -102,7 +105,7 @@ pub(crate) fn configuration(config: &Config, is_initialized: bool) {
         _ => None,
     };
     let is_listed = !is_initialized && config.discovery.is_none();
-    let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let resources = Resources::read();
     let state = if config.initial_cluster_existing { "existing" } else { "new" };
     info!(
         "etcd-version" = ETCD_VERSION,
@@ -110,8 +113,8 @@ pub(crate) fn configuration(config: &Config, is_initialized: bool) {
         "go-version" = GO_VERSION,
         "go-os" = std::env::consts::OS,
         "go-arch" = go_arch(),
-        "max-cpu-set" = cpus,
-        "max-cpu-available" = cpus,
+        "max-cpu-set" = resources.processors,
+        "max-cpu-available" = resources.available_processors,
         "member-initialized" = is_initialized,
         name = config.name,
         "data-dir" = %config.data_dir().display(),
@@ -151,6 +154,18 @@ pub(crate) fn configuration(config: &Config, is_initialized: bool) {
         "quorate-version" = env!("CARGO_PKG_VERSION"),
         "starting an etcd server"
     );
+    info!(
+        "front-door-threads" = config.front_door_threads,
+        processors = resources.processors,
+        "memory-limit" = resources.memory_bytes.map(human_size),
+        "fitted the member to its host"
+    );
+    if let Some(bytes) = resources.memory_bytes.filter(|bytes| *bytes < SMALL_MEMORY_BYTES) {
+        warn!(
+            "memory-limit" = human_size(bytes),
+            "the memory limit is small; if the kernel ends this member, raise it so that the key index and the log fit"
+        );
+    }
 }
 
 /// The feature gates that differ from their defaults, in the form of `--feature-gates`.

@@ -159,7 +159,8 @@ pub struct Config {
     pub unsafe_no_fsync: bool,
     /// The feature gates.
     pub feature_gates: FeatureGates,
-    /// The number of front-door threads; 0 means half as many as there are processors.
+    /// `--front-door-threads`: the number of threads that serve clients, at most [`Config::FRONT_DOOR_THREADS_MAX`]. With 0,
+    /// it follows the processors and the memory that the process may use.
     pub front_door_threads: usize,
     /// The commit that the program was built from, for the log.
     pub git_sha: String,
@@ -246,6 +247,10 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The most front-door threads that a member starts.
+    // Higher core numbers are reserved for the server's own requests.
+    pub const FRONT_DOOR_THREADS_MAX: usize = rpc::PEER_CORE as usize;
+
     /// Replaces 0 by the default where 0 means the default.
     #[must_use]
     pub fn with_defaults(mut self) -> Self {

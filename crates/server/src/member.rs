@@ -107,6 +107,8 @@ impl Member {
         settings: Option<SyncSender<SettingsRequest>>,
     ) -> Result<Self, StartError> {
         let mut config = config.clone().with_defaults();
+        // The default follows limits that can change, and all parts must see the same number.
+        config.front_door_threads = options::front_door_threads(&config);
         config.self_heal &= !options.is_self_heal_dry_run;
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);

@@ -1,25 +1,40 @@
 //! Derives the options of each part of a member from the configuration.
 
-use std::thread;
 use std::time::Duration;
 
 use cluster::Version;
-use platform::{Clock, OsClock};
-use rpc::{Limits, Login, LoginOptions, PEER_CORE};
+use platform::{Clock, OsClock, Resources};
+use rpc::{Limits, Login, LoginOptions};
 
 use crate::{Config, StartError};
 
-/// The most front-door threads. Higher core numbers are reserved for the server's own requests.
-const FRONT_DOOR_THREADS_MAX: usize = PEER_CORE as usize;
+/// The most front-door threads unless the configuration asks for more. All writes pass through one thread for consensus and
+/// one for apply, so further threads help only reads, and each costs memory and descriptors.
+const DEFAULT_THREADS_MAX: usize = 16;
+/// Under a memory limit, there is at most one front-door thread for this many bytes by default.
+const BYTES_PER_THREAD: u64 = 128 << 20;
+/// Under a memory limit, at most one call may be open for this many bytes. A call needs about a quarter of them.
+const BYTES_PER_CALL: u64 = 4 << 10;
+/// Under a memory limit, the log in memory gets one such part of it before the last snapshot, and another after it.
+const LOG_PARTS: u64 = 32;
 
 /// How many threads serve clients.
 pub(crate) fn front_door_threads(config: &Config) -> usize {
-    let wanted = match config.front_door_threads {
-        // Half of the processors: the other half is for consensus, apply and the disk.
-        0 => thread::available_parallelism().map_or(1, |cores| cores.get() / 2),
-        wanted => wanted,
-    };
-    wanted.clamp(1, FRONT_DOOR_THREADS_MAX)
+    match config.front_door_threads {
+        0 => default_threads(Resources::read()),
+        wanted => wanted.min(Config::FRONT_DOOR_THREADS_MAX),
+    }
+}
+
+/// Half of the processors: the other half is for consensus, apply and the disk.
+fn default_threads(resources: Resources) -> usize {
+    let affordable = memory_part(resources, BYTES_PER_THREAD).unwrap_or(usize::MAX);
+    (resources.processors / 2).min(affordable).clamp(1, DEFAULT_THREADS_MAX)
+}
+
+/// The memory limit divided by `divisor`; `None` if there is no limit.
+fn memory_part(resources: Resources, divisor: u64) -> Option<usize> {
+    usize::try_from(resources.memory_bytes? / divisor).ok()
 }
 
 /// Reads the settings for tokens and passwords.
@@ -44,6 +59,7 @@ pub(crate) fn replica(config: &Config, member_id: u64, clock: OsClock) -> replic
         pre_vote: config.pre_vote,
         change_ticks: (config.request_timeout().as_millis() as u64 / config.heartbeat_ms) as u32,
         catchup_entries: config.snapshot_catchup_entries,
+        catchup_bytes: memory_part(Resources::read(), LOG_PARTS),
         inflight_messages_max: replica::INFLIGHT_MESSAGES_MAX,
         seed: clock.unix_time().as_nanos() as u64,
         // Raft does not format lines below this level.
@@ -64,10 +80,13 @@ pub(crate) fn apply(
     clock: OsClock,
 ) -> apply::Options {
     let election_timeout = Duration::from_millis(config.election_ms);
+    let usual_bytes = apply::Options::default().snapshot_bytes;
+    let log_bytes = memory_part(Resources::read(), LOG_PARTS);
     apply::Options {
         member_id,
         settings: apply_settings(config),
         snapshot_count: config.snapshot_count,
+        snapshot_bytes: log_bytes.map_or(usual_bytes, |bytes| bytes.min(usual_bytes)),
         lease_ttl_min: lease::ttl_min(config.heartbeat_ms, config.election_ms),
         election_timeout,
         lease_checkpoint: config.feature_gates.lease_checkpoint,
@@ -98,13 +117,9 @@ pub(crate) fn apply_settings(config: &Config) -> apply::Settings {
     }
 }
 
-/// The limits of each front-door thread. A limit that is meant for the whole member is divided among the threads.
+/// The limits of the front door. They hold for all its threads together.
 pub(crate) fn front_door(config: &Config) -> Limits {
-    let (cores, all) = (front_door_threads(config), Limits::default());
-    Limits {
-        calls_max: all.calls_max / cores,
-        incomplete_bytes_max: all.incomplete_bytes_max / cores,
-        unwritten_bytes_max: all.unwritten_bytes_max / cores,
+    let limits = Limits {
         max_request_bytes: config.max_request_bytes,
         max_txn_ops: config.max_txn_ops,
         max_concurrent_streams: config.max_concurrent_streams,
@@ -125,6 +140,58 @@ pub(crate) fn front_door(config: &Config) -> Limits {
         enable_reflection: config.enable_grpc_reflection,
         stop_grpc_service_on_defrag: config.feature_gates.stop_grpc_service_on_defrag,
         priority_request: config.feature_gates.priority_request,
-        ..all
+        ..Limits::default()
+    };
+    fit_into_memory(limits, Resources::read())
+}
+
+/// Lowers the limits so that clients cannot make the member exceed its memory limit. Two requests of the largest size
+/// always fit.
+///
+/// DIFF(etcd): etcd takes what its clients send until the kernel ends it.
+fn fit_into_memory(limits: Limits, resources: Resources) -> Limits {
+    let least = limits.max_receive_bytes().saturating_mul(2);
+    let part =
+        |divisor| memory_part(resources, divisor).map_or(usize::MAX, |bytes| bytes.max(least));
+    let calls = memory_part(resources, BYTES_PER_CALL).map_or(usize::MAX, |calls| calls.max(1));
+    Limits {
+        calls_max: limits.calls_max.min(calls),
+        incomplete_bytes_max: limits.incomplete_bytes_max.min(part(8)),
+        unwritten_bytes_max: limits.unwritten_bytes_max.min(part(8)),
+        // The log and the database each copy a change on its way.
+        proposal_bytes_max: part(16),
+        ..limits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn host(processors: usize, mib: Option<u64>) -> Resources {
+        let memory_bytes = mib.map(|mib| mib << 20);
+        Resources { available_processors: processors, processors, memory_bytes }
+    }
+
+    #[test]
+    fn the_default_number_of_threads_follows_processors_and_memory() {
+        let threads = |mib| [1, 2, 3, 4, 16, 64, 192].map(|it| default_threads(host(it, mib)));
+        assert_eq!(threads(None), [1, 1, 1, 2, 8, 16, 16]);
+        assert_eq!(threads(Some(512)), [1, 1, 1, 2, 4, 4, 4]);
+        assert_eq!(threads(Some(64)), [1; 7]);
+    }
+
+    #[test]
+    fn limits_follow_the_memory_and_not_the_processors() {
+        for processors in [1, 192] {
+            let limits = |mib| {
+                let it = fit_into_memory(Limits::default(), host(processors, mib));
+                (it.calls_max, it.incomplete_bytes_max >> 20, it.unwritten_bytes_max >> 20)
+            };
+            assert_eq!(limits(None), (1_000_000, 512, 512));
+            assert_eq!(limits(Some(4096)), (1_000_000, 512, 512));
+            assert_eq!(limits(Some(128)), (32_768, 16, 16));
+            assert_eq!(limits(Some(0)), (1, 4, 4));
+        }
     }
 }

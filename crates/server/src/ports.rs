@@ -27,7 +27,7 @@ impl Ports {
         Ok(Self {
             peers: PeerPort::bind(config)?,
             clients: ClientPorts::bind(config)?,
-            limits: ConnectionLimits::by_descriptors()?,
+            limits: ConnectionLimits::by_descriptors(config)?,
         })
     }
 

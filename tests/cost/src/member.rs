@@ -120,6 +120,7 @@ impl Machine {
             pre_vote: true,
             change_ticks: 70,
             catchup_entries: 5000,
+            catchup_bytes: None,
             inflight_messages_max: replica::INFLIGHT_MESSAGES_MAX,
             seed: 1,
             log_level: None,
@@ -139,7 +140,7 @@ impl Machine {
         let (backend, committer) = Backend::open(disk, Path::new("/db"), options).expect(MEMORY);
         let mut cluster = Cluster::from_members(cluster_id, []);
         cluster.set_ids(id, cluster_id);
-        let first_request_id = u64::from(SERVER_CORE) << 44;
+        let first_request_id = RequestIds::new(0, SERVER_CORE, Duration::ZERO).next_id();
         let options = apply::Options { member_id: id, first_request_id, ..Default::default() };
         let (voters, now) = (raft::ConfState::default(), Duration::ZERO);
         let (applier, _) =

@@ -15,5 +15,5 @@ fn help_names_every_flag_once() {
         let line = format!("  --{} '", flag.name);
         assert_eq!(text.matches(&line).count(), 1, "{}", flag.name);
     }
-    assert_eq!(FLAGS.iter().filter(|f| f.support != Support::Ignored).count(), 123);
+    assert_eq!(FLAGS.iter().filter(|f| f.support != Support::Ignored).count(), 124);
 }

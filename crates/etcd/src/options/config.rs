@@ -92,6 +92,7 @@ pub(super) fn read(settings: &Settings, notes: &mut Vec<Note>) -> Result<Config,
         max_txn_ops: settings.number("max-txn-ops"),
         max_request_bytes: settings.number("max-request-bytes"),
         max_concurrent_streams: settings.number("max-concurrent-streams"),
+        front_door_threads: settings.number("front-door-threads"),
         keepalive_min_time: settings.duration("grpc-keepalive-min-time"),
         keepalive_interval: settings.duration("grpc-keepalive-interval"),
         keepalive_timeout: settings.duration("grpc-keepalive-timeout"),
@@ -229,6 +230,10 @@ fn validate(settings: &Settings, config: &Config) -> Result<(), String> {
     let learners = settings.number::<i64>("max-learners");
     if learners < 0 {
         return Err(format!("--max-learners must be >=0 (set to {learners})"));
+    }
+    let (threads, max) = (config.front_door_threads, Config::FRONT_DOOR_THREADS_MAX);
+    if threads > max {
+        return Err(format!("--front-door-threads must be <={max} (set to {threads})"));
     }
     config.validate()
 }

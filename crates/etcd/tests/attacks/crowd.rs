@@ -12,7 +12,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::frames::{PREFACE, settings};
 use crate::measure::{be_honest, usage, wait_until};
-use crate::support::{KillOnDrop, Launch, Scratch, http};
+use crate::support::{KillOnDrop, Launch, Scratch, THREADS_VARIABLE, http};
 use crate::tls_support::{Authority, with};
 
 /// The number of connections to open, if the machine permits it.
@@ -25,8 +25,8 @@ const HANDSHAKES: usize = 10_000;
 const HANDSHAKE_BYTES: usize = 16 << 10;
 /// The beginning of a TLS handshake, which announces more bytes than are sent.
 const HALF_A_HELLO: [u8; 11] = [22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
-/// Descriptors that etcd does not give to clients.
-const RESERVED: usize = 150;
+/// Descriptors that a server with up to 32 threads does not give to clients, at most.
+const RESERVED: usize = 330;
 /// Descriptors that this process leaves to other tests.
 const OURS: usize = 500;
 /// The environment variable that gives a part of the crowd its protocol, address and size.
@@ -173,16 +173,20 @@ fn ten_thousand_handshakes_that_stall() {
     server.terminate();
 }
 
-/// A server with 256 descriptors.
+/// A server with 256 descriptors, of which clients get 94.
 fn short_of_descriptors(scratch: &Scratch) -> Launch {
-    Launch::new(&scratch.data()).under(&["sh", "-c", "ulimit -n 256; exec \"$0\" \"$@\""])
+    Launch::new(&scratch.data()).env(THREADS_VARIABLE, "1").under(&[
+        "sh",
+        "-c",
+        "ulimit -n 256; exec \"$0\" \"$@\"",
+    ])
 }
 
 #[test]
 fn connections_beyond_the_limit_wait() {
     let scratch = Scratch::new("limit");
     let server = short_of_descriptors(&scratch).start();
-    let room = 256 - RESERVED;
+    let room = 94;
     // More connections wait than fit into the backlog that the standard library asks for.
     let mut crowd = gather(&server.address, room + 300);
     for socket in &mut crowd[..room] {

@@ -1,10 +1,10 @@
-//! A blocking gRPC client on `h2`: one connection, one call at a time.
+//! A blocking gRPC client on `h2`: one connection, and mostly one call at a time.
 
 use std::collections::BTreeMap;
 
 use api::etcdserverpb as pb;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use h2::client::SendRequest;
+use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -121,27 +121,50 @@ impl Client {
         request: &impl Message,
         is_last: bool,
     ) -> Result<Stream<'_>, Failure> {
+        self.receive(self.send(method, request, is_last)?)
+    }
+
+    fn send(
+        &self,
+        method: &str,
+        request: &impl Message,
+        is_last: bool,
+    ) -> Result<(ResponseFuture, SendStream<Bytes>), Failure> {
         let mut frame = BytesMut::new();
         frame.put_u8(0);
         frame.put_u32(u32::try_from(request.encoded_len()).expect("small"));
         request.encode(&mut frame).expect("room");
-        self.runtime.block_on(async {
-            let mut head = http::Request::post(format!("http://etcd/etcdserverpb.{method}"))
-                .header("content-type", "application/grpc")
-                .header("te", "trailers");
-            for (name, value) in &self.metadata {
-                head = head.header(*name, value);
-            }
-            let head = head.body(()).expect("a request");
-            let mut sender = self.sender.clone().ready().await?;
-            let (response, mut send) = sender.send_request(head, false)?;
-            send.send_data(frame.freeze(), is_last)?;
-            let (head, body) = response.await?.into_parts();
-            match status(&head.headers) {
-                Some(failure) => Err(failure),
-                None => Ok(Stream { client: self, _request: send, body, buffer: BytesMut::new() }),
-            }
-        })
+        let mut head = http::Request::post(format!("http://etcd/etcdserverpb.{method}"))
+            .header("content-type", "application/grpc")
+            .header("te", "trailers");
+        for (name, value) in &self.metadata {
+            head = head.header(*name, value);
+        }
+        let mut sender = self.runtime.block_on(self.sender.clone().ready())?;
+        let (response, mut send) = sender.send_request(head.body(()).expect("a request"), false)?;
+        send.send_data(frame.freeze(), is_last)?;
+        Ok((response, send))
+    }
+
+    fn receive(
+        &self,
+        (response, send): (ResponseFuture, SendStream<Bytes>),
+    ) -> Result<Stream<'_>, Failure> {
+        let (head, body) = self.runtime.block_on(response)?.into_parts();
+        match status(&head.headers) {
+            Some(failure) => Err(failure),
+            None => Ok(Stream { client: self, _request: send, body, buffer: BytesMut::new() }),
+        }
+    }
+
+    /// Sends puts with values of this size side by side, so that all are incomplete at once. Returns the failures.
+    pub(crate) fn put_at_once(&self, count: usize, bytes: usize) -> Vec<Failure> {
+        let value = vec![0; bytes].into();
+        let put = pb::PutRequest { key: "key".into(), value, ..Default::default() };
+        // After a first answer the client knows the server's windows, which have room for all streams.
+        self.status();
+        let sent: Vec<_> = (0..count).map(|_| self.send("KV/Put", &put, true)).collect();
+        sent.into_iter().filter_map(|sent| sent.and_then(|it| self.receive(it)).err()).collect()
     }
 
     pub(crate) fn put(&self, key: &[u8], value: &[u8]) -> Result<i64, Failure> {

@@ -16,6 +16,7 @@ mod embedded;
 mod healing;
 mod healing_mistakes;
 mod healing_status;
+mod large_hosts;
 mod live_settings;
 mod memory_lock;
 mod metrics;

@@ -20,6 +20,9 @@ use crate::client::Client;
 /// A server that logs nothing for this long while a test waits for it hangs.
 const PATIENCE: Duration = Duration::from_secs(30);
 
+/// The only `ETCD_` variable that servers inherit, so that all tests can run with any number of front-door threads.
+pub(crate) const THREADS_VARIABLE: &str = "ETCD_FRONT_DOOR_THREADS";
+
 /// A helper process that ends with the test.
 pub(crate) struct KillOnDrop(pub(crate) Child);
 
@@ -131,7 +134,8 @@ impl Launch {
             command.arg(env!("CARGO_BIN_EXE_etcd"));
         }
         command.args(&self.arguments).current_dir(&self.dir);
-        for (key, _) in std::env::vars().filter(|(key, _)| key.starts_with("ETCD_")) {
+        let is_hidden = |key: &str| key.starts_with("ETCD_") && key != THREADS_VARIABLE;
+        for (key, _) in std::env::vars().filter(|(key, _)| is_hidden(key)) {
             command.env_remove(key);
         }
         command.envs(self.environment.iter().map(|(key, value)| (key, value)));

@@ -102,10 +102,25 @@ impl Replica {
             return false;
         }
         let keep_from = metadata.index.saturating_sub(self.options.catchup_entries);
+        let last_too_old = |max| last_beyond_bytes(storage, metadata.index, max);
+        let keep_from =
+            keep_from.max(self.options.catchup_bytes.and_then(last_too_old).unwrap_or(0));
         if keep_from > 0 && self.snapshots_in_flight == 0 && metadata.index >= self.keep_log_until {
             // This fails if the log already begins later, which is fine.
             let _ = storage.compact(keep_from);
         }
         true
     }
+}
+
+/// The index of the last entry that must go so that the entries up to `last` have at most `bytes_max` of data; `None` if
+/// all fit.
+fn last_beyond_bytes(log: &impl Storage, last: u64, bytes_max: usize) -> Option<u64> {
+    let entries = log.entries(log.first_index(), last + 1, u64::MAX).ok()?;
+    let mut bytes = 0;
+    let beyond = entries.iter().rev().find(|entry| {
+        bytes += entry.data.len();
+        bytes > bytes_max
+    });
+    beyond.map(|entry| entry.index)
 }

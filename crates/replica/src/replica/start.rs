@@ -35,6 +35,8 @@ pub struct Options {
     pub pre_vote: bool,
     /// The number of entries before a snapshot that are kept in memory for slow followers.
     pub catchup_entries: u64,
+    /// The most bytes of data in those entries, if memory is limited.
+    pub catchup_bytes: Option<usize>,
     /// The maximum number of unacknowledged appends to a follower.
     pub inflight_messages_max: usize,
     /// The number of ticks that a client's request waits for a leader. After this time, a membership change is dropped.

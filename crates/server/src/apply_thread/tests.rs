@@ -11,10 +11,12 @@ use super::*;
 
 /// An empty state that is due for a snapshot after every entry.
 fn applier(disk: &MemDisk) -> (Applier, Committer<MemDisk>) {
-    let options = backend::Options::default();
-    let (backend, committer) =
-        Backend::open(disk.clone(), Path::new("db"), options).expect("a file in memory");
-    let options = apply::Options { snapshot_count: 0, ..apply::Options::default() };
+    applier_with(disk, apply::Options { snapshot_count: 0, ..apply::Options::default() })
+}
+
+fn applier_with(disk: &MemDisk, options: apply::Options) -> (Applier, Committer<MemDisk>) {
+    let opened = Backend::open(disk.clone(), Path::new("db"), backend::Options::default());
+    let (backend, committer) = opened.expect("a file in memory");
     let (cluster, voters) = (Cluster::from_members(1, []), ConfState::from_voters(vec![1]));
     let restored = Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO);
     (restored.expect("a state").0, committer)
@@ -22,6 +24,28 @@ fn applier(disk: &MemDisk) -> (Applier, Committer<MemDisk>) {
 
 fn entry(index: u64) -> Input {
     Input::Entries(vec![Entry { term: 1, index, ..Entry::default() }])
+}
+
+/// More entries than make a snapshot due arrive during each commit.
+#[test]
+fn snapshots_are_saved_while_writes_outrun_the_file() {
+    for snapshot_count in [0, 10_000] {
+        let options = apply::Options { snapshot_count, snapshot_bytes: 150, ..Default::default() };
+        let (mut applier, mut committer) = applier_with(&MemDisk::new(), options);
+        let (mut out, mut index, mut saved) = (Output::default(), 0, 0);
+        for _ in 0..10 {
+            for _ in 0..5 {
+                index += 1;
+                let entry = Entry { term: 1, index, data: vec![0; 100].into(), ..Entry::default() };
+                applier.handle(Input::Entries(vec![entry]), Duration::ZERO, &mut out);
+            }
+            assert!(applier.is_file_behind());
+            let done = committer.commit(out.commit.take().expect("a batch")).expect("committed");
+            applier.handle(Input::Committed(done), Duration::ZERO, &mut out);
+            saved += usize::from(out.snapshot.take().is_some());
+        }
+        assert!(saved >= 5, "{saved} snapshots");
+    }
 }
 
 /// The stop has been applied, one batch is on its way, and a snapshot waits for the next one.

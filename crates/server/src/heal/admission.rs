@@ -62,7 +62,7 @@ pub(super) fn admit(
     let runtime = new_runtime()?;
     let stopper = Stopper::new().map_err(|err| StartError::Listen(err.to_string()))?;
     let (handle, port_tls) = (runtime.handle().clone(), tls.clone());
-    let limit = ConnectionLimits::by_descriptors()?.peers;
+    let limit = ConnectionLimits::by_descriptors(config)?.peers;
     let (called, mut calls) = mpsc::channel(CALLS_MAX);
     let acceptor = port.accept(limit, &stopper, move |socket, permit, is_secure| {
         let (tls, called) = (is_secure.then(|| port_tls.clone()), called.clone());

@@ -167,6 +167,7 @@ impl Process {
             pre_vote: settings.pre_vote,
             change_ticks: 70,
             catchup_entries: settings.catchup_entries,
+            catchup_bytes: None,
             inflight_messages_max: settings.inflight_messages,
             seed,
             log_level: None,

@@ -1,0 +1,115 @@
+//! A member on a host with many processors, or with little memory.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::{TcpListener, TcpStream};
+
+use crate::auth::{add_users, enable, login};
+use crate::client::Failure;
+use crate::cluster::eventually;
+use crate::support::{Launch, Scratch, Server, THREADS_VARIABLE};
+
+fn launch(scratch: &Scratch, threads: &str) -> Launch {
+    Launch::new(&scratch.data()).env(THREADS_VARIABLE, threads)
+}
+
+/// The name and the nice value of each thread of the server.
+fn threads(server: &Server) -> Vec<(String, String)> {
+    let tasks = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("the server lives");
+    let parse = |task: fs::DirEntry| {
+        let stat = fs::read_to_string(task.path().join("stat")).ok()?;
+        let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
+        Some((name.to_owned(), fields.split(' ').nth(16)?.to_owned()))
+    };
+    tasks.flatten().filter_map(parse).collect()
+}
+
+/// Checks that the server has this many front-door threads, and that each gets the answers to its own requests.
+fn assert_front_door_threads(server: &Server, count: usize) {
+    for turn in 0..=count {
+        let (client, value) = (server.client(), turn.to_string());
+        client.put(b"key", value.as_bytes()).expect("a put");
+        assert_eq!(client.get(b"key"), Ok(Some(value.into())));
+    }
+    let threads = threads(server);
+    assert_eq!(threads.iter().filter(|(name, _)| name.starts_with("front-door-")).count(), count);
+}
+
+#[test]
+fn the_flag_sets_the_number_of_threads() {
+    let scratch = Scratch::new("threads");
+    let server = launch(&scratch, "62").env("GOMAXPROCS", "2").start();
+    assert_front_door_threads(&server, 62);
+    server.terminate();
+    let errors = launch(&scratch, "63").end().errors();
+    assert_eq!(errors, ["--front-door-threads must be <=62 (set to 63)"]);
+}
+
+#[test]
+fn the_variables_of_go_size_the_member() {
+    let scratch = Scratch::new("go-variables");
+    let server = launch(&scratch, "0").env("GOMAXPROCS", "192").env("GOMEMLIMIT", "256MiB").start();
+    assert_front_door_threads(&server, 2);
+    let metrics = server.metrics();
+    let shown =
+        ["go_sched_gomaxprocs_threads", "go_gc_gomemlimit_bytes"].map(|it| metrics[it] as u64);
+    assert_eq!(shown, [192, 256 << 20]);
+}
+
+#[test]
+fn one_connection_may_use_more_than_the_share_of_its_thread() {
+    let scratch = Scratch::new("one-connection");
+    let server = launch(&scratch, "62").start();
+    let failures = server.client().put_at_once(20, 1_000_000);
+    assert_eq!(failures, []);
+}
+
+#[test]
+fn under_a_memory_limit_a_burst_is_refused_in_part() {
+    let scratch = Scratch::new("little-memory");
+    let server = launch(&scratch, "4").env("GOMEMLIMIT", "32MiB").start();
+    let client = server.client();
+    let failures = client.put_at_once(20, 1_000_000);
+    assert!(failures.contains(&Failure::Status(8, "too many incomplete requests".to_owned())));
+    assert!(!failures.contains(&Failure::Broken));
+    client.put(b"key", &vec![0; 1_500_000]).expect("the largest request still fits");
+}
+
+#[test]
+fn full_ports_leave_descriptors_for_files() {
+    const LIMIT: usize = 300;
+    let scratch = Scratch::new("full-ports");
+    let peer = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port");
+    let mut server = launch(&scratch, "32")
+        .under(&["prlimit", &format!("--nofile={LIMIT}")])
+        .flags(&["--listen-peer-urls", &format!("http://{peer}"), "--snapshot-count=5"])
+        .start();
+    let client = server.client();
+    client.put(b"key", b"before").expect("a put");
+    let mut held = Vec::new();
+    for address in [server.address.clone(), peer.to_string()] {
+        held.extend((0..110).map(|_| TcpStream::connect(&address).expect("connect")));
+        server.wait_for("connection limit reached; new connections wait until one is closed");
+    }
+    for _ in 0..20 {
+        client.put(b"key", b"after").expect("snapshots get their files");
+    }
+    let open = fs::read_dir(format!("/proc/{}/fd", server.pid())).expect("it lives").count();
+    assert!(open + 40 <= LIMIT, "{open} descriptors leave too few for metrics, files and peers");
+}
+
+#[test]
+fn no_thread_has_a_lower_priority() {
+    let scratch = Scratch::new("priority");
+    let server = Launch::new(&scratch.data()).flags(&["--bcrypt-cost=4"]).start();
+    add_users(&server.client());
+    enable(&server.client());
+    login(&server, "root");
+    let threads = eventually("the threads have their names", || {
+        let threads = threads(&server);
+        let has = |wanted: &str| threads.iter().any(|(name, _)| name == wanted);
+        (has("passwords-0") && has("snapshots")).then_some(threads)
+    });
+    let priorities: BTreeSet<_> = threads.iter().map(|(_, nice)| nice).collect();
+    assert_eq!(priorities.len(), 1, "{threads:?}");
+}
