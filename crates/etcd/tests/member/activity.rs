@@ -170,7 +170,10 @@ fn a_write_whose_client_has_left_or_run_out_of_time_is_logged_with_its_revision(
     cluster.take(0).terminate();
     let expected = [("late", 3), ("hurried", 4)]
         .map(|(key, revision)| line("KV/Put", json!({"key": key, "revision": revision})));
-    assert_eq!(access_lines(&scratch)[1..3], expected);
+    // The connections may be on different threads, each of which adds its own lines.
+    let mut lines = access_lines(&scratch);
+    lines.sort_by_key(|line| line["revision"].as_i64());
+    assert_eq!(lines[1..3], expected);
 }
 
 #[test]
