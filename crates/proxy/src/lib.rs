@@ -68,12 +68,9 @@ fn run(mode: Mode, input: &Input) -> Result<(), String> {
     server::log::init(&LogOptions { level, ..LogOptions::default() })
         .map_err(|error| format!("cannot open the log: {error}"))?;
     let runtime = LocalRuntime::new().map_err(|error| format!("cannot start: {error}"))?;
-    let result = runtime.block_on(async {
+    runtime.block_on(async {
         launch(mode, input).await?;
         server::systemd::ready();
         signals::end_signal().await.map_err(|error| format!("cannot wait for signals: {error}"))
-    });
-    // A lookup of a host name must not delay the end.
-    runtime.shutdown_background();
-    result
+    })
 }

@@ -98,12 +98,7 @@ fn precheck(tls: &Tls, files: &Files<OsDisk>) -> Result<bool, StartError> {
     let check = Precheck::new(files).map_err(failed)?;
     let survey = Survey { tls: tls.clone(), timeout: PRECHECK_TIMEOUT };
     let (urls, runtime) = (check.urls(), new_runtime()?);
-    let testimonies = on_own_thread(move || {
-        let testimonies = runtime.block_on(survey.testimonies(urls));
-        // The start does not wait for the lookup of a name.
-        runtime.shutdown_background();
-        testimonies
-    });
+    let testimonies = on_own_thread(move || runtime.block_on(survey.testimonies(urls)));
     check.finish(&testimonies).map_err(failed)
 }
 
