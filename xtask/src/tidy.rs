@@ -5,6 +5,7 @@
 //! module has the rules for what it reads.
 
 mod docs;
+mod linux;
 mod manifest;
 mod released;
 mod rules;
@@ -87,6 +88,9 @@ fn check_rust(rust: &[(&Text, Source)], findings: &mut Vec<Finding>) {
         let in_product = path.components().any(|part| part.as_os_str() == "src");
         let is_test = !in_product || path.ancestors().any(|path| test_paths.contains(path));
         rules::check_rust(&text.path, crate_of(&text.path), is_test, source, findings);
+        if !is_test {
+            linux::check(&text.path, &text.content, source, findings);
+        }
     }
 }
 
