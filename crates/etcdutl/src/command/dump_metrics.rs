@@ -53,6 +53,7 @@ async fn page_of_sample_cluster(version: &str, shows_log: bool) -> Result<String
     cluster.metrics_page().await
 }
 
+/// DIFF(etcd): Go has Unix sockets on Windows, too.
 #[cfg(not(unix))]
 fn page_of_sample_cluster(_: &str, _: bool) -> std::future::Ready<Result<String>> {
     let failure = Failure::new("a temporary cluster needs Unix sockets, which this system lacks");

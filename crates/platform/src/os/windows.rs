@@ -1,4 +1,6 @@
 //! Files on Windows.
+//!
+//! DIFF(etcd): only the tools and the client run there, and not the server.
 
 use std::fs::{DirBuilder, File, Metadata, OpenOptions};
 use std::io;
