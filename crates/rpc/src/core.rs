@@ -19,7 +19,7 @@ use crate::call::ConnectionKey;
 use crate::connection::{Connection, NextAction};
 use crate::core_state::CoreState;
 use crate::internal_calls::InternalCalls;
-use crate::ledger::Account;
+use crate::ledger::Reporter;
 use crate::pages::Pages;
 use crate::service;
 use crate::task::TaskMessage;
@@ -85,7 +85,7 @@ impl Core {
 struct EventLoop {
     inbox: Arc<Inbox>,
     core: CoreState,
-    account: Account,
+    reporter: Reporter,
     connections: Connections,
     internal_calls: InternalCalls,
     ready: Arc<ReadyList>,
@@ -113,13 +113,13 @@ impl EventLoop {
     fn new(Core { link, ids, inbox }: Core) -> Self {
         let now = Instant::now();
         let (to_core, task_messages) = mpsc::unbounded_channel();
-        let account = Account::open(&link.state.ledger, &inbox);
+        let reporter = Reporter::open(&link.state.ledger, &inbox);
         let core = CoreState::new(link, ids, to_core, now);
         let pages = Pages::new(&core);
         Self {
             inbox,
             core,
-            account,
+            reporter,
             connections: Connections::default(),
             internal_calls: InternalCalls::default(),
             ready: Arc::new(ReadyList::default()),
@@ -161,8 +161,8 @@ impl EventLoop {
         // This comes after the inbox was emptied and before the messages are handled: a client that learns from one
         // of them that a permission was revoked must find it revoked on this core.
         self.core.users.refresh(self.core.now);
-        if self.account.has_news() {
-            self.core.load.others = self.account.read(&self.core.link.limits);
+        if self.reporter.has_news() {
+            self.core.load.others = self.reporter.read(&self.core.link.limits);
         }
         for message in messages.drain(..) {
             self.on_message(message);
@@ -254,7 +254,7 @@ impl EventLoop {
             self.internal_calls.tick(&mut self.core);
             self.for_all(Connection::tick);
             self.core.load.end_stalled_claims(&self.core.link.limits, self.core.now);
-            self.account.report(self.core.load.usage());
+            self.reporter.report(self.core.load.usage());
         }
         self.timer.as_mut().reset(self.core.now + TICK_LONG);
         self.is_timer_armed = false;
@@ -287,8 +287,8 @@ impl EventLoop {
         self.core.hand_over();
         self.core.forget_stats();
         let load = &self.core.load;
-        if self.account.is_report_due(load.calls, load.incomplete_bytes, load.unwritten_bytes) {
-            self.account.report(load.usage());
+        if self.reporter.is_report_due(load.calls, load.incomplete_bytes, load.unwritten_bytes) {
+            self.reporter.report(load.usage());
         }
     }
 
@@ -307,7 +307,7 @@ impl EventLoop {
     /// Ends incomplete requests as long as this core has the oldest of the member, and then wakes the core that has.
     #[cold]
     fn end_oldest_incomplete(&mut self) {
-        self.core.load.others = self.account.read(&self.core.link.limits);
+        self.core.load.others = self.reporter.read(&self.core.link.limits);
         while let Some(call) = self.core.load.next_to_end(&self.core.link.limits) {
             let http2 = self.connections.get(call.connection).and_then(Connection::http2);
             if let Some(http2) = http2
@@ -318,9 +318,9 @@ impl EventLoop {
             }
         }
         let (load, limits) = (&self.core.load, &self.core.link.limits);
-        self.account.report(load.usage());
+        self.reporter.report(load.usage());
         if load.is_incomplete_too_much(limits) {
-            load.wake_next_to_end(&self.account, limits);
+            load.wake_next_to_end(&self.reporter, limits);
         }
     }
 

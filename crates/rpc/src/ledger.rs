@@ -71,7 +71,7 @@ struct Entry {
 
 /// One core's access to the [`Ledger`].
 #[derive(Debug)]
-pub(crate) struct Account {
+pub(crate) struct Reporter {
     ledger: Arc<Ledger>,
     index: usize,
     /// The version of the ledger that this core has read.
@@ -81,7 +81,7 @@ pub(crate) struct Account {
     bytes_step: usize,
 }
 
-impl Account {
+impl Reporter {
     /// Adds the core with this inbox to the ledger.
     pub(crate) fn open(ledger: &Arc<Ledger>, inbox: &Arc<Inbox>) -> Self {
         let (ledger, reported) = (Arc::clone(ledger), Usage::default());
@@ -93,7 +93,7 @@ impl Account {
         Self { ledger, index, version, reported, calls_step: 0, bytes_step: 0 }
     }
 
-    /// Whether the ledger has changed since [`Account::read`].
+    /// Whether the ledger has changed since [`Reporter::read`].
     #[inline]
     pub(crate) fn has_news(&self) -> bool {
         self.ledger.version.load(Ordering::Relaxed) != self.version

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::CallKey;
 use crate::Limits;
-use crate::ledger::{Account, Others, Usage};
+use crate::ledger::{Reporter, Others, Usage};
 
 /// Totals over the connections of a core. Each connection may always use its even share, so that clients that stay within
 /// theirs are served whatever others do.
@@ -143,11 +143,11 @@ impl Load {
     }
 
     /// Wakes the core whose turn it is to free memory of incomplete requests.
-    pub(crate) fn wake_next_to_end(&self, account: &Account, limits: &Limits) {
+    pub(crate) fn wake_next_to_end(&self, reporter: &Reporter, limits: &Limits) {
         if self.are_buffers_too_much(limits) {
-            account.wake_first(|usage| Some(Reverse(usage.buffer_bytes)));
+            reporter.wake_first(|usage| Some(Reverse(usage.buffer_bytes)));
         } else {
-            account.wake_first(|usage| usage.oldest);
+            reporter.wake_first(|usage| usage.oldest);
         }
     }
 
