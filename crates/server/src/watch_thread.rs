@@ -20,6 +20,8 @@ use crate::threads::{Shared, start_thread};
 
 /// The longest time between two checks of the hub's timers.
 const TICK: Duration = Duration::from_millis(100);
+/// Progress notices that are due within this time share one wake-up.
+const WAIT_MIN: Duration = Duration::from_millis(5);
 
 /// How many inputs the hub takes before its responses are passed on.
 const BATCH_MAX: usize = 64;
@@ -56,7 +58,10 @@ impl<C: Clock> WatchThread<C> {
     fn run(mut self) {
         let mut responses = Vec::new();
         loop {
-            let wait = if self.hub.has_work() { Duration::ZERO } else { TICK };
+            let wait = match self.hub.has_work() {
+                true => Duration::ZERO,
+                false => idle_wait(self.hub.next_tick(), self.clock.monotonic()),
+            };
             match self.inputs.recv_timeout(wait) {
                 Ok(input) => self.handle(input, &mut responses),
                 Err(RecvTimeoutError::Timeout) => {}
@@ -198,5 +203,26 @@ impl Sent {
             }
         }
         sent
+    }
+}
+
+/// How long the thread waits for input if the hub has no work. A fixed time would delay notices by up to a whole interval.
+fn idle_wait(next_notice: Option<Duration>, now: Duration) -> Duration {
+    next_notice.map_or(TICK, |due| due.saturating_sub(now).clamp(WAIT_MIN, TICK))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_thread_wakes_for_the_next_progress_notice() {
+        let wait = |due: Option<u64>| {
+            idle_wait(due.map(Duration::from_millis), Duration::from_millis(1000)).as_millis()
+        };
+        assert_eq!(
+            [None, Some(9000), Some(1030), Some(1001), Some(0)].map(wait),
+            [100, 100, 30, 5, 5]
+        );
     }
 }
