@@ -119,6 +119,23 @@ fn leader_only_proposals_are_dropped_outside_their_term() {
 }
 
 #[test]
+fn with_little_memory_a_silent_follower_is_sent_few_bytes() {
+    let mut replica = leader(7);
+    let accepted = Message { index: 2, ..from(2, MessageType::AppResp, 2) };
+    step(&mut replica, Event::Peer(accepted));
+    let mut sent = 0;
+    for _ in 0..50 {
+        let data = vec![Bytes::from(vec![0; 600_000])];
+        let effects = step(&mut replica, Event::ProposeAsLeader { term: 2, data });
+        sent += settle(&mut replica, effects)
+            .iter()
+            .filter(|it| matches!(it, Effect::Send(m) if m.to == 2 && !m.entries.is_empty()))
+            .count();
+    }
+    assert_eq!(sent, 2, "the second one exceeds a megabyte");
+}
+
+#[test]
 fn contexts_of_reads_are_of_one_member_and_one_start() {
     let context = |id, seed| {
         let mut follower = member(id, seed);

@@ -35,7 +35,7 @@ pub struct Options {
     pub pre_vote: bool,
     /// The number of entries before a snapshot that are kept in memory for slow followers.
     pub catchup_entries: u64,
-    /// The most bytes of data in those entries, if memory is limited.
+    /// If memory is limited, the most bytes of data in those entries, and in the unacknowledged appends to a follower.
     pub catchup_bytes: Option<usize>,
     /// The maximum number of unacknowledged appends to a follower.
     pub inflight_messages_max: usize,
@@ -135,6 +135,9 @@ impl Replica {
             max_committed_size_per_ready: COMMITTED_BYTES_MAX,
             max_uncommitted_entries_size: UNCOMMITTED_BYTES_MAX,
             max_inflight_msgs: options.inflight_messages_max,
+            max_inflight_bytes: options
+                .catchup_bytes
+                .map_or(0, |it| MESSAGE_BYTES_MAX.max(it as u64)),
             check_quorum: true,
             pre_vote: options.pre_vote,
             seed: options.seed,
