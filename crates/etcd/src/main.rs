@@ -155,7 +155,7 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
     options.log_notes();
     let line = std::iter::once(program).chain(arguments.iter().map(String::as_str));
     info!(args = ?List::new(secrets::hide_in_line(line)), "Running: ");
-    if let Some(why) = &options.invalid {
+    if let Some(why) = options.invalid.take().or(platform::Resources::check_variable().err()) {
         warn!(error = why.as_str(), "failed to verify flags");
         return ExitCode::FAILURE;
     }

@@ -5,6 +5,11 @@ mod cgroup;
 use std::num::NonZero;
 use std::path::Path;
 
+/// Replaces the memory limit of the cgroup. `GOMEMLIMIT` does not: etcd refuses no request because of that variable.
+const MEMORY_VARIABLE: &str = "QUORATE_MEMORY_LIMIT";
+/// A smaller limit has most likely lost its unit.
+const MEMORY_MIB_MIN: u64 = 32;
+
 /// The processors and the memory that this process should plan with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resources {
@@ -12,12 +17,12 @@ pub struct Resources {
     pub available_processors: usize,
     /// `GOMAXPROCS` if it is set, otherwise the available processors.
     pub processors: usize,
-    /// The lowest of `GOMEMLIMIT` and the memory limits of the process's cgroups, in bytes; `None` if there is no limit.
+    /// `QUORATE_MEMORY_LIMIT`, or else the lowest limit of the process's cgroups, in bytes; `None` if there is no limit.
     pub memory_bytes: Option<u64>,
 }
 
 impl Resources {
-    /// Reads the limits as they are now. It honours the two variables of Go's runtime, because deployments of etcd set them.
+    /// Reads the limits as they are now. It honours `GOMAXPROCS`, because deployments of etcd set it.
     #[must_use]
     pub fn read() -> Self {
         // The standard library follows the affinity mask and the CPU quotas of both versions of cgroups.
@@ -26,34 +31,50 @@ impl Resources {
         Self::combine(available, memory, |name| std::env::var(name).ok())
     }
 
+    /// Checks `QUORATE_MEMORY_LIMIT`, which [`Resources::read`] ignores if it is wrong.
+    ///
+    /// # Errors
+    /// A message for the operator.
+    pub fn check_variable() -> Result<(), String> {
+        let text = std::env::var_os(MEMORY_VARIABLE).filter(|text| !text.is_empty());
+        text.map_or(Ok(()), |text| parse_memory_limit(&text.to_string_lossy()).map(drop))
+    }
+
     fn combine(
         available_processors: usize,
         cgroup_bytes: Option<u64>,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Self {
         let wanted = variable("GOMAXPROCS").and_then(|text| text.parse::<NonZero<usize>>().ok());
-        let wanted_bytes = variable("GOMEMLIMIT").and_then(|text| parse_memory_limit(&text));
+        let wanted_bytes =
+            variable(MEMORY_VARIABLE).and_then(|text| parse_memory_limit(&text).ok());
         Self {
             available_processors,
             processors: wanted.map_or(available_processors, NonZero::get),
-            memory_bytes: cgroup_bytes.into_iter().chain(wanted_bytes).min(),
+            memory_bytes: wanted_bytes.unwrap_or(cgroup_bytes),
         }
     }
 }
 
-/// Parses the value of `GOMEMLIMIT`: a whole number with an optional unit from `B` to `TiB`. Anything else, such as `off`,
-/// sets no limit. Neither does 0, which Kubernetes can pass for a container without a limit.
-fn parse_memory_limit(text: &str) -> Option<u64> {
+/// Parses a whole number with an optional unit, or `off`.
+fn parse_memory_limit(text: &str) -> Result<Option<u64>, String> {
+    let text = text.trim();
     let number = text.trim_end_matches(char::is_alphabetic);
-    let shift = match text.strip_prefix(number)? {
-        "" | "B" => 0,
-        "KiB" => 10,
-        "MiB" => 20,
-        "GiB" => 30,
-        "TiB" => 40,
-        _ => return None,
+    let shift = match &text[number.len()..] {
+        "off" if number.is_empty() => return Ok(None),
+        "" => Some(0),
+        "Mi" | "MiB" => Some(20),
+        "Gi" | "GiB" => Some(30),
+        _ => None,
     };
-    number.parse::<NonZero<u64>>().ok()?.get().checked_mul(1 << shift)
+    let bytes = shift.and_then(|shift| number.parse::<u64>().ok()?.checked_mul(1 << shift));
+    match bytes.filter(|bytes| *bytes >= MEMORY_MIB_MIN << 20) {
+        Some(bytes) => Ok(Some(bytes)),
+        None => Err(format!(
+            "{MEMORY_VARIABLE} must be off, or at least {MEMORY_MIB_MIN}MiB as a whole number of bytes, MiB or GiB \
+             (set to {text:?})"
+        )),
+    }
 }
 
 #[cfg(test)]
@@ -70,18 +91,26 @@ mod tests {
     }
 
     #[test]
-    fn the_lower_of_gomemlimit_and_the_cgroup_counts() {
-        let memory = |cgroup, text: &str| {
-            let variable = |name: &str| (name == "GOMEMLIMIT").then(|| text.to_owned());
+    fn our_variable_replaces_the_limit_of_the_cgroup_and_that_of_go_does_not() {
+        let memory = |cgroup, (set, text): (&str, &str)| {
+            let variable = |name: &str| (name == set).then(|| text.to_owned());
             Resources::combine(1, cgroup, variable).memory_bytes
         };
-        for text in ["1073741824", "1073741824B", "1048576KiB", "1024MiB", "1GiB"] {
-            assert_eq!(memory(None, text), Some(1 << 30), "{text}");
-            assert_eq!(memory(Some(1 << 31), text), Some(1 << 30), "{text}");
-            assert_eq!(memory(Some(1 << 29), text), Some(1 << 29), "{text}");
+        for cgroup in [None, Some(1 << 29), Some(1 << 31)] {
+            for text in ["1073741824", "1024MiB", "1024Mi", "1GiB", "1Gi\r"] {
+                assert_eq!(memory(cgroup, (MEMORY_VARIABLE, text)), Some(1 << 30), "{text}");
+            }
+            assert_eq!(memory(cgroup, (MEMORY_VARIABLE, "off")), None);
+            assert_eq!(memory(cgroup, (MEMORY_VARIABLE, "")), cgroup);
+            assert_eq!(memory(cgroup, ("GOMEMLIMIT", "64MiB")), cgroup);
         }
-        for text in ["off", "", "0", "-1", "1GB", "1.5GiB", "MiB", "99999999999TiB", "1ü"] {
-            assert_eq!((memory(None, text), memory(Some(7), text)), (None, Some(7)), "{text}");
+    }
+
+    #[test]
+    fn a_limit_that_is_malformed_or_has_lost_its_unit_is_refused() {
+        for text in ["512", "0", "-1", "31MiB", "1GB", "1.5GiB", "MiB", "99999999999GiB", "1ü"] {
+            let error = parse_memory_limit(text).expect_err(text);
+            assert!(error.contains(MEMORY_VARIABLE) && error.contains(text), "{error}");
         }
     }
 }

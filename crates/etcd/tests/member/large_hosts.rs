@@ -46,14 +46,20 @@ fn the_flag_sets_the_number_of_threads() {
 }
 
 #[test]
-fn the_variables_of_go_size_the_member() {
+fn variables_size_the_member() {
     let scratch = Scratch::new("go-variables");
-    let server = launch(&scratch, "0").env("GOMAXPROCS", "192").env("GOMEMLIMIT", "256MiB").start();
+    let server = launch(&scratch, "0")
+        .env("GOMAXPROCS", "192")
+        .env("QUORATE_MEMORY_LIMIT", "256MiB")
+        .start();
     assert_front_door_threads(&server, 2);
     let metrics = server.metrics();
     let shown =
         ["go_sched_gomaxprocs_threads", "go_gc_gomemlimit_bytes"].map(|it| metrics[it] as u64);
     assert_eq!(shown, [192, 256 << 20]);
+    server.terminate();
+    let errors = launch(&scratch, "0").env("QUORATE_MEMORY_LIMIT", "512").end().errors();
+    assert!(errors[0].starts_with("QUORATE_MEMORY_LIMIT must be off, or at least"), "{errors:?}");
 }
 
 #[test]
@@ -67,7 +73,7 @@ fn one_connection_may_use_more_than_the_share_of_its_thread() {
 #[test]
 fn under_a_memory_limit_a_burst_is_refused_in_part() {
     let scratch = Scratch::new("little-memory");
-    let server = launch(&scratch, "4").env("GOMEMLIMIT", "32MiB").start();
+    let server = launch(&scratch, "4").env("QUORATE_MEMORY_LIMIT", "32MiB").start();
     let client = server.client();
     let failures = client.put_at_once(20, 1_000_000);
     assert!(failures.contains(&Failure::Status(8, "too many incomplete requests".to_owned())));
