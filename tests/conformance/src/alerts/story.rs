@@ -109,14 +109,14 @@ impl Story {
         self.record("the database grows", growth, |story| story.fill(0..20))?;
         self.fill(20..ALL_MEGABYTES)?;
 
+        // Only after a stop is the size certain to include the last rows.
+        self.restart(binary, &[])?;
         let quota = format!("--quota-backend-bytes={}", self.status(0)?.db_size / 97 * 100);
-        let server = self.servers.remove(0);
-        let member = server.member.clone();
-        server.stop()?;
-        self.servers.push(Server::start(binary, &member, &[&quota])?);
-        let mut alerts = vec![alert("etcdDatabaseQuotaLowSpace")];
-        self.record_idle("the quota is nearly full", alerts.clone())?;
+        self.restart(binary, &[&quota])?;
+        self.record_idle("the quota is nearly full", vec![alert("etcdDatabaseQuotaLowSpace")])?;
 
+        // The next commits can grow the file, and must not exceed a quota.
+        self.restart(binary, &[])?;
         let (key, range_end) = (key(KEPT_MEGABYTES).into(), key(ALL_MEGABYTES).into());
         let delete = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
         self.insist::<()>(0, "KV/DeleteRange", &delete)?;
@@ -127,9 +127,18 @@ impl Story {
             self.call::<()>(0, "KV/Compact", &compact).ok()?;
             self.status(0).ok().filter(|status| status.db_size_in_use * 2 < status.db_size)
         })?;
-        alerts.push(alert("etcdDatabaseHighFragmentationRatio"));
+        let alerts = vec![alert("etcdDatabaseHighFragmentationRatio")];
         self.record_idle("the database is mostly free space", alerts)?;
         Ok(self.situations)
+    }
+
+    /// Stops the only member, and starts it with these flags.
+    fn restart(&mut self, binary: &Path, flags: &[&str]) -> Result {
+        let server = self.servers.remove(0);
+        let member = server.member.clone();
+        server.stop()?;
+        self.servers.push(Server::start(binary, &member, flags)?);
+        Ok(())
     }
 
     fn scrape(&self) -> Result<Samples> {
