@@ -6,17 +6,12 @@ use crate::table::{FLAGS, Flag, Support};
 
 /// etcd's four lines, and one with this program's own version.
 pub(crate) fn version() -> String {
+    let (system, architecture) = platform::go_target();
     format!(
-        "etcd Version: {}\nGit SHA: {}\nGo Version: {}\nGo OS/Arch: {}/{}\nquorate Version: {}\n",
+        "etcd Version: {}\nGit SHA: {}\nGo Version: {}\nGo OS/Arch: {system}/{architecture}\nquorate Version: {}\n",
         server::ETCD_VERSION,
         env!("GIT_SHA"),
         server::GO_VERSION,
-        std::env::consts::OS,
-        match std::env::consts::ARCH {
-            "x86_64" => "amd64",
-            "aarch64" => "arm64",
-            other => other,
-        },
         env!("CARGO_PKG_VERSION"),
     )
 }

@@ -106,13 +106,14 @@ pub(crate) fn configuration(config: &Config, is_initialized: bool) {
     };
     let is_listed = !is_initialized && config.discovery.is_none();
     let resources = Resources::read();
+    let (system, architecture) = platform::go_target();
     let state = if config.initial_cluster_existing { "existing" } else { "new" };
     info!(
         "etcd-version" = ETCD_VERSION,
         "git-sha" = config.git_sha,
         "go-version" = GO_VERSION,
-        "go-os" = std::env::consts::OS,
-        "go-arch" = go_arch(),
+        "go-os" = system,
+        "go-arch" = architecture,
         "max-cpu-set" = resources.processors,
         "max-cpu-available" = resources.available_processors,
         "member-initialized" = is_initialized,
@@ -234,15 +235,6 @@ pub(crate) fn stop(config: &Config, message: &str) {
         "advertise-client-urls" = ?List::new(&config.advertise_client_urls),
         "{message}"
     );
-}
-
-/// Go's name of the processor architecture.
-fn go_arch() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
 }
 
 #[cfg(test)]

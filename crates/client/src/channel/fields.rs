@@ -25,10 +25,11 @@ pub(super) struct Fields<'a> {
 impl<'a> Fields<'a> {
     pub(super) fn new(metadata: &'a Metadata) -> Result<Self, Failure> {
         const NONE: Field<'static> = Field::literal("", b"");
+        let [content_type, te] = grpc::REQUIRED_FIELDS;
         let mut fields = [
-            Field::indexed("content-type", b"application/grpc"),
+            content_type,
             Field::indexed("user-agent", USER_AGENT.as_bytes()),
-            Field::indexed("te", b"trailers"),
+            te,
             Field::indexed("client-api-version", crate::API_VERSION.as_bytes()),
             NONE,
             NONE,

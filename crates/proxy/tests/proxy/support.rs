@@ -98,13 +98,21 @@ pub(crate) async fn metric(address: &str, path: &str, name: &str) -> Result<f64>
     Ok(text.lines().find_map(|line| line.strip_prefix(name)).ok_or(name)?.trim().parse()?)
 }
 
+/// The value of a counter for one gRPC method. It is 0 if the page has no line for the method.
+pub(crate) async fn method_count(
+    address: &str,
+    path: &str,
+    name: &str,
+    method: &str,
+) -> Result<u64> {
+    let (text, label) = (page(address, path).await?, format!("grpc_method=\"{method}\""));
+    let line = text.lines().find(|it| it.starts_with(name) && it.contains(&label));
+    Ok(line.and_then(|line| line.rsplit(' ').next()).map_or(Ok(0), str::parse)?)
+}
+
 /// How many calls of a method have reached the member.
 pub(crate) async fn started(setup: &Setup, method: &str) -> Result<u64> {
-    let (text, label) =
-        (page(&setup.member, "/metrics").await?, format!("grpc_method=\"{method}\""));
-    let line =
-        text.lines().find(|it| it.starts_with("grpc_server_started_total") && it.contains(&label));
-    Ok(line.and_then(|line| line.rsplit(' ').next()).map_or(Ok(0), str::parse)?)
+    method_count(&setup.member, "/metrics", "grpc_server_started_total", method).await
 }
 
 impl Setup {

@@ -9,7 +9,7 @@ use http2::{Event, Field, StreamId};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::support::{Result, Setup, eventually, page, run, start, watch_of};
+use crate::support::{Result, Setup, eventually, method_count, run, start, watch_of};
 
 /// Each range has 100 values of this size. The tests ask for more than a connection may queue.
 const VALUE_BYTES: usize = 50_000;
@@ -77,19 +77,13 @@ impl Connection {
 
 /// Waits until the server whose metrics are at this page has queued so many responses of a method.
 async fn wait_for_responses((address, path): (&str, &str), method: &str, count: u64) -> Result {
-    let label = format!("grpc_method=\"{method}\"");
-    eventually(async || {
-        let text = page(address, path).await?;
-        let mut lines = text.lines().filter(|line| line.starts_with("grpc_server_msg_sent_total"));
-        let value = lines.find(|line| line.contains(&label)).and_then(|it| it.rsplit(' ').next());
-        Ok(value.map_or(Ok(0), str::parse)? >= count)
-    })
-    .await
+    let sent = || method_count(address, path, "grpc_server_msg_sent_total", method);
+    eventually(async || Ok(sent().await? >= count)).await
 }
 
 /// Clogs a connection with ranges, then causes an event and asks for a write, a renewal and a single key.
 async fn small_messages_overtake_ranges(setup: &Setup, metrics: (&str, &str)) -> Result {
-    // A transaction, so that the counters of the other methods stay at zero.
+    // Transactions write the values, so that the count of `Put` responses is still zero below.
     for key in 0..100 {
         let put = client::Put::new(format!("large/{key}"), vec![b'v'; VALUE_BYTES]);
         setup.direct.txn().then(put).await?;
