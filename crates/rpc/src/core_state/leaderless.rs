@@ -23,15 +23,20 @@ impl CoreState {
         if bytes < COUNTED_BYTES_MIN {
             return Ok(None);
         }
-        let (state, max) = (&self.link.state, self.link.limits.proposal_bytes_max);
+        let state = &self.link.state;
         let has_leader = state.has_leader();
-        let max = if has_leader { max } else { max.min(BYTES_MAX) };
+        let max = bytes_max(self.link.limits.proposal_bytes_max, has_leader);
         let reservation = state.proposals_memory.reserve(bytes, max);
         if reservation.is_none() && !has_leader {
             self.link.metrics.server_proposals_failed_total.inc();
         }
         reservation.map(Some).ok_or(Error::TooManyRequests)
     }
+}
+
+/// The most bytes of waiting proposals. Without a leader none of them ends, so they are bounded even if `limit` is not.
+fn bytes_max(limit: usize, has_leader: bool) -> usize {
+    if has_leader { limit } else { limit.min(BYTES_MAX) }
 }
 
 /// Proposals that were not handed to consensus yet, in the order of their requests.
@@ -98,6 +103,19 @@ mod tests {
 
     fn proposal(id: u64) -> replica::Proposal {
         replica::Proposal { id, data: Bytes::new() }
+    }
+
+    #[test]
+    fn the_bytes_of_proposals_are_limited_without_a_leader() {
+        let pool = crate::pool::Pool::default();
+        let reserve = |bytes, has_leader| pool.reserve(bytes, bytes_max(usize::MAX, has_leader));
+        let first = reserve(BYTES_MAX / 2, false).expect("room");
+        let _second = reserve(BYTES_MAX / 2, false).expect("room");
+        assert!(reserve(1, false).is_none());
+        assert!(reserve(1, true).is_some());
+        drop(first);
+        assert!(reserve(BYTES_MAX / 2, false).is_some());
+        assert_eq!(bytes_max(1000, false), 1000, "a lower limit holds");
     }
 
     #[test]
