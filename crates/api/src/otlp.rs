@@ -17,7 +17,7 @@ pub struct ExportRequest {
 /// The answer to an [`ExportRequest`] that the collector has taken.
 #[derive(Clone, PartialEq, Message)]
 pub struct ExportResponse {
-    /// What it has to say about the batch. An empty one means nothing.
+    /// The collector's report on the batch. It is empty if the collector has accepted every span without a warning.
     #[prost(message, required, tag = "1")]
     pub partial_success: PartialSuccess,
 }
@@ -33,7 +33,7 @@ pub struct PartialSuccess {
     pub error_message: String,
 }
 
-/// The details of a collector's error: that part of `google.rpc.Status`.
+/// The details of a collector's error. This decodes a `google.rpc.Status` and skips its code and message.
 #[derive(Clone, PartialEq, Message)]
 pub struct ErrorDetails {
     /// Messages of any types.

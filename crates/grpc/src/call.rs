@@ -25,7 +25,8 @@ pub struct End {
     pub status: Status,
     /// Whether it is certain that the server has not begun to process the request.
     pub is_unsent: bool,
-    /// The server's `grpc-status-details-bin`: a `google.rpc.Status` in base64. It is empty if there is none.
+    /// Details that the server has attached to an error, such as how long to wait before a retry. This is the undecoded
+    /// value of the trailer `grpc-status-details-bin` (a `google.rpc.Status` in base64), or empty without that trailer.
     pub details: Box<[u8]>,
 }
 

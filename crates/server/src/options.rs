@@ -15,7 +15,8 @@ const DEFAULT_THREADS_MAX: usize = 16;
 const BYTES_PER_THREAD: u64 = 128 << 20;
 /// Under a memory limit, at most one call may be open for this many bytes. A call needs about a quarter of them.
 const BYTES_PER_CALL: u64 = 4 << 10;
-/// Under a memory limit, the log in memory gets one such part of it before the last snapshot, and another after it.
+/// The memory limit divided by this number bounds the Raft log in memory twice: the entries that are kept for slow followers
+/// after a snapshot, and the new entries that cause the next snapshot.
 const LOG_PARTS: u64 = 32;
 
 /// How many threads serve clients.
