@@ -10,8 +10,14 @@ pub enum Account {
     /// Responses that are usually small. A stream begins on this account.
     #[default]
     Calls,
-    /// Responses of any size, which wait for all others.
+    /// Large responses, which wait for all others.
     Bulk,
+}
+
+impl Account {
+    /// The most bytes of a small body. A larger one belongs on [`Account::Bulk`] if its sender can put it off, and small
+    /// bodies pass it on any account.
+    pub const SMALL_BYTES_MAX: usize = 128 << 10;
 }
 
 /// The unsent bytes of a connection.

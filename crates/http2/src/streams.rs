@@ -17,8 +17,6 @@ use crate::{
 /// Number of recently closed streams that are remembered, to distinguish late frames from errors.
 const RESET_MEMORY: usize = 256;
 const CLOSED_MEMORY: usize = 8;
-/// A body with more queued bytes than this is long.
-const SHORT_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Stream {
@@ -316,7 +314,8 @@ impl Streams {
         let stream = self.at(slot);
         let before = stream.queue.bytes;
         pieces.into_iter().for_each(|piece| stream.queue.push(piece));
-        stream.is_long = (stream.is_long && before > 0) || stream.queue.bytes > SHORT_BYTES_MAX;
+        stream.is_long =
+            (stream.is_long && before > 0) || stream.queue.bytes > Account::SMALL_BYTES_MAX;
         let (account, added) = (stream.account, stream.queue.bytes - before);
         self.unsent.add(account, added);
         self.wake(slot);

@@ -39,6 +39,8 @@ pub(crate) struct CallInfo {
     pub(crate) deadline: Option<Instant>,
     /// Whether the client wants the stream to end when there is no leader.
     pub(crate) requires_leader: bool,
+    /// Whether the call's connection had room only for a small response. A range is then put off if it proves large.
+    pub(crate) is_congested: bool,
     /// The credentials with which the call is made.
     pub(crate) credentials: CredentialsId,
 }
@@ -51,6 +53,7 @@ impl CallInfo {
             begun: now,
             deadline: head.timeout.and_then(|timeout| now.checked_add(timeout)),
             requires_leader: head.requires_leader,
+            is_congested: false,
             credentials,
         }
     }
@@ -200,6 +203,8 @@ pub(crate) enum StreamProgress {
     End,
     /// There is nothing to send for now.
     Idle,
+    /// The stream has proved too large for its congested connection. It is idle until its owner resumes it.
+    Paused,
 }
 
 impl StreamProgress {

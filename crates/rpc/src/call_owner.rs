@@ -76,9 +76,13 @@ pub(crate) trait CallOwner {
     }
 
     /// Starts the job that computes a call's response, now or when there is room for the response.
-    fn start_job(&mut self, _id: Self::Id, job: Job, _core: &CoreState) {
+    fn start_job(&mut self, _id: Self::Id, job: Job, _core: &mut CoreState) {
         job.start();
     }
+
+    /// Resumes a [paused](StreamProgress::Paused) stream when there is room. Only the streams of an owner that sets
+    /// [`CallInfo::is_congested`] pause.
+    fn on_stream_paused(&mut self, _id: Self::Id, _core: &mut CoreState) {}
 
     /// Continues a call with what it has waited for.
     fn on_event(&mut self, id: Self::Id, event: CallEvent<'_>, core: &mut CoreState) {
@@ -176,6 +180,9 @@ pub(crate) trait CallOwner {
             }
             if progress == StreamProgress::Idle {
                 return self.allow_requests(id, core);
+            }
+            if progress == StreamProgress::Paused {
+                return self.on_stream_paused(id, core);
             }
         }
     }

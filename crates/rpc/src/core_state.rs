@@ -16,7 +16,7 @@ mod watch_requests;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::TrySendError;
 
 use api::etcdserverpb::ResponseHeader;
@@ -261,7 +261,7 @@ impl CoreState {
         &self,
         call: &CallInfo,
         request: Bytes,
-        job: impl FnOnce(&mut Frame, &AtomicBool) -> Result<(), Status> + Send + 'static,
+        job: impl FnOnce(&mut Frame, &task::Demand) -> Result<(), Status> + Send + 'static,
     ) -> Next {
         let (flag, job) = task::job(self.local.clone(), *call, request, job);
         Next::Job(flag, job)

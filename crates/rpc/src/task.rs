@@ -1,5 +1,6 @@
 //! Calls whose responses are computed by a task or on a worker thread.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use api::{Code, Error, Status};
 use bytes::Bytes;
+use http2::Account;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -36,6 +38,8 @@ pub(crate) enum TaskMessage {
     LeasedKeys(Option<(i64, Bytes)>, LeasedKeysSender),
     /// Another thread has computed the response of a unary call.
     WorkerResult(WorkerResult),
+    /// A range has proved large in its [trial](Job::start_trial). The request comes with it.
+    LargeRange(CallInfo, Bytes),
     /// Another thread has hashed or compared a password.
     Password(Box<service::auth::PasswordResult>),
     /// Another thread has read more of a snapshot.
@@ -107,11 +111,49 @@ pub(crate) fn cancelled() -> Status {
 }
 
 /// Work for a worker thread that has not started.
-pub(crate) struct Job(Box<dyn FnOnce() + Send>);
+pub(crate) struct Job {
+    /// Takes the most bytes that the response may have.
+    work: Box<dyn FnOnce(usize) + Send>,
+    /// The size of the request that the job holds.
+    pub(crate) request_bytes: usize,
+    /// Whether the response has proved large, so that a trial is of no use.
+    pub(crate) is_large: bool,
+}
 
 impl Job {
     pub(crate) fn start(self) {
-        tokio::task::spawn_blocking(self.0);
+        tokio::task::spawn_blocking(move || (self.work)(usize::MAX));
+    }
+
+    /// Starts the job with room only for a small response. A range that needs more ends with [`TaskMessage::LargeRange`];
+    /// the responses of all other jobs are small.
+    pub(crate) fn start_trial(self) {
+        tokio::task::spawn_blocking(move || (self.work)(Account::SMALL_BYTES_MAX));
+    }
+}
+
+/// Tells a running job whether the rest of its response is still wanted.
+#[derive(Debug)]
+pub(crate) struct Demand {
+    is_cancelled: Arc<AtomicBool>,
+    bytes: Cell<usize>,
+    bytes_max: usize,
+}
+
+impl Demand {
+    /// Counts a part of the response, and returns whether there is room for it.
+    pub(crate) fn takes(&self, bytes: usize) -> bool {
+        self.bytes.set(self.bytes.get() + bytes);
+        !self.is_exceeded()
+    }
+
+    /// Whether the call has ended, or the response has proved too large.
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_cancelled.load(Ordering::Relaxed) || self.is_exceeded()
+    }
+
+    fn is_exceeded(&self) -> bool {
+        self.bytes.get() > self.bytes_max
     }
 }
 
@@ -121,28 +163,31 @@ impl std::fmt::Debug for Job {
     }
 }
 
-/// Prepares to compute a response on a worker thread. When the flag is set because the call has ended, `job` should return
+/// Prepares to compute a response on a worker thread. When the [`Demand`] is over, `job` should return
 /// [`cancelled`]. It does not start at all if the call ends while the job still waits for a thread.
 pub(crate) fn job(
     to_core: mpsc::UnboundedSender<TaskMessage>,
     call: CallInfo,
     request: Bytes,
-    job: impl FnOnce(&mut Frame, &AtomicBool) -> Result<(), Status> + Send + 'static,
+    job: impl FnOnce(&mut Frame, &Demand) -> Result<(), Status> + Send + 'static,
 ) -> (CancelFlag, Job) {
     let (flag, is_cancelled) = CancelFlag::new();
-    let work = Box::new(move || {
+    let request_bytes = request.len();
+    let work = Box::new(move |bytes_max| {
         let begun = Instant::now();
+        let demand = Demand { is_cancelled, bytes: Cell::new(0), bytes_max };
         let mut frame = Frame::default();
-        let result = if is_cancelled.load(Ordering::Relaxed) {
-            Err(cancelled())
+        let result = if demand.is_over() { Err(cancelled()) } else { job(&mut frame, &demand) };
+        let message = if demand.is_exceeded() || frame.message_len() > bytes_max {
+            TaskMessage::LargeRange(call, request)
         } else {
-            job(&mut frame, &is_cancelled).map(|()| frame)
+            let (took, result) = (begun.elapsed(), result.map(|()| frame));
+            TaskMessage::WorkerResult(WorkerResult { call, request, took, result })
         };
         // The core may be gone.
-        let worked = WorkerResult { call, request, took: begun.elapsed(), result };
-        let _ = to_core.send(TaskMessage::WorkerResult(worked));
+        let _ = to_core.send(message);
     });
-    (flag, Job(work))
+    (flag, Job { work, request_bytes, is_large: false })
 }
 
 /// Passes the responses of a streaming call from its task to the core.
@@ -284,7 +329,7 @@ mod tests {
     fn start(
         to_core: &mpsc::UnboundedSender<TaskMessage>,
         stream: u32,
-        work: impl FnOnce(&mut Frame, &AtomicBool) -> Result<(), Status> + Send + 'static,
+        work: impl FnOnce(&mut Frame, &Demand) -> Result<(), Status> + Send + 'static,
     ) -> CancelFlag {
         let (flag, job) = job(to_core.clone(), call(stream), Bytes::new(), work);
         job.start();
@@ -307,11 +352,11 @@ mod tests {
     ) -> (CancelFlag, oneshot::Receiver<()>, oneshot::Sender<()>) {
         let (begin, has_begun) = oneshot::channel();
         let (end, may_end) = oneshot::channel();
-        let flag = start(to_core, 1, move |_, is_cancelled| {
-            assert!(!is_cancelled.load(Ordering::Relaxed));
+        let flag = start(to_core, 1, move |_, demand| {
+            assert!(!demand.is_over());
             begin.send(()).expect("the test waits");
             may_end.blocking_recv().expect("the test goes on");
-            if is_cancelled.load(Ordering::Relaxed) { Err(cancelled()) } else { Ok(()) }
+            if demand.is_over() { Err(cancelled()) } else { Ok(()) }
         });
         (flag, has_begun, end)
     }
@@ -327,6 +372,28 @@ mod tests {
                 end.send(()).expect("it waits");
                 assert_eq!(outcome(&mut worked).await, (1, !is_cancelled));
                 drop(kept);
+            }
+        });
+    }
+
+    #[test]
+    fn a_trial_is_judged_by_its_whole_message() {
+        run(async {
+            let (to_core, mut worked) = mpsc::unbounded_channel();
+            // The second row is within the limit, but not with its tag, its length and the header.
+            for (spare, is_large) in [(100, false), (0, true)] {
+                let row = vec![0; Account::SMALL_BYTES_MAX - spare];
+                let (_flag, job) =
+                    job(to_core.clone(), call(1), Bytes::new(), move |frame, demand| {
+                        assert!(demand.takes(row.len()));
+                        frame.begin();
+                        frame.row(2, &mvcc::Row::Made(&row));
+                        let header = api::etcdserverpb::ResponseHeader::default();
+                        frame.finish(&header).map(drop).map_err(unary_too_large)
+                    });
+                job.start_trial();
+                let message = worked.recv().await.expect("an outcome");
+                assert_eq!(matches!(message, TaskMessage::LargeRange(..)), is_large);
             }
         });
     }

@@ -39,6 +39,8 @@ pub(super) struct Call {
     code: Code,
     /// Whether the last batch of requests was as large as one may be.
     was_batch_full: Cell<bool>,
+    /// Held by a range or a transaction from its admission to its end, but not while a range is put off.
+    read_permit: Cell<Option<OwnedSemaphorePermit>>,
 }
 
 impl Call {
@@ -56,26 +58,46 @@ impl Call {
             logged_peer,
             code: Code::Canceled,
             was_batch_full: Cell::new(false),
+            read_permit: Cell::new(None),
         }
     }
 
-    /// Waits until the connection can take the call's response. The permit must be held until that is sent.
-    pub(super) async fn admit(&self) -> Option<OwnedSemaphorePermit> {
-        let permit = match self.head.rpc {
-            Rpc::KvRange | Rpc::KvTxn => Some(self.exchange.read_permit().await),
-            _ => None,
-        };
-        if self.head.rpc == Rpc::Watch {
-            self.exchange.set_account(Account::Events);
+    /// Waits until the connection can take the call's response, unless that is a large range.
+    pub(super) async fn admit(&self) {
+        match self.head.rpc {
+            Rpc::KvRange | Rpc::KvTxn => {
+                self.read_permit.set(Some(self.exchange.read_permit().await))
+            }
+            Rpc::Watch => self.exchange.set_account(Account::Events),
+            _ => {}
         }
         self.room().await;
+    }
+
+    /// See [`Exchange::is_congested`].
+    pub(super) fn is_congested(&self) -> bool {
+        self.exchange.is_congested()
+    }
+
+    /// Waits until a range over many keys may be tried. The permit must be held until the member has answered.
+    pub(super) async fn admit_trial(&self) -> OwnedSemaphorePermit {
+        self.read_permit.set(None);
+        let permit = self.exchange.trial_permit().await;
+        self.admit().await;
         permit
     }
 
-    /// Waits until the connection can take a response with many keys. Such responses hold up only each other.
-    pub(super) async fn admit_list(&self) {
+    /// Waits until the connection can take a large range. The call holds no permit meanwhile, so that small ones pass.
+    pub(super) async fn admit_large(&self) {
+        self.read_permit.set(None);
         self.exchange.set_account(Account::Bulk);
-        self.room().await;
+        loop {
+            self.room().await;
+            let permit = self.exchange.read_permit().await;
+            if !self.is_congested() {
+                return self.read_permit.set(Some(permit));
+            }
+        }
     }
 
     /// See [`Exchange::charge`].
@@ -145,6 +167,9 @@ impl Call {
     pub(super) fn send(&self, response: &[u8]) -> Result<(), Status> {
         if self.exchange.is_overfull() {
             return Err(NOT_READING);
+        }
+        if response.len() > Account::SMALL_BYTES_MAX && self.head.rpc == Rpc::KvRange {
+            self.exchange.set_account(Account::Bulk);
         }
         let mut frames = Vec::new();
         frame::encode_bytes(&mut frames, response).map_err(too_large)?;

@@ -23,6 +23,8 @@ pub(super) const MESSAGE_MAX: usize = 4 << 20;
 const OPEN_MAX: usize = 1 << 15;
 /// The most reads that a connection may have at the members. Their responses arrive whether the client reads or not.
 const READS_MAX: usize = 128;
+/// The most ranges over many keys that a congested connection may have at the members to find out whether they are small.
+const TRIALS_MAX: usize = 4;
 /// The most bytes of request headers. A token must not be long enough to break a connection to a member.
 const HEADERS_MAX: u32 = 16 << 10;
 /// The most bytes that a connection's requests may hold. A request that exceeds it is reset.
@@ -52,6 +54,7 @@ pub(super) struct Exchanges {
     writer: Option<Waker>,
     has_responded: bool,
     reads: Arc<Semaphore>,
+    trials: Arc<Semaphore>,
     /// Has a permit for each byte.
     copies: Arc<Semaphore>,
     memory: Rc<Memory>,
@@ -130,6 +133,7 @@ impl Exchanges {
             writer: None,
             has_responded: false,
             reads: Arc::new(Semaphore::new(READS_MAX)),
+            trials: Arc::new(Semaphore::new(TRIALS_MAX)),
             copies: Arc::new(Semaphore::new(COPY_BYTES_MAX)),
             memory: Rc::clone(memory),
         }
@@ -359,6 +363,17 @@ impl Exchange {
     pub(super) async fn read_permit(&self) -> OwnedSemaphorePermit {
         let reads = Arc::clone(&self.all.borrow().reads);
         reads.acquire_owned().await.expect("the semaphore is never closed")
+    }
+
+    /// Waits until the connection may try another range over many keys.
+    pub(super) async fn trial_permit(&self) -> OwnedSemaphorePermit {
+        let trials = Arc::clone(&self.all.borrow().trials);
+        trials.acquire_owned().await.expect("the semaphore is never closed")
+    }
+
+    /// Whether the connection has no room for a large range.
+    pub(super) fn is_congested(&self) -> bool {
+        self.all.borrow().http2.unsent_total() >= UNSENT_PAUSE
     }
 
     /// Whether the connection may hold no further response.

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use client::relay::{self, Relay, Retry};
 use client::{Client, Kv as _, OpResponse};
 use cobra::Input;
+use http2::Account;
 
 use super::cache::{AGE_MAX, Cache, Query};
 use super::call::{Call, decode, encode};
@@ -75,16 +76,35 @@ impl Kv {
     }
 
     pub(super) async fn range(&self, call: &Call, request: Bytes) -> Result<Bytes, Status> {
-        let caller = &call.head.caller;
-        let range = RangeRequestRef::decode(&request);
-        if range.as_ref().is_ok_and(|range| !range.range_end.is_empty()) {
-            call.admit_list().await;
+        if call.is_congested() {
+            return Box::pin(self.try_range(call, request)).await;
         }
+        self.read(call, request).await
+    }
+
+    /// Serves a range on a connection that has room only for a small one. Only the response shows the size, so a range
+    /// that proves large is dropped, and is read again when there is room.
+    async fn try_range(&self, call: &Call, request: Bytes) -> Result<Bytes, Status> {
+        // A response with at most one row has a limited size, and need not wait for the trials of long lists.
+        let may_be_long = RangeRequestRef::decode(&request)
+            .is_ok_and(|it| !it.range_end.is_empty() && !it.count_only && it.limit != 1);
+        let trial = if may_be_long { Some(call.admit_trial().await) } else { None };
+        let response = self.read(call, request.clone()).await?;
+        if response.len() <= Account::SMALL_BYTES_MAX || !call.is_congested() {
+            return Ok(response);
+        }
+        drop((response, trial));
+        call.admit_large().await;
+        self.read(call, request).await
+    }
+
+    async fn read(&self, call: &Call, request: Bytes) -> Result<Bytes, Status> {
+        let caller = &call.head.caller;
         let _permits = call.copy_permits(self.copy_bytes(&request, 0)).await;
         if !self.uses_cache {
             return self.forward(Rpc::KvRange, Retry::IfUnavailable, caller, request).await;
         }
-        let range = range?;
+        let range = RangeRequestRef::decode(&request)?;
         let (query, now) = (Query::new(range, caller.token.clone()), Instant::now());
         if range.serializable {
             if let Some(response) = self.cache.borrow_mut().get(&query, now) {

@@ -37,7 +37,7 @@ pub(super) async fn serve(proxy: Rc<Proxy>, call: Call) {
 async fn dispatch(proxy: &Proxy, call: &Call) -> Result<(), Status> {
     let token_bytes = call.head.caller.token.as_deref().map_or(0, str::len);
     let _token = call.charge(token_bytes.saturating_sub(TOKEN_BYTES_FREE))?;
-    let _permit = call.admit().await;
+    call.admit().await;
     let members = &proxy.members;
     match call.head.rpc {
         Rpc::Watch => Box::pin(watch::serve(&proxy.hub, members, call)).await,

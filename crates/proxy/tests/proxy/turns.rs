@@ -1,19 +1,21 @@
 //! Counts the bytes of large ranges that overtake a small message on the same connection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{LeaseKeepAliveRequest, PutRequest, RangeRequest, WatchRequest};
 use api::service::{Kind, Rpc};
-use http2::{Event, Field, StreamId};
+use http2::{Account, Event, Field, StreamId};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::support::{Result, Setup, eventually, method_count, run, start, watch_of};
+use crate::support::{Result, Setup, eventually, method_count, metric, run, start, watch_of};
 
 /// Each range has 100 values of this size. The tests ask for more than a connection may queue.
 const VALUE_BYTES: usize = 50_000;
 const RANGES: usize = 12;
+/// So many of them exceed the 32 MiB at which further large ranges wait.
+const CLOGGING_RANGES: u64 = 7;
 /// The bytes that may be ahead of a small message: the framed output, the kernel's queues on both sides, and a few frames.
 const AHEAD_MAX: usize = 1 << 20;
 
@@ -23,6 +25,8 @@ struct Connection {
     http2: http2::Client,
     /// The bytes of each response that were read.
     received: BTreeMap<StreamId, usize>,
+    /// The streams whose trailers were read.
+    ended: BTreeSet<StreamId>,
 }
 
 impl Connection {
@@ -35,7 +39,8 @@ impl Connection {
             connection_window: 1 << 30,
             ..http2::Config::default()
         };
-        Ok(Self { socket, http2: http2::Client::new(&config), received: BTreeMap::new() })
+        let (received, ended) = Default::default();
+        Ok(Self { socket, http2: http2::Client::new(&config), received, ended })
     }
 
     async fn call(&mut self, rpc: Rpc, request: &impl prost::Message) -> Result<StreamId> {
@@ -56,18 +61,47 @@ impl Connection {
         Ok(stream)
     }
 
+    /// Asks for each range twice, as a linearizable and as a serializable read.
+    async fn ask(&mut self, rpc: Rpc, ranges: &[RangeRequest]) -> Result<Vec<StreamId>> {
+        let mut streams = Vec::new();
+        for range in ranges {
+            for serializable in [false, true] {
+                streams
+                    .push(self.call(rpc, &RangeRequest { serializable, ..range.clone() }).await?);
+            }
+        }
+        Ok(streams)
+    }
+
     /// Reads until each of these streams has got more data, and returns how many bytes that took.
     async fn read_until_news(&mut self, streams: &[StreamId]) -> Result<usize> {
         let before = self.received.clone();
+        self.read_until(streams, |it, stream| it.received.get(stream) != before.get(stream)).await
+    }
+
+    /// The same until each of them has ended.
+    async fn read_to_end(&mut self, streams: &[StreamId]) -> Result<usize> {
+        self.read_until(streams, |it, stream| it.ended.contains(stream)).await
+    }
+
+    async fn read_until(
+        &mut self,
+        streams: &[StreamId],
+        is_done: impl Fn(&Self, &StreamId) -> bool,
+    ) -> Result<usize> {
         let (mut buffer, mut total) = (vec![0; 16 << 10], 0);
-        while streams.iter().any(|stream| self.received.get(stream) == before.get(stream)) {
+        while !streams.iter().all(|stream| is_done(self, stream)) {
             let count = self.socket.read(&mut buffer).await?;
             assert!(count > 0, "the connection has ended");
             total += count;
             let mut input = &buffer[..count];
             while let Some(event) = self.http2.receive(0, &mut input)? {
-                if let Event::Data { stream, data, .. } = event {
-                    *self.received.entry(stream).or_default() += data.len();
+                match event {
+                    Event::Data { stream, data, .. } => {
+                        *self.received.entry(stream).or_default() += data.len();
+                    }
+                    Event::Trailers { stream, .. } => drop(self.ended.insert(stream)),
+                    _ => {}
                 }
             }
         }
@@ -75,31 +109,42 @@ impl Connection {
     }
 }
 
-/// Waits until the server whose metrics are at this page has queued so many responses of a method.
-async fn wait_for_responses((address, path): (&str, &str), method: &str, count: u64) -> Result {
-    let sent = || method_count(address, path, "grpc_server_msg_sent_total", method);
-    eventually(async || Ok(sent().await? >= count)).await
+/// How many responses of a method the server whose metrics are at this page has queued.
+async fn responses((address, path): (&str, &str), method: &str) -> Result<u64> {
+    method_count(address, path, "grpc_server_msg_sent_total", method).await
+}
+
+async fn wait_for_responses(metrics: (&str, &str), method: &str, count: u64) -> Result {
+    eventually(async || Ok(responses(metrics, method).await? >= count)).await
+}
+
+/// Writes keys below `name/`. Transactions do it, so that the count of `Put` responses stays zero.
+async fn fill(setup: &Setup, name: &str, keys: usize, value_bytes: usize) -> Result {
+    for first in (0..keys).step_by(20) {
+        let put = |key| client::Put::new(format!("{name}/{key}"), vec![b'v'; value_bytes]);
+        let puts = (first..keys.min(first + 20)).map(put);
+        puts.fold(setup.direct.txn(), |txn, put| txn.then(put)).await?;
+    }
+    Ok(())
+}
+
+fn list(name: &str) -> RangeRequest {
+    let (key, range_end) = (format!("{name}/").into(), format!("{name}0").into());
+    RangeRequest { key, range_end, ..Default::default() }
 }
 
 /// Clogs a connection with ranges, then causes an event and asks for a write, a renewal and a single key.
 async fn small_messages_overtake_ranges(setup: &Setup, metrics: (&str, &str)) -> Result {
-    // Transactions write the values, so that the count of `Put` responses is still zero below.
-    for key in 0..100 {
-        let put = client::Put::new(format!("large/{key}"), vec![b'v'; VALUE_BYTES]);
-        setup.direct.txn().then(put).await?;
-    }
+    fill(setup, "large", 100, VALUE_BYTES).await?;
     let mut connection = Connection::open(metrics.0).await?;
     let create = RequestUnion::CreateRequest(watch_of("k", 0));
     let watch = connection.call(Rpc::Watch, &WatchRequest { request_union: Some(create) }).await?;
     connection.read_until_news(&[watch]).await?;
 
-    let list =
-        RangeRequest { key: "large/".into(), range_end: "large0".into(), ..Default::default() };
     for _ in 0..RANGES {
-        connection.call(Rpc::KvRange, &list).await?;
+        connection.call(Rpc::KvRange, &list("large")).await?;
     }
-    // Seven of them exceed the 32 MiB at which further ranges wait.
-    wait_for_responses(metrics, "Range", 7).await?;
+    wait_for_responses(metrics, "Range", CLOGGING_RANGES).await?;
 
     let get = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
     let get = connection.call(Rpc::KvRange, &get).await?;
@@ -112,6 +157,103 @@ async fn small_messages_overtake_ranges(setup: &Setup, metrics: (&str, &str)) ->
     let ahead = connection.read_until_news(&[watch, get, put, renewal]).await?;
     assert!(ahead < AHEAD_MAX, "{ahead} bytes came first");
     Ok(())
+}
+
+/// Opens a connection with too many unread responses for a further large range. A member reads `large/` and `few/` at once,
+/// and `many/` on a worker thread.
+async fn clogged_connection(setup: &Setup, metrics: (&str, &str)) -> Result<Connection> {
+    fill(setup, "large", 100, VALUE_BYTES).await?;
+    fill(setup, "many", 1100, 150).await?;
+    fill(setup, "few", 3, 150).await?;
+    fill(setup, "huge", 1, Account::SMALL_BYTES_MAX).await?;
+    let mut connection = Connection::open(metrics.0).await?;
+    for _ in 0..CLOGGING_RANGES {
+        connection.call(Rpc::KvRange, &list("large")).await?;
+    }
+    wait_for_responses(metrics, "Range", CLOGGING_RANGES).await?;
+    Ok(connection)
+}
+
+/// Checks that the small calls end first, and that the large ones are answered as soon as the client reads.
+async fn expect_small_first(
+    connection: &mut Connection,
+    small: &[StreamId],
+    large: &[StreamId],
+) -> Result {
+    let ahead = connection.read_to_end(small).await?;
+    assert!(ahead < AHEAD_MAX, "{ahead} bytes came first");
+    connection.read_to_end(large).await?;
+    assert!(large.iter().all(|stream| connection.received[stream] > Account::SMALL_BYTES_MAX));
+    Ok(())
+}
+
+/// Asks a clogged connection for large ranges and then for small ones. Returns the number of all its ranges.
+async fn small_ranges_overtake_large_ones(setup: &Setup, metrics: (&str, &str)) -> Result<u64> {
+    let mut connection = clogged_connection(setup, metrics).await?;
+    // These are more than a proxy has at the members at a time.
+    let mut large = vec![list("many"); 65];
+    large.extend([list("large"), RangeRequest { key: "huge/0".into(), ..Default::default() }]);
+    let large = connection.ask(Rpc::KvRange, &large).await?;
+    let mut small = vec![list("few")];
+    for list in [list("large"), list("many")] {
+        small.push(RangeRequest { limit: 1, ..list.clone() });
+        small.push(RangeRequest { count_only: true, ..list.clone() });
+        small.push(RangeRequest { keys_only: true, ..list });
+    }
+    let small = connection.ask(Rpc::KvRange, &small).await?;
+
+    let answered = CLOGGING_RANGES + small.len() as u64;
+    wait_for_responses(metrics, "Range", answered).await?;
+    assert_eq!(responses(metrics, "Range").await?, answered, "no large response is kept");
+    expect_small_first(&mut connection, &small, &large).await?;
+    Ok(answered + large.len() as u64)
+}
+
+async fn ranges_of_the_store(setup: &Setup) -> Result<f64> {
+    metric(&setup.member, "/metrics", "etcd_mvcc_range_total").await
+}
+
+#[test]
+fn small_ranges_overtake_the_large_ones_of_a_member() {
+    run(async |setup| {
+        let before = ranges_of_the_store(setup).await?;
+        let asked = small_ranges_overtake_large_ones(setup, (&setup.member, "/metrics")).await?;
+        let counted = ranges_of_the_store(setup).await? - before;
+        assert_eq!(counted.to_string(), asked.to_string(), "a trial is not counted");
+        Ok(())
+    });
+}
+
+#[test]
+fn small_ranges_overtake_the_large_ones_of_a_proxy() {
+    run(async |setup| {
+        let address = start("grpc-proxy", &setup.member, &[]).await?;
+        small_ranges_overtake_large_ones(setup, (&address, "/proxy/metrics")).await.map(drop)
+    });
+}
+
+/// The proxy does not serve `RangeStream`.
+#[test]
+fn small_range_streams_overtake_large_ones() {
+    run(async |setup| {
+        let metrics = (setup.member.as_str(), "/metrics");
+        let mut connection = clogged_connection(setup, metrics).await?;
+        let before = ranges_of_the_store(setup).await?;
+        // The second has so many keys that a worker thread reads it.
+        let large = [list("large"), RangeRequest { range_end: "n".into(), ..list("large") }];
+        let large = connection.ask(Rpc::KvRangeStream, &large).await?;
+        // These have one chunk and two.
+        let small = [list("few"), RangeRequest { limit: 25, ..list("many") }];
+        let small = connection.ask(Rpc::KvRangeStream, &small).await?;
+
+        wait_for_responses(metrics, "RangeStream", 6).await?;
+        assert_eq!(responses(metrics, "RangeStream").await?, 6, "no large chunk is kept");
+        expect_small_first(&mut connection, &small, &large).await?;
+        let counted = ranges_of_the_store(setup).await? - before;
+        let chunks = responses(metrics, "RangeStream").await?;
+        assert_eq!(counted.to_string(), chunks.to_string(), "a trial is not counted");
+        Ok(())
+    });
 }
 
 #[test]

@@ -13,11 +13,11 @@ mod requests;
 mod responses;
 mod watch_streams;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use bytes::Buf as _;
-use http2::{Account, Output, Server, StreamId};
+use http2::{Output, Server, StreamId};
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
@@ -25,7 +25,6 @@ use super::page_streams::PageStreams;
 use crate::call::ConnectionKey;
 use crate::core_state::{ConnectionCredentials, CoreState};
 use crate::keepalive::Keepalive;
-use crate::task::Job;
 use crate::transport::Remote;
 use call::Call;
 pub use events::FIELDS_TARGET;
@@ -62,10 +61,12 @@ pub(crate) struct Http2 {
     blocked_watch_streams: Vec<StreamId>,
     /// The streams of requests that wait until the client has read enough of the earlier responses, oldest first.
     queued_calls: VecDeque<StreamId>,
-    /// The same for lists, which wait for more responses and must not hold up the other requests.
-    queued_lists: VecDeque<StreamId>,
-    /// Jobs that wait for room for their responses, or for the end of other jobs.
-    queued_jobs: BTreeMap<StreamId, Job>,
+    /// Range streams that have proved large. They wait for more responses, and must not hold up the other requests.
+    paused_streams: VecDeque<StreamId>,
+    /// The streams of jobs that wait for room for their responses, or for the end of other jobs.
+    queued_jobs: BTreeSet<StreamId>,
+    /// Those of `queued_jobs` whose responses may be small.
+    untried_jobs: BTreeSet<StreamId>,
     /// The streams whose jobs were started. Some may have ended since.
     running_jobs: Vec<StreamId>,
     /// The stream of a response that exceeds the limit for all responses by itself. It does not count against that
@@ -131,8 +132,9 @@ impl Http2 {
             ready_watch_streams: Vec::new(),
             blocked_watch_streams: Vec::new(),
             queued_calls: VecDeque::new(),
-            queued_lists: VecDeque::new(),
-            queued_jobs: BTreeMap::new(),
+            paused_streams: VecDeque::new(),
+            queued_jobs: BTreeSet::new(),
+            untried_jobs: BTreeSet::new(),
             running_jobs: Vec::new(),
             oversized_response: None,
             borrowed_responses: Vec::new(),
@@ -168,10 +170,10 @@ impl Http2 {
     pub(crate) fn refill(&mut self, core: &mut CoreState) {
         self.handle_events(&[], core);
         if !self.queued_calls.is_empty() {
-            self.resume_queued_requests(Account::Calls, core);
+            self.resume_queued_calls(core);
         }
-        if !self.queued_lists.is_empty() {
-            self.resume_queued_requests(Account::Bulk, core);
+        if !self.paused_streams.is_empty() {
+            self.resume_paused_streams(core);
         }
         if !self.queued_jobs.is_empty() {
             self.start_queued_jobs(core);

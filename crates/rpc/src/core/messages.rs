@@ -187,6 +187,10 @@ impl EventLoop {
             TaskMessage::PageRead(page) => self.core.read_for_page(page),
             TaskMessage::LeasedKeys(after, page) => self.core.ask_leased_keys(after, page),
             TaskMessage::WorkerResult(result) => self.on_worker_result(result),
+            TaskMessage::LargeRange(call, request) => {
+                let next = service::kv::put_off(&self.core, &call, request);
+                self.complete(call.key, Ok(next), None);
+            }
             TaskMessage::Password(password) => {
                 let call = password.call.key;
                 let result = service::auth::on_password(&mut self.core, *password);

@@ -9,6 +9,7 @@ use api::request::{DeleteRangeRequestRef, PutRequestRef, RangeRequestRef};
 use api::wire::DecodeError;
 use api::{Error, Status};
 use bytes::Bytes;
+use http2::Account;
 use mvcc::{RangeArgs, Row, SortOrder, SortTarget};
 use platform::Yielder;
 use tokio::time::Instant;
@@ -18,7 +19,7 @@ use crate::call::{CallInfo, Next};
 use crate::core_state::slow_requests::RangeCounts;
 use crate::core_state::{CoreState, ReadOp, RequestType};
 use crate::message::Frame;
-use crate::task::cancelled;
+use crate::task::{Demand, cancelled};
 use crate::trace::operation;
 
 /// `Range`: served at once if it is serializable, which means that this member's own state is good enough.
@@ -51,11 +52,16 @@ fn serve(
     let args = range_args(range)?;
     core.link.metrics.mvcc_range_total.inc();
     if !core.link.reader.is_short(&args) {
-        return Ok(serve_elsewhere(core, call, request));
+        return Ok(serve_elsewhere(core, call, Bytes::copy_from_slice(request)));
     }
     let begun = Instant::now();
     let header = core.header(0);
     let result = read(&core.link.reader, &mut core.frame, &args, header, None);
+    if call.is_congested && core.frame.message_len() > Account::SMALL_BYTES_MAX {
+        // The frame may refer to pages of the file.
+        core.frame.clear();
+        return Ok(put_off(core, call, Bytes::copy_from_slice(request)));
+    }
     let result = match core.users.check_unchanged(call.credentials) {
         Ok(()) => result,
         Err(error) => Err(error.into()),
@@ -73,19 +79,23 @@ fn serve(
     result.map(|_| Next::Answer)
 }
 
-/// Reads the whole of a large range on another thread. This stops if the call ends.
-fn serve_elsewhere(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Next {
-    let request = Bytes::copy_from_slice(request);
+/// Reads the whole of a long range on another thread. This stops if the call ends.
+fn serve_elsewhere(core: &CoreState, call: &CallInfo, request: Bytes) -> Next {
     let (reader, header) = (core.link.reader.clone(), core.header(0));
-    core.spawn_blocking(call, request.clone(), move |frame, is_cancelled| {
+    core.spawn_blocking(call, request.clone(), move |frame, demand| {
         let range = RangeRequestRef::decode(&request).map_err(undecodable)?;
-        let yielder = Yielder::default();
-        let is_over = || {
-            yielder.yield_if_due();
-            is_cancelled.load(Ordering::Relaxed)
-        };
-        read(&reader, frame, &range_args(&range)?, header, Some(&is_over))
+        read(&reader, frame, &range_args(&range)?, header, Some((demand, &Yielder::default())))
     })
+}
+
+/// Reads a range that has proved large again when its connection has room. Only that reading is recorded.
+#[cold]
+pub(crate) fn put_off(core: &CoreState, call: &CallInfo, request: Bytes) -> Next {
+    let mut next = serve_elsewhere(core, call, request);
+    if let Next::Job(_, job) = &mut next {
+        job.is_large = true;
+    }
+    next
 }
 
 /// Checks that the user may still read a range that another thread has read.
@@ -99,25 +109,32 @@ pub(crate) fn check_permission_again(
     Ok(core.users.check_range(call.credentials, range.key, range.range_end)?)
 }
 
-/// Reads a range and writes the response in its frame. A worker thread passes `is_over`. It copies the rows of the
+/// Reads a range and writes the response in its frame. A worker thread copies the rows of the
 /// file, because the core would otherwise have to copy all those that the socket does not take at once.
 fn read(
     reader: &mvcc::Reader,
     frame: &mut Frame,
     args: &RangeArgs<'_>,
     header: pb::ResponseHeader,
-    is_over: Option<&dyn Fn() -> bool>,
+    worker: Option<(&Demand, &Yielder)>,
 ) -> Result<()> {
     frame.begin();
     let mut rows = 0;
+    let is_over = |(demand, yielder): (&Demand, &Yielder)| {
+        yielder.yield_if_due();
+        demand.is_over()
+    };
     let result = reader
         .range_until(
             args,
-            || is_over.is_some_and(|is_over| is_over()),
+            || worker.is_some_and(is_over),
             |row| {
                 rows += 1;
-                let is_copied = is_over.is_some() && row.is_in_file();
-                frame.row(2, &if is_copied { Row::Made(&row) } else { row });
+                match worker {
+                    Some((demand, _)) if !demand.takes(row.len()) => {}
+                    Some(_) if row.is_in_file() => frame.row(2, &Row::Made(&row)),
+                    _ => frame.row(2, &row),
+                }
             },
         )
         .map_err(|error| store_error(&error))?

@@ -5,7 +5,7 @@ use api::error::transport;
 use api::etcdserverpb::ResponseHeader;
 use api::request::RangeRequestRef;
 use api::response::{RangeResponseRef, RangeStreamResponseRef};
-use bytes::Bytes;
+use http2::Account;
 use mvcc::{RangeArgs, RangeResult, Reader, SortOrder, SortTarget};
 use platform::Yielder;
 use tokio::sync::oneshot;
@@ -24,7 +24,11 @@ pub(crate) struct RangeStream {
     credentials: CredentialsId,
     cursor: Cursor,
     /// The chunk that a worker thread is reading.
-    pending: Option<oneshot::Receiver<Result<Chunk>>>,
+    pending: Option<oneshot::Receiver<Result<Option<Chunk>>>>,
+    /// Whether the next chunk has proved too large, and the stream waits for [`RangeStream::resume`].
+    is_paused: bool,
+    /// Whether the next chunk is counted in the metrics already.
+    is_counted: bool,
 }
 
 /// A response, and the position after it unless it is the last one.
@@ -52,6 +56,8 @@ struct Cursor {
     count: usize,
     /// The store's current revision when the first chunk was read.
     header_revision: Option<i64>,
+    /// The bytes of rows that may still be sent. This is a limit only for a stream that began on a congested connection.
+    bytes_left: usize,
 }
 
 /// The number of rows in the first chunk.
@@ -102,8 +108,15 @@ pub(crate) fn serve(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Re
         chunk_rows: CHUNK_ROWS,
         count: 0,
         header_revision: None,
+        bytes_left: if call.is_congested { Account::SMALL_BYTES_MAX } else { usize::MAX },
     };
-    let stream = RangeStream { credentials: call.credentials, cursor, pending: None };
+    let stream = RangeStream {
+        credentials: call.credentials,
+        cursor,
+        pending: None,
+        is_paused: false,
+        is_counted: false,
+    };
     Ok(Next::Stream(CallStream::Range(Box::new(stream))))
 }
 
@@ -117,22 +130,38 @@ impl RangeStream {
         // The user may have lost the permission since the stream began.
         core.users.check_range(self.credentials, &self.cursor.key, &self.cursor.range_end)?;
         let chunk = match &mut self.pending {
+            _ if self.is_paused => None,
             Some(pending) => pending.try_recv().ok(),
             None => self.begin_chunk(core, call),
         };
-        let Some(Chunk { frame, next }) = chunk.transpose()? else {
-            return Ok(StreamProgress::Idle);
+        let Some(chunk) = chunk.transpose()? else { return Ok(StreamProgress::Idle) };
+        self.pending = None;
+        let Some(Chunk { frame, next }) = chunk else {
+            self.is_paused = true;
+            return Ok(StreamProgress::Paused);
         };
         core.users.check_unchanged(self.credentials)?;
-        (core.frame, self.pending) = (frame, None);
+        (core.frame, self.is_counted) = (frame, false);
         let Some(next) = next else { return Ok(StreamProgress::LastMessage) };
         self.cursor = next;
         Ok(StreamProgress::Message)
     }
 
-    /// Returns the next chunk if it can be read at once.
-    fn begin_chunk(&mut self, core: &CoreState, call: CallKey) -> Option<Result<Chunk>> {
-        core.link.metrics.mvcc_range_total.inc();
+    /// Lets a paused stream go on, whatever its size.
+    pub(crate) fn resume(&mut self) {
+        (self.is_paused, self.cursor.bytes_left) = (false, usize::MAX);
+    }
+
+    /// The bytes that the stream holds of its request.
+    pub(crate) fn request_bytes(&self) -> usize {
+        self.cursor.key.len() + self.cursor.range_end.len()
+    }
+
+    /// Returns the result of [`Cursor::read`] if the next chunk can be read at once.
+    fn begin_chunk(&mut self, core: &CoreState, call: CallKey) -> Option<Result<Option<Chunk>>> {
+        if !std::mem::replace(&mut self.is_counted, true) {
+            core.link.metrics.mvcc_range_total.inc();
+        }
         let (cursor, reader) = (self.cursor.clone(), core.link.reader.clone());
         let (header, chunk_bytes) = (core.header(0), core.link.limits.max_request_bytes);
         if reader.is_short(&cursor.args()) {
@@ -166,44 +195,51 @@ impl Cursor {
         }
     }
 
-    /// Reads the next chunk. Later chunks approach the size `chunk_bytes`.
+    /// Reads the next chunk; `None` if it exceeds `bytes_left`. Later chunks approach the size `chunk_bytes`.
     fn read(
         mut self,
         reader: &Reader,
         header: ResponseHeader,
         chunk_bytes: usize,
-    ) -> Result<Chunk> {
+    ) -> Result<Option<Chunk>> {
         if self.count_only {
             let RangeResult { revision, count, .. } = self.count_rest(reader)?;
             let header = Some(ResponseHeader { revision, ..header });
-            return Chunk::new(RangeResponseRef { header, count, ..Default::default() }, None);
+            let response = RangeResponseRef { header, count, ..Default::default() };
+            return Chunk::new(response, None).map(Some);
         }
-        let (mut rows, yielder) = (Vec::new(), Yielder::default());
+        let (mut rows, mut bytes, yielder) = (Vec::new(), 0, Yielder::default());
         let chunk = reader
             .range_chunk(&self.args(), |row| {
+                bytes += row.len();
+                if bytes > self.bytes_left {
+                    return;
+                }
                 rows.push(row.to_owned());
                 if rows.len() % YIELD_ROWS == 0 {
                     yielder.yield_if_due();
                 }
             })
             .map_err(|error| store_error(&error))?;
+        let Some(bytes_left) = self.bytes_left.checked_sub(bytes) else { return Ok(None) };
+        self.bytes_left = bytes_left;
         let revision = *self.header_revision.get_or_insert(chunk.revision);
         if self.revision <= 0 {
             self.revision = revision;
         }
         self.count += chunk.rows;
         self.left -= chunk.rows.min(self.left);
-        self.adapt(rows.iter().map(Bytes::len).sum(), chunk_bytes);
+        self.adapt(bytes, chunk_bytes);
         let more = chunk.next.is_some();
         self.key = chunk.next.unwrap_or_default();
         let response = RangeResponseRef { kvs: &rows, ..RangeResponseRef::default() };
         if more && self.left > 0 {
-            return Chunk::new(response, Some(self));
+            return Chunk::new(response, Some(self)).map(Some);
         }
         let rest = if more { self.count_rest(reader)?.count } else { 0 };
         let count = i64::try_from(self.count).unwrap_or(i64::MAX) + rest;
         let header = Some(ResponseHeader { revision, ..header });
-        Chunk::new(RangeResponseRef { header, more, count, ..response }, None)
+        Chunk::new(RangeResponseRef { header, more, count, ..response }, None).map(Some)
     }
 
     /// Counts the keys from `key` to the end of the range.

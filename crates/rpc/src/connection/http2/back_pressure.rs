@@ -1,21 +1,21 @@
 //! Limits what a client can make this member keep in memory: incomplete requests, requests whose responses have no room
 //! yet, and responses that it does not read.
 //!
-//! Unsent *lists*, the responses to ranges over several keys, hold up only further lists. Other requests go on meanwhile.
+//! Unsent large ranges hold up only further large ranges. Since only its response shows the size of a range, a congested
+//! connection gives each range a *trial*: it is read until it exceeds [`Account::SMALL_BYTES_MAX`]. If it does, it waits
+//! for room and is read again.
 
-use std::collections::VecDeque;
-
-use api::request::RangeRequestRef;
 use api::service::Rpc;
-use http2::{Account, ErrorCode, StreamId};
+use http2::{Account, ErrorCode, Server, StreamId};
 
 use super::Http2;
 use super::call::QueuedRequest;
-use crate::call::CallKey;
+use crate::call::{CallInfo, CallKey, CallState, CallStream};
 use crate::call_owner::CallOwner as _;
 use crate::connection::TOO_MANY_INCOMPLETE;
 use crate::core_state::CoreState;
 use crate::service;
+use crate::task::Job;
 
 /// The most bytes of incomplete and queued requests that one connection may hold.
 const INCOMPLETE_BYTES_MAX: usize = 128 << 20;
@@ -35,27 +35,18 @@ const UNFINISHED_HEAD: StreamId = StreamId(0);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Room {
     ForAll,
-    ExceptForLists,
+    /// All but ranges that prove large.
+    ForSmall,
     ForNone,
 }
 
-impl Room {
-    /// The account in which a request must wait for room; `None` if it may begin.
-    #[inline]
-    pub(super) fn lacking_for(self, rpc: Rpc, request: &[u8]) -> Option<Account> {
-        match self {
-            Self::ForAll => None,
-            _ if is_list(rpc, request) => Some(Account::Bulk),
-            Self::ExceptForLists => None,
-            Self::ForNone => Some(Account::Calls),
-        }
-    }
-}
-
-fn is_list(rpc: Rpc, request: &[u8]) -> bool {
-    match rpc {
-        Rpc::KvRange => RangeRequestRef::decode(request).is_ok_and(|it| !it.range_end.is_empty()),
-        _ => rpc == Rpc::KvRangeStream,
+/// Prepares a call that begins with [`Room::ForSmall`]. What it sends counts as small, even if it is a range stream:
+/// otherwise nothing would limit the number of such calls.
+#[cold]
+pub(super) fn begin_congested(engine: &mut Server, call: &mut CallInfo) {
+    call.is_congested = true;
+    if call.rpc == Rpc::KvRangeStream {
+        engine.set_account(call.key.stream, Account::Calls);
     }
 }
 
@@ -78,43 +69,78 @@ impl Http2 {
         match self.is_full(Account::Bulk, core) {
             false => Room::ForAll,
             true if self.is_full(Account::Calls, core) => Room::ForNone,
-            true => Room::ExceptForLists,
+            true => Room::ForSmall,
         }
     }
 
-    fn queue_of(&mut self, account: Account) -> &mut VecDeque<StreamId> {
-        if account == Account::Bulk { &mut self.queued_lists } else { &mut self.queued_calls }
-    }
-
-    /// Keeps a request until there is room for its response. It is dropped with its call.
-    pub(super) fn queue_request(
+    /// Keeps a request until there is room for a small response.
+    pub(super) fn queue_call(
         &mut self,
         stream: StreamId,
-        account: Account,
         request: QueuedRequest,
         core: &mut CoreState,
     ) {
+        self.queued_calls.push_back(stream);
+        self.keep_queued(stream, request, core);
+    }
+
+    /// Keeps a request in its call, with which it is dropped, and counts its bytes. That may end the call.
+    fn keep_queued(&mut self, stream: StreamId, request: QueuedRequest, core: &mut CoreState) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         call.queued_request = Some(request);
-        self.queue_of(account).push_back(stream);
         self.count_incomplete(stream, core);
     }
 
-    /// Resumes queued requests as long as there is room for responses.
-    pub(super) fn resume_queued_requests(&mut self, account: Account, core: &mut CoreState) {
-        while !self.is_full(account, core) {
-            let Some(stream) = self.queue_of(account).pop_front() else { return };
-            let Some(call) = self.calls.get_mut(&stream) else { continue };
-            let Some(request) = call.queued_request.take() else { continue };
-            self.incomplete_bytes -= call.uncount(core);
-            match request {
-                QueuedRequest::Read(read, request) => {
-                    self.on_read_ready(stream, read, &request, core)
+    /// Takes the queued request of a call; `None` if the call has ended.
+    fn take_queued(&mut self, stream: StreamId, core: &mut CoreState) -> Option<QueuedRequest> {
+        let call = self.calls.get_mut(&stream)?;
+        let request = call.queued_request.take()?;
+        self.incomplete_bytes -= call.uncount(core);
+        Some(request)
+    }
+
+    /// Resumes queued requests as long as there is room for small responses.
+    pub(super) fn resume_queued_calls(&mut self, core: &mut CoreState) {
+        while let room @ (Room::ForAll | Room::ForSmall) = self.room(core)
+            && let Some(stream) = self.queued_calls.pop_front()
+        {
+            match (self.take_queued(stream, core), self.calls.get_mut(&stream)) {
+                (Some(QueuedRequest::Read(read, request)), _) => {
+                    self.on_read_ready(stream, read, &request, core);
                 }
-                QueuedRequest::Request(request) => {
+                (Some(QueuedRequest::Request(request)), Some(call)) => {
+                    if room == Room::ForSmall {
+                        begin_congested(&mut self.engine, &mut call.info);
+                    }
                     let result = service::dispatch(core, &call.info, &request);
                     self.on_result(stream, result, core);
                 }
+                _ => {}
+            }
+        }
+    }
+
+    /// Keeps a range stream that has proved large until there is room for it.
+    pub(super) fn queue_paused_stream(&mut self, stream: StreamId, core: &mut CoreState) {
+        let Some((_, CallState::Stream(CallStream::Range(range)))) = self.call(stream) else {
+            return;
+        };
+        let request = QueuedRequest::Stream(range.request_bytes());
+        self.paused_streams.push_back(stream);
+        self.keep_queued(stream, request, core);
+        self.resume_paused_streams(core);
+    }
+
+    /// Resumes range streams as long as there is room for large responses.
+    pub(super) fn resume_paused_streams(&mut self, core: &mut CoreState) {
+        while !self.is_full(Account::Bulk, core)
+            && let Some(stream) = self.paused_streams.pop_front()
+        {
+            self.take_queued(stream, core);
+            if let Some((_, CallState::Stream(CallStream::Range(range)))) = self.call(stream) {
+                range.resume();
+                self.engine.set_account(stream, Account::Bulk);
+                self.send_stream(stream, core);
             }
         }
     }
@@ -128,15 +154,46 @@ impl Http2 {
         }
     }
 
-    /// Starts the oldest jobs as long as there is room for responses.
-    pub(super) fn start_queued_jobs(&mut self, core: &CoreState) {
-        self.running_jobs.retain(|stream| self.calls.contains_key(stream));
-        while self.running_jobs.len() < JOBS_MAX
+    /// Starts a job, or queues it if it must wait.
+    pub(super) fn start_or_queue_job(&mut self, stream: StreamId, job: Job, core: &mut CoreState) {
+        // The call is among the running ones if its trial has just ended.
+        self.running_jobs.retain(|it| *it != stream && self.calls.contains_key(it));
+        if self.queued_jobs.is_empty()
+            && self.running_jobs.len() < JOBS_MAX
             && !self.is_full(Account::Bulk, core)
-            && let Some((stream, job)) = self.queued_jobs.pop_first()
         {
             self.running_jobs.push(stream);
-            job.start();
+            return job.start();
+        }
+        self.queued_jobs.insert(stream);
+        if !job.is_large {
+            self.untried_jobs.insert(stream);
+        }
+        self.keep_queued(stream, QueuedRequest::Job(job), core);
+        self.start_queued_jobs(core);
+    }
+
+    /// Starts the oldest jobs as long as there is room for responses, or their trials if there is room only for small ones.
+    pub(super) fn start_queued_jobs(&mut self, core: &mut CoreState) {
+        self.running_jobs.retain(|stream| self.calls.contains_key(stream));
+        while self.running_jobs.len() < JOBS_MAX {
+            let (oldest, start): (_, fn(Job)) = match self.room(core) {
+                Room::ForAll => (self.queued_jobs.first(), Job::start),
+                Room::ForSmall => (self.untried_jobs.first(), Job::start_trial),
+                Room::ForNone => return,
+            };
+            let Some(&stream) = oldest else { return };
+            self.unqueue_job(stream);
+            if let Some(QueuedRequest::Job(job)) = self.take_queued(stream, core) {
+                self.running_jobs.push(stream);
+                start(job);
+            }
+        }
+    }
+
+    pub(super) fn unqueue_job(&mut self, stream: StreamId) {
+        if self.queued_jobs.remove(&stream) {
+            self.untried_jobs.remove(&stream);
         }
     }
 

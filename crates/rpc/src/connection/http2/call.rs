@@ -8,6 +8,7 @@ use crate::core_state::{CoreState, CredentialsId, PendingRead, RequestPlace};
 use crate::grpc::Head;
 use crate::message::MessageReader;
 use crate::response_writer::ResponseWriter;
+use crate::task::Job;
 
 /// A call from its head to its status.
 #[derive(Debug)]
@@ -43,12 +44,19 @@ pub(super) enum QueuedRequest {
     Request(Vec<u8>),
     /// A linearizable read that may be served.
     Read(PendingRead, Vec<u8>),
+    /// A job, which may wait for the end of other jobs, too.
+    Job(Job),
+    /// A `RangeStream` that has proved large. The call's state holds so many bytes of its request.
+    Stream(usize),
 }
 
 impl QueuedRequest {
     pub(super) fn len(&self) -> usize {
-        let (Self::Request(request) | Self::Read(_, request)) = self;
-        request.len()
+        match self {
+            Self::Request(request) | Self::Read(_, request) => request.len(),
+            Self::Job(job) => job.request_bytes,
+            Self::Stream(bytes) => *bytes,
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use api::{Code, Error, Status};
 use http2::{Account, Field, StreamId};
 
 use super::Http2;
+use super::back_pressure::{Room, begin_congested};
 use super::call::{Call, Kept, QueuedRequest};
 use crate::call::{CallKey, CallState, Next};
 use crate::call_owner::CallOwner as _;
@@ -96,11 +97,15 @@ impl Http2 {
             }
             match &mut call.state {
                 CallState::Request => {
-                    if let Some(account) = room.lacking_for(call.info.rpc, message) {
-                        call.kept = core.keep_request(&call.info, message).map(Kept::Request);
-                        let request = QueuedRequest::Request(message.to_vec());
-                        call.state = CallState::Waiting;
-                        return self.queue_request(stream, account, request, core);
+                    match room {
+                        Room::ForAll => {}
+                        Room::ForSmall => begin_congested(&mut self.engine, &mut call.info),
+                        Room::ForNone => {
+                            call.kept = core.keep_request(&call.info, message).map(Kept::Request);
+                            let request = QueuedRequest::Request(message.to_vec());
+                            call.state = CallState::Waiting;
+                            return self.queue_call(stream, request, core);
+                        }
                     }
                     let result = service::dispatch(core, &call.info, message);
                     match (&result, core.take_place(call.info.key)) {

@@ -5,7 +5,7 @@ use api::{Code, Status};
 use http2::{Account, Field, StreamId};
 use mvcc::watch::Response;
 
-use super::back_pressure::RESPONSES_MAX;
+use super::back_pressure::{RESPONSES_MAX, Room, begin_congested};
 use super::call::{Call, Kept, QueuedRequest};
 use super::{Http2, UNSENT_MAX};
 use crate::activity::KeptRequest;
@@ -100,16 +100,22 @@ impl CallOwner for Http2 {
     fn on_read_ready(
         &mut self,
         stream: StreamId,
-        read: PendingRead,
+        mut read: PendingRead,
         arena: &[u8],
         core: &mut CoreState,
     ) {
-        let Some(rpc) = self.calls.get(&stream).map(|call| call.info.rpc) else { return };
+        if !self.calls.contains_key(&stream) {
+            return;
+        }
         let request = read.range_request(arena);
-        if let Some(account) = self.room(core).lacking_for(rpc, request.unwrap_or_default()) {
-            self.replace_place(stream, request.unwrap_or_default(), core);
-            let (read, request) = read.detach(arena);
-            return self.queue_request(stream, account, QueuedRequest::Read(read, request), core);
+        match self.room(core) {
+            Room::ForAll => {}
+            Room::ForSmall => begin_congested(&mut self.engine, &mut read.call),
+            Room::ForNone => {
+                self.replace_place(stream, request.unwrap_or_default(), core);
+                let (read, request) = read.detach(arena);
+                return self.queue_call(stream, QueuedRequest::Read(read, request), core);
+            }
         }
         let result = service::read_ready(core, read, arena);
         match request {
@@ -118,9 +124,12 @@ impl CallOwner for Http2 {
         }
     }
 
-    fn start_job(&mut self, stream: StreamId, job: Job, core: &CoreState) {
-        self.queued_jobs.insert(stream, job);
-        self.start_queued_jobs(core);
+    fn start_job(&mut self, stream: StreamId, job: Job, core: &mut CoreState) {
+        self.start_or_queue_job(stream, job, core);
+    }
+
+    fn on_stream_paused(&mut self, stream: StreamId, core: &mut CoreState) {
+        self.queue_paused_stream(stream, core);
     }
 
     fn on_watch_responses(
@@ -156,11 +165,8 @@ impl Http2 {
         core.traces.end_call(call.info.key, &Status::OK);
         core.log_call(&call.info, &self.remote);
         self.keepalive.on_send();
-        if core.frame.message_len() > RESPONSES_MAX
-            && self.oversized_response.is_none_or(|earlier| self.engine.unsent(earlier) == 0)
-        {
-            self.oversized_response = Some(stream);
-            self.engine.set_account(stream, Account::Bulk);
+        if core.frame.message_len() > Account::SMALL_BYTES_MAX {
+            self.on_large_response(stream, call.info.rpc, core.frame.message_len());
         }
         call.response.send_head(&mut self.engine, stream);
         if core.frame.is_borrowed() {
@@ -169,10 +175,20 @@ impl Http2 {
         call.response.send_message(&mut self.engine, stream, &mut core.frame);
         call.response.send_end(&mut self.engine, stream);
         if self.engine.unsent_total() > 0 {
-            if call.info.rpc == Rpc::KvRange && core.frame.found.rows > 1 {
-                self.engine.set_account(stream, Account::Bulk);
-            }
             self.count_unwritten(core);
+        }
+    }
+
+    /// Chooses the account of a large response. Only ranges can be put off when they prove large, so the responses of
+    /// other calls must hold up those calls.
+    fn on_large_response(&mut self, stream: StreamId, rpc: Rpc, bytes: usize) {
+        let is_oversized = bytes > RESPONSES_MAX
+            && self.oversized_response.is_none_or(|earlier| self.engine.unsent(earlier) == 0);
+        if is_oversized {
+            self.oversized_response = Some(stream);
+        }
+        if is_oversized || rpc == Rpc::KvRange {
+            self.engine.set_account(stream, Account::Bulk);
         }
     }
 
@@ -223,7 +239,7 @@ impl Http2 {
                 core.close_watch_stream(watch.hub_stream)
             }
             CallState::Waiting | CallState::Work(_) => {
-                self.queued_jobs.remove(&stream);
+                self.unqueue_job(stream);
                 core.withdraw(call.info.key);
                 core.log_call(&call.info, &self.remote);
             }
