@@ -114,6 +114,12 @@ fn run(options: Options) -> Result<bool, String> {
         jobs.extend(now.into_iter().map(|job| (number, job)));
         left_out.extend(later);
     }
+    if !alone.has_network
+        && let Some((_, job)) = jobs.iter().find(|(_, job)| job.needs_route())
+    {
+        outcome.skipped.push(format!("{}: it needs a network namespace", job.test));
+        jobs.retain(|(_, job)| !job.needs_route());
+    }
     // Long tests begin first, whichever package they belong to.
     jobs.sort_by_key(|(_, job)| !job.is_long);
     let run_one = |(number, job): &(usize, Job)| packages[*number].run_one(job, &alone);

@@ -22,6 +22,12 @@ use super::{Options, Turn};
 
 /// The time limit of a process, which runs one test with all its subtests.
 const LIMIT: Duration = Duration::from_secs(600);
+/// This test finds the address of its host by connecting a UDP socket to a public address, so it runs
+/// only in a network namespace. No other test gets a default route, because a server derives its
+/// default advertised URLs from it.
+const NEEDS_ROUTE: &str = "TestEtcdPeerLocalAddr";
+/// The tests read this file of etcd's repository two folders above their working directory.
+const SAMPLE: &str = "etcd.conf.yml.sample";
 
 /// The etcdctl and etcdutl that the tests use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,6 +52,12 @@ pub(super) struct Job {
     /// The name of a test, optionally with a slash and a pattern for its subtests.
     pub(super) test: String,
     pub(super) is_long: bool,
+}
+
+impl Job {
+    pub(super) fn needs_route(&self) -> bool {
+        self.test.split('/').next() == Some(NEEDS_ROUTE)
+    }
 }
 
 pub(super) struct Package {
@@ -87,6 +99,7 @@ impl Package {
             symlink(etcdutl, bin.join("etcdutl")).map_err(error)?;
         }
         symlink(built.module.join("fixtures"), work.join("fixtures")).map_err(error)?;
+        link_sample(tools, &work.with_file_name(SAMPLE))?;
         Ok(Self { name: name.to_owned(), known, binary: built.tests, work, tools: with })
     }
 
@@ -163,6 +176,7 @@ impl Package {
         let exact = name.split('/').map(|part| format!("^{}$", part.replace('*', ".*")));
         let exact: Vec<String> = exact.collect();
         let mut command = alone.command();
+        command.args(job.needs_route().then_some("-route"));
         command.arg(&self.binary).arg("-bin-dir");
         command.arg(self.work.join(job.tool.name()));
         command.args(["-test.v=test2json", "-test.run", &exact.join("/")]);
@@ -217,6 +231,18 @@ impl Package {
         let leaves = reports.iter().flat_map(|(_, report)| &report.leaves);
         leaves.filter(|(leaf, found)| **found == Verdict::Fail && self.known.has(leaf)).count()
     }
+}
+
+/// Links the sample configuration of etcd 3.6, from the module of the benchmark tool. The module of the
+/// tests does not have the file.
+fn link_sample(tools: &Tools, link: &Path) -> Result<(), String> {
+    let mut list = Command::new("go");
+    list.current_dir(tools.source.join("benchmark"));
+    list.args(["list", "-m", "-f", "{{.Dir}}", "go.etcd.io/etcd/v3"]);
+    let module = process::succeed(&mut list, LIMIT)?;
+    let _ = fs::remove_file(link);
+    symlink(Path::new(module.trim()).join(SAMPLE), link)
+        .map_err(|e| format!("{}: {e}", link.display()))
 }
 
 /// Our etcdctl: the one that was named, the one in the folder of a given server, or the release build.

@@ -1,8 +1,9 @@
 // Command alone runs a command in its own network namespace, where the machine permits it, and leaves no process behind.
 //
-//	alone -probe                 exits with 0 if a network namespace can be created
-//	alone -network COMMAND ...   in a network of its own, which has a loopback device only
-//	alone COMMAND ...            in the network of the machine
+//	alone -probe                        exits with 0 if a network namespace can be created
+//	alone -network COMMAND ...          in a network of its own, which has a loopback device only
+//	alone -network -route COMMAND ...   the same, with a second address and a default route on that device
+//	alone COMMAND ...                   in the network of the machine
 //
 // The exit code is the command's.
 package main
@@ -24,7 +25,7 @@ import (
 func main() {
 	args := os.Args[1:]
 	if len(args) == 0 {
-		fail(errors.New("usage: alone [-probe | [-network] COMMAND ...]"))
+		fail(errors.New("usage: alone [-probe | [-network [-route]] COMMAND ...]"))
 	}
 	switch args[0] {
 	case "-probe":
@@ -34,6 +35,12 @@ func main() {
 	case "-inside":
 		if err := loopbackUp(); err != nil {
 			fail(err)
+		}
+		if args[1] == "-route" {
+			if err := addDefaultRoute(); err != nil {
+				fail(err)
+			}
+			args = args[1:]
 		}
 		// When this process exits, the kernel kills all others in its PID namespace.
 		os.Exit(orFail(run(exec.Command(args[1], args[2:]...))))
