@@ -11,6 +11,10 @@ use platform::Disk;
 use crate::reader::Layers;
 use crate::{Batch, Bucket, Committed, Committer, Error, Reader};
 
+/// A commit loads and writes again every page from which it removes a row. So a compaction ends its batch when the rows that stay
+/// beside the removed ones have this many bytes.
+pub const REWRITTEN_BYTES_MAX: usize = 4 << 20;
+
 /// The options of a backend. [`Options::default`] has etcd's values.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -61,6 +65,8 @@ pub struct Backend {
     pending: usize,
     /// Whether the open batch removes revisions, as a compaction does.
     removes_revisions: bool,
+    /// The bytes of the rows that the commit must write again, because they share pages with removed ones.
+    rewritten_bytes: usize,
     /// When [`Backend::wants_commit`] first found writes in the open batch.
     pending_since: Option<Duration>,
     /// The number of the frozen batch, until it is committed.
@@ -114,6 +120,7 @@ impl Backend {
             options,
             pending: missing,
             removes_revisions: false,
+            rewritten_bytes: 0,
             pending_since: None,
             in_flight: None,
             batches: 0,
@@ -184,7 +191,13 @@ impl Backend {
     pub fn is_behind_compaction(&self) -> bool {
         self.in_flight.is_some()
             && self.removes_revisions
-            && self.pending >= self.options.batch_limit
+            && (self.pending >= self.options.batch_limit
+                || self.rewritten_bytes >= REWRITTEN_BYTES_MAX)
+    }
+
+    /// Counts rows that stay beside removed ones. They fill the open batch, see [`REWRITTEN_BYTES_MAX`].
+    pub fn count_rewritten(&mut self, bytes: usize) {
+        self.rewritten_bytes += bytes;
     }
 
     /// Whether it is time to [`Backend::freeze`]: the open batch is full, or the batch interval
@@ -228,6 +241,7 @@ impl Backend {
         layers.frozen = Some(Arc::clone(&rows));
         drop(layers);
         (self.pending, self.pending_since, self.removes_revisions) = (0, None, false);
+        self.rewritten_bytes = 0;
         self.batches += 1;
         self.in_flight = Some(self.batches);
         Some(Batch { id: self.batches, rows })

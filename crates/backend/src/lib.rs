@@ -25,7 +25,9 @@ mod hash;
 mod overlay;
 mod reader;
 
-pub use backend::{Backend, CONSISTENT_INDEX_KEY, ConsistentIndex, Options, TERM_KEY, Writer};
+pub use backend::{
+    Backend, CONSISTENT_INDEX_KEY, ConsistentIndex, Options, REWRITTEN_BYTES_MAX, TERM_KEY, Writer,
+};
 pub use bucket::Bucket;
 pub use committer::{Batch, CommitStep, Committed, Committer, DefragProgress};
 pub use hash::{hash, skip_local};

@@ -4,6 +4,9 @@ use crate::Error;
 use crate::layout::{PAGE_HEADER_BYTES, Page, ROW_HEADER_BYTES};
 use crate::read::{DEPTH_MAX, Pages};
 
+/// Removing a value of this size may free its memory at once. A transaction that removes many would otherwise hold them all.
+const LARGE_VALUE_BYTES: u32 = 4 << 10;
+
 /// A page of a tree in memory, with the nodes under it that have been loaded.
 #[derive(Debug)]
 pub(crate) struct Node {
@@ -248,8 +251,23 @@ impl Node {
     pub(crate) fn delete(&mut self, key: &[u8]) {
         let Ok(index) = self.search(key) else { return };
         let Rows::Leaf(rows) = &mut self.rows else { panic!("only a leaf has values") };
-        rows.remove(index);
+        let is_large = rows.remove(index).value_len >= LARGE_VALUE_BYTES;
         (self.dirty, self.unbalanced) = (true, true);
+        if is_large && self.size() < self.data.len() / 2 {
+            self.shrink();
+        }
+    }
+
+    /// Keeps only the data to which the rows of this leaf refer.
+    fn shrink(&mut self) {
+        let mut data = Vec::with_capacity(self.size());
+        let Rows::Leaf(rows) = &mut self.rows else { panic!("only a leaf has values") };
+        for row in rows {
+            let start = std::mem::replace(&mut row.at, data.len());
+            let length = row.key_len as usize + row.value_len as usize;
+            data.extend_from_slice(&self.data[start..start + length]);
+        }
+        self.data = data;
     }
 
     fn push_branch(&mut self, key: &[u8], id: u64) {
@@ -327,4 +345,26 @@ pub(crate) enum Written {
     Unchanged,
     /// The first keys and the ids of the pages that now hold the node's rows.
     Pages(Vec<(Vec<u8>, u64)>),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leaf_does_not_keep_the_large_values_that_were_removed() {
+        let value = |key: u8| vec![key; 10_000];
+        let mut leaf = Node::empty_leaf();
+        for key in 0..8 {
+            leaf.put(&[key], &value(key), false).expect("a value");
+        }
+        let mut left = vec![3, 0, 7, 5, 1, 6, 2, 4];
+        while let Some(removed) = left.pop() {
+            leaf.delete(&[removed]);
+            assert!(leaf.data.capacity() <= 4 * leaf.size(), "{} rows", left.len());
+            for key in &left {
+                assert_eq!(leaf.find(&[*key]), Ok(Some((false, &value(*key)[..]))));
+            }
+        }
+    }
 }

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::ops::ControlFlow;
 
-use backend::{Backend, Bucket};
+use backend::{Backend, Bucket, REWRITTEN_BYTES_MAX};
 
 use crate::hash::{HASHES_MAX, Hasher, parse};
 use crate::index::Cursor;
@@ -93,6 +93,17 @@ struct RowWalk {
     batch_rows: usize,
     /// The keys of those of them that are to be removed.
     gone: Vec<Vec<u8>>,
+    neighbours: Neighbours,
+}
+
+/// The rows that stay directly before or after a removed one.
+#[derive(Debug, Default)]
+struct Neighbours {
+    /// Their size in the current batch.
+    bytes: usize,
+    follows_removed: bool,
+    /// The size of the previous row, if it stays and is not counted yet.
+    previous: usize,
 }
 
 /// The revisions to remove. They are collected in key order and looked up in revision order. They
@@ -201,6 +212,7 @@ impl Phase {
             rows_removed: 0,
             batch_rows: 0,
             gone: Vec::new(),
+            neighbours: Neighbours::default(),
         })
     }
 }
@@ -220,8 +232,8 @@ fn prune(reader: &Reader, job: &Job, cursor: &mut Cursor, removed: &mut Removed,
 }
 
 impl RowWalk {
-    /// Looks at the next rows, and after `batch_limit` of them deletes those to remove. Returns whether there are
-    /// no more rows.
+    /// Looks at the next rows, and deletes those to remove once the batch is full: after `batch_limit` rows, or earlier
+    /// if their neighbours are large. Returns whether there are no more rows.
     fn step(
         &mut self,
         reader: &Reader,
@@ -238,14 +250,17 @@ impl RowWalk {
                 if goes {
                     self.gone.push(key.to_vec());
                 }
+                self.neighbours.look(goes, value.len());
             });
-            if looked.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            let goes_on = looked.is_ok() && !self.neighbours.fill_batch();
+            if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         looked?;
         self.batch_rows += rows;
-        let is_last = rows < limit;
-        if is_last || self.batch_rows >= batch_limit {
+        let is_last = rows < limit && !self.neighbours.fill_batch();
+        if is_last || self.batch_rows >= batch_limit || self.neighbours.fill_batch() {
             self.batch_rows = 0;
+            backend.count_rewritten(std::mem::take(&mut self.neighbours.bytes));
             self.rows_removed += self.gone.len() as u64;
             let mut writer = backend.write();
             self.gone.drain(..).for_each(|key| writer.delete(Bucket::Key, &key));
@@ -261,6 +276,23 @@ impl RowWalk {
         let kept = !self.kept || !goes;
         self.hasher.write(key, value, |_| kept)?;
         Ok(goes)
+    }
+}
+
+impl Neighbours {
+    fn look(&mut self, goes: bool, bytes: usize) {
+        if goes {
+            self.bytes += std::mem::take(&mut self.previous);
+        } else if self.follows_removed {
+            self.bytes += bytes;
+        } else {
+            self.previous = bytes;
+        }
+        self.follows_removed = goes;
+    }
+
+    fn fill_batch(&self) -> bool {
+        self.bytes >= REWRITTEN_BYTES_MAX
     }
 }
 

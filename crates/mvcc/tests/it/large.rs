@@ -1,8 +1,8 @@
 //! Restoring and replacing stores with long values or a large index.
 
-use backend::{Backend, Bucket};
+use backend::{Backend, Bucket, REWRITTEN_BYTES_MAX};
 use bytes::Bytes;
-use mvcc::{Error, RangeArgs, Store};
+use mvcc::{CompactionProgress, Error, RangeArgs, Store};
 use platform::{Disk, MemDisk, OsDisk};
 use rustix::mm::{MprotectFlags, mprotect};
 
@@ -82,4 +82,40 @@ fn a_large_index_is_freed_before_its_successor_is_built_and_gives_no_wrong_answe
     (large.store, large.leases) = Store::restore(&mut large.backend).expect("a store");
     assert!(large.range(&all).expect("rows").1 == before);
     assert_eq!(large.leases.len(), 2100);
+}
+
+/// A commit holds the pages from which it removes rows in memory, with the rows that stay on them.
+#[test]
+fn a_compaction_commits_few_large_rows_at_a_time() {
+    const VALUE_BYTES: usize = 256 << 10;
+    const KEPT: usize = 48;
+    let mut member = Member::open(MemDisk::new());
+    for number in 0..KEPT {
+        for key in [format!("kept{number}"), "replaced".to_owned()] {
+            let mut txn = member.store.begin(&mut member.backend, false);
+            txn.put(key.as_bytes(), &vec![7; VALUE_BYTES], 0, false).expect("a put");
+            assert!(txn.finish().is_some());
+        }
+    }
+    let revision = member.store.revision();
+    member.store.compact(&mut member.backend, revision).expect("a compaction");
+    let mut committing = member.backend.freeze();
+    let mut removed = 0;
+    while let Some(batch) = committing {
+        // The compaction runs as far as it may while the commit takes its time.
+        while !member.backend.is_behind_compaction() {
+            let step = member.store.compaction_step(&mut member.backend, 1000).expect("a step");
+            if step == CompactionProgress::Idle {
+                break;
+            }
+        }
+        let rows = member.backend.pending();
+        assert!(rows <= REWRITTEN_BYTES_MAX / VALUE_BYTES + 1, "{rows} rows in one commit");
+        removed += rows;
+        let done = member.committer.commit(batch).expect("a commit");
+        member.backend.handle_committed(done);
+        committing = member.backend.freeze();
+    }
+    // The last value of `replaced` stays, and one row marks the compaction as finished.
+    assert_eq!(removed, KEPT);
 }
