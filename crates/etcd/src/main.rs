@@ -41,7 +41,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A freed buffer of this many KiB returns to the system at once. With mimalloc's default of 32 MiB, a buffer that grows
 /// with a client's request leaves as much again behind for seconds.
-const RETURNED_BUFFER_KIB: std::ffi::c_long = 8 << 10;
+const RETURNED_BUFFER_KIB: u64 = 8 << 10;
+
+/// Under a memory limit, so does a buffer of 1 KiB for each so many bytes of the limit: one of 64 KiB with 128 MiB. Large values
+/// would otherwise leave half as much again behind as the member uses.
+const LIMIT_BYTES_PER_RETURNED_KIB: u64 = 2 << 20;
 
 /// How often freed memory is returned to the system. mimalloc does that only while threads free more, so an idle member
 /// would keep what its last burst has needed.
@@ -54,7 +58,7 @@ const EXIT_USAGE: u8 = 2;
 const EXIT_PANIC: i32 = 2;
 
 fn main() -> ExitCode {
-    mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_immediate_size, RETURNED_BUFFER_KIB);
+    tune_allocator();
     platform::raise_descriptor_limit();
     #[cfg(feature = "failpoints")]
     if let Err(err) = start_failpoints() {
@@ -95,6 +99,13 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn tune_allocator() {
+    let limit = platform::Resources::read().memory_bytes.unwrap_or(u64::MAX);
+    let kib = (limit / LIMIT_BYTES_PER_RETURNED_KIB).clamp(1, RETURNED_BUFFER_KIB);
+    let option = mimalloc::sys::mi_option_arena_purge_immediate_size;
+    mimalloc::option_set(option, kib as std::ffi::c_long);
 }
 
 /// Enables the failpoints of gofail's environment variables.
