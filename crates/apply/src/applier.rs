@@ -448,6 +448,10 @@ impl Applier {
         };
         let data = || self.cluster.v2_snapshot();
         self.commits.release(view, data, out);
+        if out.snapshot.is_some() {
+            // The next snapshot may have waited for this one. It must not wait for entries, which a full backlog holds up.
+            self.propose_snapshot();
+        }
     }
 
     pub(crate) fn publish(&mut self, batch: mvcc::EventBatch, out: &mut Output) {

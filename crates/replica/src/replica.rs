@@ -1,5 +1,6 @@
 //! The owner of raft: turns raft's requests into effects, and events into raft's inputs.
 
+mod back_pressure;
 mod leadership;
 mod log;
 mod promoter;
@@ -16,10 +17,12 @@ use raft::{
     Snapshot, Storage,
 };
 
+use crate::backlog::Backlog;
 use crate::message::{Effect, Event, Proposal};
 use crate::reads::Reads;
 use crate::writes::Writes;
 
+use back_pressure::FORWARDED;
 use leadership::Leadership;
 use log::AppendAck;
 use proposals::refuse;
@@ -33,14 +36,16 @@ pub use start::{Boot, BootError, INFLIGHT_MESSAGES_MAX, Options};
 pub struct Replica {
     node: RawNode<MemoryStorage>,
     options: Options,
-    /// Proposals that raft has not accepted yet, because there is no leader or too much is
-    /// uncommitted.
+    /// Proposals that raft has not accepted yet, because there is no leader, too much is
+    /// uncommitted, or the backlog is full.
     held: VecDeque<Proposal>,
     /// Membership changes that raft has not accepted yet, with the number of ticks that they may
     /// still wait.
     held_changes: VecDeque<(u32, raft::ConfChange)>,
     reads: Reads,
     writes: Writes,
+    /// Set under a memory limit.
+    backlog: Option<Backlog>,
     /// Acknowledgements for raft, with the index that must be applied first. Invariant: ascending.
     applying: VecDeque<(u64, Message)>,
     /// The disk's last acknowledgement.
@@ -146,7 +151,10 @@ impl Replica {
             Event::Applied { index, conf_changes, snapshot } => {
                 self.handle_applied(index, &conf_changes, snapshot, out);
             }
-            Event::Peer(message) => {
+            Event::Peer(mut message) => {
+                if self.backlog.is_some() && !self.admit_message(&mut message, out) {
+                    return;
+                }
                 // Raft refuses other invalid messages, without any effect.
                 if let Err(err @ raft::Error::LogLost { .. }) = self.node.step(message) {
                     out.push(Effect::Fatal(err));
@@ -162,6 +170,9 @@ impl Replica {
 
     fn handle_tick(&mut self, out: &mut Vec<Effect>) {
         self.writes.tick();
+        if let Some(backlog) = &mut self.backlog {
+            backlog.tick();
+        }
         self.held_changes.retain_mut(|(ticks, _)| {
             *ticks = ticks.saturating_sub(1);
             *ticks > 0
@@ -181,7 +192,10 @@ impl Replica {
 
     /// Returns the effects of all events since the last call.
     pub fn flush(&mut self, out: &mut Vec<Effect>) {
-        self.propose_held();
+        match self.backlog {
+            None => self.propose_held(self.held.len()),
+            Some(_) => self.propose_within_backlog(out),
+        }
         self.propose_held_changes();
         self.issue_reads();
         while self.node.has_ready() {
@@ -274,7 +288,7 @@ impl Replica {
 
     fn handle_stop(&mut self, out: &mut Vec<Effect>) {
         self.is_stopping = true;
-        let held = self.held.drain(..).map(|proposal| proposal.id);
+        let held = self.held.drain(..).map(|proposal| proposal.id).filter(|id| *id != FORWARDED);
         let changes = self.held_changes.drain(..).map(|(_, change)| change.id);
         refuse(held.chain(changes).collect(), api::Error::Stopped, out);
         self.hand_over();

@@ -39,6 +39,11 @@ impl Writes {
         }
     }
 
+    /// Whether the disk has acknowledged all writes.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.owed.is_empty()
+    }
+
     /// The age of the oldest unacknowledged write in ticks; 0 if all writes are acknowledged.
     pub(crate) fn oldest(&self) -> u64 {
         self.owed.front().map_or(0, |(at, _)| self.now - at)

@@ -6,7 +6,7 @@ use raft::{
     MessageType, Snapshot, SnapshotMetadata,
 };
 use replica::{
-    Boot, ConfProposal, Effect, Event, INFLIGHT_MESSAGES_MAX, Options, Persist, Replica,
+    Boot, ConfProposal, Effect, Event, INFLIGHT_MESSAGES_MAX, Options, Persist, Proposal, Replica,
 };
 
 fn options(id: u64, seed: u64) -> Options {
@@ -16,7 +16,7 @@ fn options(id: u64, seed: u64) -> Options {
         pre_vote: false,
         change_ticks: 70,
         catchup_entries: 5,
-        catchup_bytes: Some(100),
+        log_bytes: Some(100),
         inflight_messages_max: INFLIGHT_MESSAGES_MAX,
         seed,
         log_level: None,
@@ -289,7 +289,7 @@ fn stall(stored_by: &[u64], ticks: u32, stores: bool) -> Vec<(MessageType, u64)>
         settle(&mut replica, effects);
     }
     let data = Bytes::from_static(b"a");
-    let mut writing = step(&mut replica, Event::Propose(vec![replica::Proposal { id: 1, data }]));
+    let mut writing = step(&mut replica, Event::Propose(vec![Proposal { id: 1, data }]));
     for id in stored_by {
         writing.extend(step(&mut replica, stored(*id, 3)));
     }
@@ -419,15 +419,12 @@ fn a_change_of_the_members_waits_for_a_leader() {
 
 #[test]
 fn the_log_in_memory_keeps_fewer_entries_if_they_are_large() {
-    for (bytes, expected) in [(20, "log 8..=12"), (21, "log 9..=12"), (100, "log 12..=12")] {
+    for (bytes, expected) in [(60, "log 8..=12"), (61, "log 9..=12"), (300, "log 12..=12")] {
         let mut replica = leader(7);
-        let conf_state = ConfState::from_voters(vec![1, 2, 3]);
-        let metadata = SnapshotMetadata { conf_state, index: 12, term: 2 };
-        let snapshot = Some(Snapshot { metadata, ..Snapshot::default() });
         for event in [
             Event::ProposeAsLeader { term: 2, data: vec![Bytes::from(vec![0; bytes]); 10] },
             Event::Peer(Message { index: 12, ..from(2, MessageType::AppResp, 2) }),
-            Event::Applied { index: 12, conf_changes: Vec::new(), snapshot },
+            snapshot_at(12),
         ] {
             let effects = step(&mut replica, event);
             settle(&mut replica, effects);
@@ -443,13 +440,10 @@ fn a_leader_keeps_its_log_while_the_receiver_of_a_snapshot_catches_up() {
     // Commits ten entries with member 2, takes a snapshot, and describes the log.
     let mut write_ten = |replica: &mut Replica| {
         last += 10;
-        let conf_state = ConfState::from_voters(vec![1, 2, 3]);
-        let metadata = SnapshotMetadata { conf_state, index: last, term: 2 };
-        let snapshot = Some(Snapshot { metadata, ..Snapshot::default() });
         for event in [
             Event::ProposeAsLeader { term: 2, data: vec![Bytes::from_static(b"x"); 10] },
             Event::Peer(Message { index: last, ..from(2, MessageType::AppResp, 2) }),
-            Event::Applied { index: last, conf_changes: Vec::new(), snapshot },
+            snapshot_at(last),
         ] {
             let effects = step(replica, event);
             settle(replica, effects);
@@ -463,4 +457,116 @@ fn a_leader_keeps_its_log_while_the_receiver_of_a_snapshot_catches_up() {
     step(&mut replica, Event::SnapshotSent { to: 3, status: raft::SnapshotStatus::Finish });
     assert!(write_ten(&mut replica).contains("log 8..=32"));
     assert!(write_ten(&mut replica).contains("log 38..=42"));
+}
+
+/// The report that everything up to `index` is applied and in the database's file.
+fn snapshot_at(index: u64) -> Event {
+    let conf_state = ConfState::from_voters(vec![1, 2, 3]);
+    let metadata = SnapshotMetadata { conf_state, index, term: 2 };
+    let snapshot = Some(Snapshot { metadata, ..Snapshot::default() });
+    Event::Applied { index, conf_changes: Vec::new(), snapshot }
+}
+
+/// An append of one entry of 100 bytes after `index`.
+fn large_append(index: u64, commit: u64) -> Event {
+    let mut message = append(index, 2, commit);
+    message.log_term = index.min(2);
+    message.entries[0].data = vec![0; 100].into();
+    Event::Peer(message)
+}
+
+fn assert_log_ends_at(replica: &Replica, last: u64) {
+    let text = replica.describe();
+    assert!(text.split(' ').any(|word| word.ends_with(&format!("..={last}"))), "{text}");
+}
+
+#[test]
+fn a_follower_takes_no_entries_while_its_database_is_behind() {
+    let mut follower = member(1, 7);
+    for index in 1..20 {
+        let effects = step(&mut follower, large_append(index, index + 1));
+        settle(&mut follower, effects);
+    }
+    assert_log_ends_at(&follower, 4);
+    step(&mut follower, snapshot_at(3));
+    for index in 4..20 {
+        let effects = step(&mut follower, large_append(index, index + 1));
+        settle(&mut follower, effects);
+    }
+    assert_log_ends_at(&follower, 6);
+}
+
+#[test]
+fn a_follower_takes_no_entries_while_its_log_is_behind() {
+    for appends_in_a_turn in [1, 19] {
+        let mut follower = member(1, 7);
+        let mut writing = Vec::new();
+        for index in 1..20 {
+            follower.handle(large_append(index, 1), &mut writing);
+            if index % appends_in_a_turn == 0 {
+                follower.flush(&mut writing);
+            }
+        }
+        assert_log_ends_at(&follower, 4);
+    }
+}
+
+/// The leader can commit these entries only if the follower takes further ones.
+#[test]
+fn uncommitted_entries_do_not_stop_a_follower() {
+    let mut follower = member(1, 7);
+    for index in 1..20 {
+        let effects = step(&mut follower, large_append(index, 1));
+        settle(&mut follower, effects);
+    }
+    assert_log_ends_at(&follower, 20);
+}
+
+#[test]
+fn a_leader_holds_proposals_in_order_while_its_database_is_behind() {
+    let mut replica = leader(7);
+    let data = |number: u8| Bytes::from(vec![number; 100]);
+    let mut effects = Vec::new();
+    for number in 1..=20 {
+        let event = if number % 2 == 0 {
+            Event::Propose(vec![Proposal { id: number.into(), data: data(number) }])
+        } else {
+            let entries = vec![Entry { data: data(number), ..Entry::default() }];
+            Event::Peer(Message { entries, ..from(2, MessageType::Prop, 0) })
+        };
+        effects.extend(step(&mut replica, event));
+    }
+    assert_log_ends_at(&replica, 5);
+    let refused = effects.iter().flat_map(|effect| match effect {
+        Effect::Refused(ids, api::Error::TooManyRequests) => ids.clone(),
+        _ => Vec::new(),
+    });
+    assert_eq!(refused.collect::<Vec<_>>(), [8, 10, 12, 14, 16, 18, 20]);
+
+    settle(&mut replica, effects);
+    step(&mut replica, Event::Peer(Message { index: 5, ..from(2, MessageType::AppResp, 2) }));
+    let written = persists(step(&mut replica, snapshot_at(5)));
+    let written = written.iter().flat_map(|persist| &persist.entries);
+    assert_eq!(written.map(|entry| entry.data[0]).collect::<Vec<_>>(), [4, 5, 6]);
+
+    // Only the proposal of another member is left, and no client of this one waits for it.
+    let effects = step(&mut replica, Event::Stop);
+    assert!(!effects.iter().any(|effect| matches!(effect, Effect::Refused(..))), "{effects:?}");
+}
+
+#[test]
+fn a_leader_keeps_a_bounded_log_for_the_receiver_of_a_snapshot() {
+    let mut replica = leader(7);
+    for index in 3..=40 {
+        for event in [
+            Event::ProposeAsLeader { term: 2, data: vec![vec![0; 100].into()] },
+            Event::Peer(Message { index, ..from(2, MessageType::AppResp, 2) }),
+            snapshot_at(index),
+            Event::Peer(from(3, MessageType::HeartbeatResp, 2)),
+        ] {
+            let effects = step(&mut replica, event);
+            settle(&mut replica, effects);
+        }
+    }
+    assert!(replica.describe().contains("log 38..=40"), "{}", replica.describe());
 }

@@ -34,7 +34,7 @@ fn options() -> Options {
         pre_vote: true,
         change_ticks: 70,
         catchup_entries: 2,
-        catchup_bytes: None,
+        log_bytes: None,
         inflight_messages_max: INFLIGHT_MESSAGES_MAX,
         seed: 7,
         log_level: None,

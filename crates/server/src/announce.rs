@@ -90,7 +90,7 @@ fn go_mode(mode: u32) -> String {
 }
 
 /// Logs the whole configuration on one line, and on another what the host allows.
-pub(crate) fn configuration(config: &Config, is_initialized: bool) {
+pub(crate) fn configuration(config: &Config, resources: Resources, is_initialized: bool) {
     let wal_dir = config.wal_dir.as_deref().unwrap_or_else(|| Path::new(""));
     let (mode, retention) = match config.auto_compaction {
         None => ("periodic", Duration::ZERO),
@@ -105,7 +105,6 @@ pub(crate) fn configuration(config: &Config, is_initialized: bool) {
         _ => None,
     };
     let is_listed = !is_initialized && config.discovery.is_none();
-    let resources = Resources::read();
     let (system, architecture) = platform::go_target();
     let state = if config.initial_cluster_existing { "existing" } else { "new" };
     info!(

@@ -64,8 +64,6 @@ pub(crate) fn start(
         consensus: ConsensusOutbox::new(shared.consensus.clone(), Arc::clone(&shared.applied)),
         outputs,
         unsent_events: Vec::new(),
-        is_memory_limited: platform::Resources::read().memory_bytes.is_some(),
-        held_replies: Vec::new(),
         is_watched: Arc::clone(&shared.is_watched),
         inboxes: Arc::clone(&shared.inboxes),
         notices: shared.notices.clone(),
@@ -86,10 +84,6 @@ struct ApplyThread<C> {
     outputs: Outputs,
     /// Events that the watch thread has not taken yet.
     unsent_events: Vec<Arc<mvcc::EventBatch>>,
-    /// Under a memory limit, replies are held while the database file is behind. That slows clients down to the speed of
-    /// the disk; otherwise their writes would pile up in memory.
-    is_memory_limited: bool,
-    held_replies: Vec<apply::Reply>,
     is_watched: Arc<AtomicBool>,
     inboxes: Arc<[Arc<Inbox>]>,
     notices: Notices,
@@ -272,23 +266,19 @@ impl<C: Clock> ApplyThread<C> {
 
     /// Delivers the results of proposals to the threads that made them.
     fn deliver_replies(&mut self, out: &mut Output) {
-        if self.is_memory_limited && self.applier.is_file_behind() {
-            return self.held_replies.append(&mut out.replies);
-        }
-        if out.replies.is_empty() && self.held_replies.is_empty() {
+        if out.replies.is_empty() {
             return;
         }
-        let replies =
-            self.held_replies.drain(..).chain(out.replies.drain(..)).filter_map(|reply| {
-                match rpc::core_of(reply.id) {
-                    SERVER_CORE => self.own_requests.on_applied(reply.id),
-                    PEER_CORE => {
-                        self.outputs.peers.requests.on_reply(reply.id, reply.result.map(drop));
-                    }
-                    core => return Some((core, reply)),
+        let replies = out.replies.drain(..).filter_map(|reply| {
+            match rpc::core_of(reply.id) {
+                SERVER_CORE => self.own_requests.on_applied(reply.id),
+                PEER_CORE => {
+                    self.outputs.peers.requests.on_reply(reply.id, reply.result.map(drop));
                 }
-                None
-            });
+                core => return Some((core, reply)),
+            }
+            None
+        });
         deliver_all(&self.inboxes, replies, CoreMessage::Replies);
     }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use rpc::ConnectionPermit;
 
+use crate::Config;
 use crate::error::StartError;
-use crate::{Config, options};
 
 /// etcd does not start with this many descriptors or fewer.
 const TOO_FEW_FDS: usize = 150;
@@ -61,7 +61,7 @@ impl ConnectionLimits {
             + config.listen_client_http_urls.len()
             + config.listen_metrics_urls.len()
             + config.listen_peer_urls.len();
-        let threads = options::front_door_threads(config);
+        let threads = config.front_door_threads;
         let own = OWN_FDS + listeners + THREAD_FDS * threads;
         let too_few = TOO_FEW_FDS.max(own + CONNECTIONS_MIN);
         if limit <= too_few {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender};
 
-use platform::OsClock;
+use platform::{OsClock, Resources};
 use replica::heal::Start;
 use rpc::{DebugPages, SettingsRequest, State};
 use tracing::info;
@@ -107,8 +107,9 @@ impl Member {
         settings: Option<SyncSender<SettingsRequest>>,
     ) -> Result<Self, StartError> {
         let mut config = config.clone().with_defaults();
-        // The default follows limits that can change, and all parts must see the same number.
-        config.front_door_threads = options::front_door_threads(&config);
+        // The host's limits can change, and all parts must see the same.
+        let resources = Resources::read();
+        config.front_door_threads = options::front_door_threads(&config, resources);
         config.self_heal &= !options.is_self_heal_dry_run;
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);
@@ -131,7 +132,7 @@ impl Member {
                 false => report.waiting("looking for the other members"),
             }
             Self::assemble(
-                config.clone(),
+                (config.clone(), resources),
                 (&security, &pipes),
                 (&notices, &report),
                 &options.pages,
@@ -149,7 +150,7 @@ impl Member {
 
     /// Binds the ports, opens the data directory, and starts the threads.
     fn assemble(
-        config: Config,
+        (config, resources): (Config, Resources),
         (security, pipes): (&Security, &StartPipes),
         (notices, report): (&Notices, &StartReport),
         pages: &DebugPages,
@@ -161,7 +162,7 @@ impl Member {
         let login = options::login(&config)?;
         let ports = Ports::bind(&config)?;
         let access_log = config.access_log.as_ref().map(AccessLogFile::open).transpose()?;
-        announce::configuration(&config, is_initialized);
+        announce::configuration(&config, resources, is_initialized);
 
         // Two threads measure their writes, so the log and the database each have a disk of their own.
         let [log_disk, backend_disk] =
@@ -175,7 +176,7 @@ impl Member {
         state.debug_pages = pages.clone();
         let reclaimer = reclaim_thread::start(clock)?;
         let (shared, events, inputs) =
-            Shared::new(&config, clock, state, notices.clone(), reclaimer, record);
+            Shared::new(&config, resources, clock, state, notices.clone(), reclaimer, record);
         let access_log =
             access_log.map(|file| AccessLogWriter::start(file, &shared.metrics)).transpose()?;
         let access_lines = access_log.as_ref().map(|writer| Arc::clone(&writer.queue));
@@ -249,6 +250,7 @@ impl Member {
         let reconfigurer = Reconfigurer {
             config,
             security: security.clone(),
+            resources,
             pipes: pipes.clone(),
             apply: to_apply.clone(),
             inboxes: Arc::clone(&inboxes),

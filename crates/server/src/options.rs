@@ -15,14 +15,13 @@ const DEFAULT_THREADS_MAX: usize = 16;
 const BYTES_PER_THREAD: u64 = 128 << 20;
 /// Under a memory limit, at most one call may be open for this many bytes. A call needs about a quarter of them.
 const BYTES_PER_CALL: u64 = 4 << 10;
-/// The memory limit divided by this number bounds the Raft log in memory twice: the entries that are kept for slow followers
-/// after a snapshot, and the new entries that cause the next snapshot.
+/// The memory limit divided by this number is [`replica::Options::log_bytes`], and as many bytes of entries cause a snapshot.
 const LOG_PARTS: u64 = 32;
 
 /// How many threads serve clients.
-pub(crate) fn front_door_threads(config: &Config) -> usize {
+pub(crate) fn front_door_threads(config: &Config, resources: Resources) -> usize {
     match config.front_door_threads {
-        0 => default_threads(Resources::read()),
+        0 => default_threads(resources),
         wanted => wanted.min(Config::FRONT_DOOR_THREADS_MAX),
     }
 }
@@ -53,14 +52,19 @@ pub(crate) fn login(config: &Config) -> Result<Login, StartError> {
 }
 
 /// The options of the replica, which runs raft.
-pub(crate) fn replica(config: &Config, member_id: u64, clock: OsClock) -> replica::Options {
+pub(crate) fn replica(
+    config: &Config,
+    resources: Resources,
+    member_id: u64,
+    clock: OsClock,
+) -> replica::Options {
     replica::Options {
         id: member_id,
         election_ticks: config.election_ticks() as u32,
         pre_vote: config.pre_vote,
         change_ticks: (config.request_timeout().as_millis() as u64 / config.heartbeat_ms) as u32,
         catchup_entries: config.snapshot_catchup_entries,
-        catchup_bytes: memory_part(Resources::read(), LOG_PARTS),
+        log_bytes: memory_part(resources, LOG_PARTS),
         inflight_messages_max: replica::INFLIGHT_MESSAGES_MAX,
         seed: clock.unix_time().as_nanos() as u64,
         // Raft does not format lines below this level.
@@ -75,6 +79,7 @@ pub(crate) fn replica(config: &Config, member_id: u64, clock: OsClock) -> replic
 /// The options of the state machine.
 pub(crate) fn apply(
     config: &Config,
+    resources: Resources,
     member_id: u64,
     first_request_id: u64,
     cluster_version: Version,
@@ -82,7 +87,7 @@ pub(crate) fn apply(
 ) -> apply::Options {
     let election_timeout = Duration::from_millis(config.election_ms);
     let usual_bytes = apply::Options::default().snapshot_bytes;
-    let log_bytes = memory_part(Resources::read(), LOG_PARTS);
+    let log_bytes = memory_part(resources, LOG_PARTS);
     apply::Options {
         member_id,
         settings: apply_settings(config),
@@ -119,7 +124,7 @@ pub(crate) fn apply_settings(config: &Config) -> apply::Settings {
 }
 
 /// The limits of the front door. They hold for all its threads together.
-pub(crate) fn front_door(config: &Config) -> Limits {
+pub(crate) fn front_door(config: &Config, resources: Resources) -> Limits {
     let limits = Limits {
         max_request_bytes: config.max_request_bytes,
         max_txn_ops: config.max_txn_ops,
@@ -143,7 +148,7 @@ pub(crate) fn front_door(config: &Config) -> Limits {
         priority_request: config.feature_gates.priority_request,
         ..Limits::default()
     };
-    fit_into_memory(limits, Resources::read())
+    fit_into_memory(limits, resources)
 }
 
 /// Lowers the limits so that clients cannot make the member exceed its memory limit. Two requests of the largest size

@@ -17,6 +17,7 @@ pub(crate) use files::StartPipes;
 pub struct Reconfigurer {
     pub(crate) config: Config,
     pub(crate) security: Security,
+    pub(crate) resources: platform::Resources,
     pub(crate) pipes: StartPipes,
     pub(crate) apply: SyncSender<apply::Input>,
     pub(crate) inboxes: Arc<[Arc<Inbox>]>,
@@ -37,7 +38,7 @@ impl Reconfigurer {
             self.pipes.check_change(&self.config, &config, self.security.clients.is_some())?;
             self.security.replace(&config).map_err(|err| err.to_string())?;
         }
-        let limits = Arc::new(options::front_door(&config));
+        let limits = Arc::new(options::front_door(&config, self.resources));
         self.metrics.server_quota_backend_bytes.set(limits.quota_bytes);
         for inbox in self.inboxes.iter() {
             inbox.push(CoreMessage::Limits(Arc::clone(&limits)));

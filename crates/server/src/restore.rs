@@ -40,7 +40,7 @@ pub(crate) fn restore<D: Disk>(
     loaded: Loaded<D>,
     start: &Start,
 ) -> Result<Restored<D>, StartError> {
-    let Shared { config, clock, .. } = *shared;
+    let Shared { config, resources, clock, .. } = *shared;
     let Loaded { member_id, cluster, storage, boot, peers, forced, .. } = loaded;
     let Storage { backend, committer, log, snapshotter, wal_dir, db } = storage;
     if config.self_heal && !matches!(start, Start::Damaged(_) | Start::Forced) {
@@ -52,7 +52,7 @@ pub(crate) fn restore<D: Disk>(
     let first_version = if is_alone { VERSION.cluster() } else { Version::CLUSTER_MIN };
     let (applier, hub) = Applier::restore(
         backend,
-        options::apply(config, member_id, first_request_id, first_version, clock),
+        options::apply(config, resources, member_id, first_request_id, first_version, clock),
         cluster,
         loaded.conf_state,
         loaded.snapshot_index,
@@ -70,7 +70,7 @@ pub(crate) fn restore<D: Disk>(
     }
     info!("current-rev" = reader.current_revision(), "kvstore restored");
     announce::quota(config);
-    let replica = match Replica::new(options::replica(config, member_id, clock), boot) {
+    let replica = match Replica::new(options::replica(config, resources, member_id, clock), boot) {
         Ok(replica) => replica,
         Err(source) => return Err(StartError::Boot { wal_dir, db, source }),
     };

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread::{self, JoinHandle};
 
-use platform::OsClock;
+use platform::{OsClock, Resources};
 use replica::Event;
 use rpc::{CoreMessage, Inbox, Metrics, State};
 use tokio::runtime::{self, Runtime};
@@ -21,11 +21,13 @@ use crate::notices::Notices;
 use crate::queues::{APPLY_INPUTS_MAX, CONSENSUS_EVENTS_MAX};
 use crate::reclaim_thread::Reclaimer;
 use crate::trace_export::Exporter;
-use crate::{Config, options, publish};
+use crate::{Config, publish};
 
 /// What the start functions of all threads get.
 pub(crate) struct Shared<'a> {
     pub(crate) config: &'a Config,
+    /// What the host allowed at the start.
+    pub(crate) resources: Resources,
     pub(crate) clock: OsClock,
     pub(crate) state: Arc<State>,
     pub(crate) metrics: Arc<Metrics>,
@@ -51,6 +53,7 @@ impl<'a> Shared<'a> {
     /// before any thread does, because the other threads send to them.
     pub(crate) fn new(
         config: &'a Config,
+        resources: Resources,
         clock: OsClock,
         state: State,
         notices: Notices,
@@ -59,9 +62,10 @@ impl<'a> Shared<'a> {
     ) -> (Self, Receiver<Event>, Receiver<apply::Input>) {
         let (consensus, events) = mpsc::sync_channel(CONSENSUS_EVENTS_MAX);
         let (apply, inputs) = mpsc::sync_channel(APPLY_INPUTS_MAX);
-        let cores = 0..options::front_door_threads(config);
+        let cores = 0..config.front_door_threads;
         let shared = Self {
             config,
+            resources,
             clock,
             metrics: Arc::new(publish::new_metrics(config, state.member_id)),
             state: Arc::new(state),

@@ -83,6 +83,7 @@ impl Plan {
         plan.settings.batch_limit = 10_000;
         plan.settings.compaction_batch_limit = 1000;
         plan.settings.quota = None;
+        plan.settings.log_bytes = None;
         plan.schedule = Some(Schedule::draw(rng, plan.members));
         plan
     }

@@ -120,7 +120,7 @@ impl Machine {
             pre_vote: true,
             change_ticks: 70,
             catchup_entries: 5000,
-            catchup_bytes: None,
+            log_bytes: None,
             inflight_messages_max: replica::INFLIGHT_MESSAGES_MAX,
             seed: 1,
             log_level: None,

@@ -29,6 +29,16 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts a cluster with this many members.
     pub(crate) fn start(name: &str, members: usize, flags: &[&'static str]) -> Self {
+        Self::start_with(name, members, flags, |launch| launch)
+    }
+
+    /// Like [`Cluster::start`]; `adjust` changes the first start of each member.
+    pub(crate) fn start_with(
+        name: &str,
+        members: usize,
+        flags: &[&'static str],
+        adjust: impl Fn(Launch) -> Launch,
+    ) -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         // All of 127.0.0.0/8 is this machine. Tests that run at the same time use different addresses.
         let (process, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
@@ -36,7 +46,7 @@ impl Cluster {
         let mut cluster =
             Self { scratch: Scratch::new(name), host, flags: flags.to_vec(), servers: Vec::new() };
         let launches: Vec<Launch> =
-            (0..members).map(|number| cluster.launch(number, members, "new")).collect();
+            (0..members).map(|number| adjust(cluster.launch(number, members, "new"))).collect();
         let starting: Vec<_> =
             launches.into_iter().map(|launch| thread::spawn(move || launch.start())).collect();
         cluster.servers =

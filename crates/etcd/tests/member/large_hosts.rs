@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::{TcpListener, TcpStream};
+use std::thread;
 
 use crate::auth::{add_users, enable, login};
 use crate::client::Failure;
-use crate::cluster::eventually;
+use crate::cluster::{Cluster, eventually};
 use crate::support::{Launch, Scratch, Server, THREADS_VARIABLE};
 
 fn launch(scratch: &Scratch, threads: &str) -> Launch {
@@ -118,4 +119,28 @@ fn no_thread_has_a_lower_priority() {
     });
     let priorities: BTreeSet<_> = threads.iter().map(|(_, nice)| nice).collect();
     assert_eq!(priorities.len(), 1, "{threads:?}");
+}
+
+/// Every member holds entries back or drops them again and again, because one put fills half of its backlog.
+#[test]
+fn a_cluster_with_little_memory_keeps_serving_large_puts() {
+    let cluster = Cluster::start_with("small-cluster", 3, &[], |launch| {
+        launch.env("QUORATE_MEMORY_LIMIT", "32MiB")
+    });
+    let value = vec![7; 1_000_000];
+    thread::scope(|scope| {
+        for number in 0..3 {
+            let client = cluster.server(number).client();
+            let value = &value;
+            scope.spawn(move || {
+                for _ in 0..6 {
+                    eventually("a put", || client.put(&[b'a' + number as u8], value).ok());
+                }
+            });
+        }
+    });
+    for number in 0..3 {
+        cluster.put(number, "after");
+    }
+    assert_eq!(cluster.agree(), 4);
 }

@@ -6,6 +6,10 @@ use raft::{EntryId, HardState, Message, MessageType, Snapshot, SnapshotStatus, S
 use super::Replica;
 use crate::message::{Effect, Persist};
 
+/// Under a memory limit, the entries before the last snapshot have at most this many times
+/// [`Options::log_bytes`](super::Options::log_bytes). A follower that needs more gets a snapshot, even if it has just got one.
+const KEPT: usize = 3;
+
 /// The disk's acknowledgement of an append.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct AppendAck {
@@ -57,6 +61,12 @@ impl Replica {
             panic!("raft took a snapshot that the log is ahead of: {err}");
         }
         self.node.storage_mut().append(&message.entries);
+        if let Some(backlog) = &mut self.backlog {
+            if let Some(snapshot) = &snapshot {
+                backlog.replace(snapshot.metadata.index);
+            }
+            backlog.append(&message.entries);
+        }
         let hard_state =
             HardState { term: message.term, vote: message.vote, commit: message.commit };
         let hard_state = Some(hard_state).filter(|state| !state.is_empty());
@@ -101,11 +111,16 @@ impl Replica {
         if storage.create_snapshot(metadata.index, conf_state, snapshot.data.clone()).is_err() {
             return false;
         }
-        let keep_from = metadata.index.saturating_sub(self.options.catchup_entries);
-        let last_too_old = |max| last_beyond_bytes(storage, metadata.index, max);
-        let keep_from =
-            keep_from.max(self.options.catchup_bytes.and_then(last_too_old).unwrap_or(0));
-        if keep_from > 0 && self.snapshots_in_flight == 0 && metadata.index >= self.keep_log_until {
+        if let Some(backlog) = &mut self.backlog {
+            backlog.cut(metadata.index);
+        }
+        let has_receiver = self.snapshots_in_flight > 0 || metadata.index < self.keep_log_until;
+        let kept_entries = if has_receiver { u64::MAX } else { self.options.catchup_entries };
+        let by_count = metadata.index.saturating_sub(kept_entries);
+        let bytes_max = self.options.log_bytes.map(|bytes| bytes.saturating_mul(KEPT));
+        let by_bytes = bytes_max.and_then(|max| last_beyond_bytes(storage, metadata.index, max));
+        let keep_from = by_count.max(by_bytes.unwrap_or(0));
+        if keep_from > 0 {
             // This fails if the log already begins later, which is fine.
             let _ = storage.compact(keep_from);
         }

@@ -97,11 +97,14 @@ impl Replica {
         }
     }
 
-    pub(super) fn hold(&mut self, proposals: Vec<Proposal>, out: &mut Vec<Effect>) {
+    pub(super) fn hold(&mut self, mut proposals: Vec<Proposal>, out: &mut Vec<Effect>) {
         let has_leader = self.leadership.leader.is_some();
         let refusal = if self.is_stopping {
             api::Error::Stopped
         } else if !has_leader && self.held.len() + proposals.len() > HELD_PROPOSALS_MAX {
+            api::Error::TooManyRequests
+        } else if let Some(backlog) = &mut self.backlog {
+            self.held.extend(proposals.extract_if(.., |it| backlog.hold(it.data.len())));
             api::Error::TooManyRequests
         } else {
             self.held.extend(proposals);
@@ -110,19 +113,23 @@ impl Replica {
         refuse(proposals.into_iter().map(|proposal| proposal.id).collect(), refusal, out);
     }
 
-    /// Passes all waiting proposals to raft in one message. Raft accepts all or none; in the latter
+    /// Passes the oldest waiting proposals to raft in one message. Raft accepts all or none; in the latter
     /// case they are tried again.
-    pub(super) fn propose_held(&mut self) {
-        if self.held.is_empty() || self.leadership.leader.is_none() {
+    pub(super) fn propose_held(&mut self, count: usize) {
+        if count == 0 || self.leadership.leader.is_none() {
             return;
         }
         let entries = self
             .held
-            .iter()
+            .range(..count)
             .map(|proposal| Entry { data: proposal.data.clone(), ..Entry::default() })
             .collect();
-        if self.node.propose_entries(entries).is_ok() {
-            self.held.clear();
+        if self.node.propose_entries(entries).is_err() {
+            return;
+        }
+        match &mut self.backlog {
+            None => self.held.clear(),
+            Some(backlog) => self.held.drain(..count).for_each(|it| backlog.release(it.data.len())),
         }
     }
 }

@@ -9,6 +9,7 @@ use raft::{
 use super::Replica;
 use super::leadership::Leadership;
 use super::log::AppendAck;
+use crate::backlog::Backlog;
 use crate::reads::Reads;
 use crate::writes::Writes;
 
@@ -35,8 +36,9 @@ pub struct Options {
     pub pre_vote: bool,
     /// The number of entries before a snapshot that are kept in memory for slow followers.
     pub catchup_entries: u64,
-    /// If memory is limited, the most bytes of data in those entries, and in the unacknowledged appends to a follower.
-    pub catchup_bytes: Option<usize>,
+    /// If memory is limited, the most bytes of data in the unacknowledged appends to a follower. The
+    /// other limits on the log in memory are multiples of it. Apply must take a snapshot after at most this many bytes.
+    pub log_bytes: Option<usize>,
     /// The maximum number of unacknowledged appends to a follower.
     pub inflight_messages_max: usize,
     /// The number of ticks that a client's request waits for a leader. After this time, a membership change is dropped.
@@ -111,6 +113,7 @@ impl Replica {
         let mut storage = MemoryStorage::new();
         let (mut applied, mut last_change) = (0, 0);
         let mut founders = None;
+        let mut backlog = options.log_bytes.map(|bytes| Backlog::new(bytes, 0));
         match boot {
             Boot::New(peers) => {
                 // Raft writes one configuration change for each founding member.
@@ -125,6 +128,10 @@ impl Replica {
                 });
                 last_change = changes.next().map_or(0, |entry| entry.index);
                 restore(&mut storage, hard_state, before_first, &entries, conf_state, index)?;
+                if let Some(backlog) = &mut backlog {
+                    backlog.replace(index);
+                    backlog.append(&entries);
+                }
             }
         }
         let config = Config {
@@ -135,9 +142,7 @@ impl Replica {
             max_committed_size_per_ready: COMMITTED_BYTES_MAX,
             max_uncommitted_entries_size: UNCOMMITTED_BYTES_MAX,
             max_inflight_msgs: options.inflight_messages_max,
-            max_inflight_bytes: options
-                .catchup_bytes
-                .map_or(0, |it| MESSAGE_BYTES_MAX.max(it as u64)),
+            max_inflight_bytes: options.log_bytes.map_or(0, |it| MESSAGE_BYTES_MAX.max(it as u64)),
             check_quorum: true,
             pre_vote: options.pre_vote,
             seed: options.seed,
@@ -156,6 +161,7 @@ impl Replica {
                 options.change_ticks,
             ),
             writes: Writes::default(),
+            backlog,
             options,
             node,
             held: VecDeque::new(),

@@ -45,6 +45,14 @@ fn snapshots_are_saved_while_writes_outrun_the_file() {
             saved += usize::from(out.snapshot.take().is_some());
         }
         assert!(saved >= 5, "{saved} snapshots");
+        // The last entries get their snapshot, too, although no further ones arrive.
+        let mut last = None;
+        while let Some(batch) = out.commit.take() {
+            let done = committer.commit(batch).expect("committed");
+            applier.handle(Input::Committed(done), Duration::ZERO, &mut out);
+            last = out.snapshot.take().or(last);
+        }
+        assert_eq!(last.map(|snapshot| snapshot.metadata.index), Some(index));
     }
 }
 

@@ -127,6 +127,7 @@ pub fn settings(history: &History, rng: &mut Rng) -> Settings {
         pre_vote: true,
         snapshot_count: history.snapshot_count.unwrap_or(*rng.pick(&[7, 10_000])),
         catchup_entries: *rng.pick(&[0, 2]),
+        log_bytes: None,
         inflight_messages: replica::INFLIGHT_MESSAGES_MAX,
         segment_bytes: history.segment_bytes.unwrap_or(*rng.pick(&[1 << 10, 2 << 10, 8 << 10])),
         batch_interval: Duration::from_millis(*rng.pick(&[5, 100])),

@@ -39,6 +39,8 @@ pub struct Settings {
     pub snapshot_count: u64,
     /// Entries that stay in the log before a snapshot, for followers that lag.
     pub catchup_entries: u64,
+    /// Stands for a memory limit; see [`replica::Options::log_bytes`].
+    pub log_bytes: Option<usize>,
     /// Appends that may be in flight to a follower.
     pub inflight_messages: usize,
     /// Size of log segments.
@@ -167,7 +169,7 @@ impl Process {
             pre_vote: settings.pre_vote,
             change_ticks: 70,
             catchup_entries: settings.catchup_entries,
-            catchup_bytes: None,
+            log_bytes: settings.log_bytes,
             inflight_messages_max: settings.inflight_messages,
             seed,
             log_level: None,
@@ -241,6 +243,7 @@ fn apply_options(identity: &Identity, settings: &Settings, seed: u64) -> apply::
             ..apply::Settings::default()
         },
         snapshot_count: settings.snapshot_count,
+        snapshot_bytes: settings.log_bytes.unwrap_or(apply::Options::default().snapshot_bytes),
         lease_ttl_min: (3 * election_timeout.as_millis()).div_ceil(2 * 1000) as i64,
         election_timeout,
         lease_checkpoint: settings.lease_checkpoint,

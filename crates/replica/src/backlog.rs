@@ -1,0 +1,105 @@
+//! Bounds the entries that a member with a memory limit keeps beyond its last snapshot.
+//!
+//! These entries wait for the log's file, for apply, or for the database's file. While they have too many bytes, a leader
+//! holds proposals back and a follower drops appends, which its leader sends again. So writes go no faster than the disk.
+
+use std::collections::VecDeque;
+
+use raft::Entry;
+
+/// The backlog is full beyond this many times [`Options::log_bytes`](crate::Options::log_bytes). Apply takes a snapshot
+/// after one time that much, so a backlog that is committed and written is never full.
+const FULL: usize = 2;
+/// The proposals that are held back may have this many times as much. That is all that three members take from their clients.
+const HELD: usize = 6;
+/// The fewest ticks between two warnings.
+const WARNING_TICKS: u32 = 600;
+
+/// The sizes of the entries after the last snapshot.
+#[derive(Debug)]
+pub(crate) struct Backlog {
+    log_bytes: usize,
+    /// The index of the snapshot, or the one that was applied at the start.
+    base: u64,
+    /// For `base` and each later index, a running total of the bytes of data. Invariant: not empty.
+    totals: VecDeque<u64>,
+    /// The bytes that raft has been given, but has not handed out for the log yet.
+    admitted: usize,
+    /// The memory of the proposals that are held back.
+    held: usize,
+    ticks_until_warning: u32,
+}
+
+impl Backlog {
+    pub(crate) fn new(log_bytes: usize, base: u64) -> Self {
+        Self { log_bytes, base, totals: [0].into(), admitted: 0, held: 0, ticks_until_warning: 0 }
+    }
+
+    /// Records entries that extend the log, or replace its end.
+    pub(crate) fn append(&mut self, entries: &[Entry]) {
+        for entry in entries.iter().filter(|entry| entry.index > self.base) {
+            let before = self.position(entry.index - 1);
+            self.totals.truncate(before + 1);
+            self.totals.push_back(self.totals[before] + entry.data.len() as u64);
+        }
+    }
+
+    /// Forgets the entries that this member's own snapshot covers.
+    pub(crate) fn cut(&mut self, index: u64) {
+        self.totals.drain(..self.position(index));
+        self.base = self.base.max(index);
+    }
+
+    /// Forgets all entries, because the leader's snapshot replaces the log.
+    pub(crate) fn replace(&mut self, index: u64) {
+        self.totals.truncate(1);
+        self.base = index;
+    }
+
+    /// The position of an index in `totals`, or the nearest one.
+    fn position(&self, index: u64) -> usize {
+        index.saturating_sub(self.base).min(self.totals.len() as u64 - 1) as usize
+    }
+
+    /// Counts bytes that raft is about to get, unless the entries up to `index` fill the backlog. Returns whether it did.
+    pub(crate) fn admit(&mut self, bytes: usize, index: u64) -> bool {
+        let logged = self.totals[self.position(index)] - self.totals[0];
+        let has_room = logged + self.admitted as u64 <= self.log_bytes.saturating_mul(FULL) as u64;
+        if has_room {
+            self.admitted += bytes;
+        }
+        has_room
+    }
+
+    /// Forgets the admitted bytes. Raft has handed them out by now, or has refused them.
+    pub(crate) fn end_turn(&mut self) {
+        self.admitted = 0;
+    }
+
+    /// Counts a proposal that is held back, unless too many are. Returns whether it did.
+    pub(crate) fn hold(&mut self, bytes: usize) -> bool {
+        let has_room = self.held <= self.log_bytes.saturating_mul(HELD);
+        if has_room {
+            self.held += size_of::<Entry>() + bytes;
+        }
+        has_room
+    }
+
+    /// Forgets a proposal that was held back.
+    pub(crate) fn release(&mut self, bytes: usize) {
+        self.held -= size_of::<Entry>() + bytes;
+    }
+
+    pub(crate) fn tick(&mut self) {
+        self.ticks_until_warning = self.ticks_until_warning.saturating_sub(1);
+    }
+
+    /// Whether a full backlog is worth a warning now. If so, the next one must wait.
+    pub(crate) fn take_warning(&mut self) -> bool {
+        let is_due = self.ticks_until_warning == 0;
+        if is_due {
+            self.ticks_until_warning = WARNING_TICKS;
+        }
+        is_due
+    }
+}

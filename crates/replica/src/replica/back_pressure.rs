@@ -1,0 +1,70 @@
+//! Under a memory limit, lets entries into the log only while the [`Backlog`] has room.
+
+use raft::{EntryType, Level, LogLine, Message, MessageType};
+
+use super::Replica;
+use crate::backlog::Backlog;
+use crate::message::{Effect, Proposal};
+
+/// The id under which a leader holds the proposals of other members. No request has it.
+pub(super) const FORWARDED: u64 = 0;
+
+impl Replica {
+    /// Whether raft should get a peer's message. If not, the message is dropped, or its proposals are now held.
+    pub(super) fn admit_message(&mut self, message: &mut Message, out: &mut Vec<Effect>) -> bool {
+        let leads = self.leads();
+        let Some(backlog) = &mut self.backlog else { return true };
+        let entries = &mut message.entries;
+        match message.msg_type {
+            MessageType::App if !entries.is_empty() => {
+                // Uncommitted entries leave the backlog only after further appends, so they must not stop those for good.
+                let counted = if self.writes.is_idle() { self.committed } else { u64::MAX };
+                let bytes = entries.iter().map(|entry| entry.data.len()).sum();
+                let has_room = backlog.admit(bytes, counted);
+                if !has_room {
+                    self.warn_of_backlog("takes no entries from the leader", out);
+                }
+                has_room
+            }
+            MessageType::Prop
+                if leads && entries.iter().all(|entry| entry.entry_type == EntryType::Normal) =>
+            {
+                // A proposal without room is dropped, as raft drops one. Its client's request times out.
+                let held = entries.drain(..).filter(|entry| backlog.hold(entry.data.len()));
+                self.held.extend(held.map(|entry| Proposal { id: FORWARDED, data: entry.data }));
+                false
+            }
+            _ => true,
+        }
+    }
+
+    /// Passes waiting proposals to raft: all of them on a follower, and on a leader those for which the backlog has room.
+    pub(super) fn propose_within_backlog(&mut self, out: &mut Vec<Effect>) {
+        let leads = self.leads();
+        let Some(backlog) = &mut self.backlog else { return };
+        let fits = |proposal: &&Proposal| !leads || backlog.admit(proposal.data.len(), u64::MAX);
+        let count = self.held.iter().take_while(fits).count();
+        backlog.end_turn();
+        if count < self.held.len() {
+            self.warn_of_backlog("holds proposals back", out);
+        }
+        self.propose_held(count);
+    }
+
+    fn leads(&self) -> bool {
+        self.node.basic_status().soft_state.lead == self.options.id
+    }
+
+    fn warn_of_backlog(&mut self, action: &str, out: &mut Vec<Effect>) {
+        if self.options.log_level.is_some()
+            && self.backlog.as_mut().is_some_and(Backlog::take_warning)
+        {
+            let text = format!(
+                "{:x} {action} until earlier entries are in the database, to stay within its memory limit; \
+                 a higher limit or a faster disk allows more writes",
+                self.options.id
+            );
+            out.push(Effect::Log(vec![LogLine { level: Level::Warning, text }]));
+        }
+    }
+}
