@@ -255,6 +255,7 @@ pub trait Sink: Sized {
     }
 
     /// Appends a field of bytes, even empty ones; also for a message that is already encoded.
+    #[inline]
     fn present_bytes(&mut self, number: u32, bytes: &[u8]) {
         self.varint(u64::from(number) << 3 | 2);
         self.varint(bytes.len() as u64);
@@ -267,6 +268,7 @@ pub trait Sink: Sized {
     }
 
     /// Appends a field of bytes or a string.
+    #[inline]
     fn bytes(&mut self, number: u32, bytes: &[u8]) {
         if !bytes.is_empty() {
             self.present_bytes(number, bytes);
@@ -274,6 +276,7 @@ pub trait Sink: Sized {
     }
 
     /// Appends an unsigned integer field.
+    #[inline]
     fn uint64(&mut self, number: u32, value: u64) {
         if value != 0 {
             self.varint(u64::from(number) << 3);
@@ -282,11 +285,13 @@ pub trait Sink: Sized {
     }
 
     /// Appends a signed integer or enum field; a negative number takes ten bytes.
+    #[inline]
     fn int64(&mut self, number: u32, value: i64) {
         self.uint64(number, value.cast_unsigned());
     }
 
     /// Appends a bool field.
+    #[inline]
     fn bool(&mut self, number: u32, value: bool) {
         self.uint64(number, u64::from(value));
     }
@@ -301,6 +306,7 @@ impl Sink for Counter {
         self.len += bytes.len();
     }
 
+    #[inline]
     fn varint(&mut self, value: u64) {
         self.len += prost::encoding::encoded_len_varint(value);
     }

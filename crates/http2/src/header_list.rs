@@ -71,6 +71,7 @@ impl HeaderList {
     }
 
     /// The first value of a known field (not of a pseudo-header).
+    #[inline]
     pub fn get(&self, name: Name) -> Option<&[u8]> {
         let field = self.fields.iter().find(|field| field.name == name)?;
         Some(self.span(Some(field.value)))
@@ -93,6 +94,7 @@ impl HeaderList {
         })
     }
 
+    #[inline]
     pub(crate) fn memory(&self) -> usize {
         self.bytes.capacity() + self.fields.capacity() * size_of::<FieldSpan>()
     }

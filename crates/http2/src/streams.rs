@@ -230,6 +230,7 @@ impl Streams {
             + self.unsent.up_to(Account::Bulk)
     }
 
+    #[inline]
     pub(crate) fn find(&self, id: u32) -> Option<Slot> {
         self.index.get(&id).copied()
     }
@@ -238,12 +239,14 @@ impl Streams {
         self.slab.get(self.find(id)? as usize)?.as_ref()
     }
 
+    #[inline]
     pub(crate) fn get_mut(&mut self, id: u32) -> Option<&mut Stream> {
         let slot = self.find(id)?;
         self.slab.get_mut(slot as usize)?.as_mut()
     }
 
     /// The stream in a slot that was just looked up.
+    #[inline]
     pub(crate) fn at(&mut self, slot: Slot) -> &mut Stream {
         let stream = self.slab.get_mut(slot as usize).and_then(Option::as_mut);
         stream.expect("a slot is used before its stream is removed")

@@ -193,6 +193,7 @@ impl Replica {
     /// Returns the effects of all events since the last call.
     pub fn flush(&mut self, out: &mut Vec<Effect>) {
         match self.backlog {
+            None if self.held.is_empty() => {}
             None => self.propose_held(self.held.len()),
             Some(_) => self.propose_within_backlog(out),
         }
@@ -211,9 +212,11 @@ impl Replica {
             }
             self.update_leadership(out);
         }
-        let ready = self.reads.take_ready(self.applied);
-        if !ready.is_empty() {
-            out.push(Effect::ReadReady(ready));
+        if self.reads.are_confirmed() {
+            let ready = self.reads.take_ready(self.applied);
+            if !ready.is_empty() {
+                out.push(Effect::ReadReady(ready));
+            }
         }
         let lines = self.node.take_log_lines();
         if !lines.is_empty() {

@@ -103,6 +103,7 @@ impl Inbound {
     }
 
     /// Frees the memory of unusually large headers or trailers after they were handed out.
+    #[inline]
     fn forget_large_heads(&mut self) {
         if self.head.memory() > HEAD_MEMORY_KEPT {
             self.head = HeaderList::default();

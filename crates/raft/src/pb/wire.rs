@@ -52,11 +52,13 @@ fn put_varint(buf: &mut Vec<u8>, mut value: u64) {
 }
 
 /// Writes a varint field. All field numbers here are below 16, so a field's key is one byte.
+#[inline]
 pub(super) fn put_uint(buf: &mut Vec<u8>, number: u32, value: u64) {
     buf.push((number << 3 | VARINT) as u8);
     put_varint(buf, value);
 }
 
+#[inline]
 pub(super) fn put_nonzero(buf: &mut Vec<u8>, number: u32, value: u64) {
     if value != 0 {
         put_uint(buf, number, value);

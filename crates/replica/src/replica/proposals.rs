@@ -60,6 +60,9 @@ impl Replica {
     /// Proposes the waiting membership changes. A leader refuses them until it has applied the
     /// entries that were in its log when it was elected.
     pub(super) fn propose_held_changes(&mut self) {
+        if self.held_changes.is_empty() {
+            return;
+        }
         let is_settled =
             self.node.storage().term(self.applied).is_ok_and(|it| it == self.leadership.term);
         while let Some((_, change)) = self.held_changes.front()
