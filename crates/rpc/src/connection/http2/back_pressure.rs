@@ -34,13 +34,13 @@ const UNFINISHED_HEAD: StreamId = StreamId(0);
 /// The requests for whose responses a connection has room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Room {
-    ForAll,
+    All,
     /// All but ranges that prove large.
-    ForSmall,
-    ForNone,
+    Small,
+    Nothing,
 }
 
-/// Prepares a call that begins with [`Room::ForSmall`]. What it sends counts as small, even if it is a range stream:
+/// Prepares a call that begins with [`Room::Small`]. What it sends counts as small, even if it is a range stream:
 /// otherwise nothing would limit the number of such calls.
 #[cold]
 pub(super) fn begin_congested(engine: &mut Server, call: &mut CallInfo) {
@@ -67,9 +67,9 @@ impl Http2 {
     /// Which new requests may begin.
     pub(super) fn room(&self, core: &CoreState) -> Room {
         match self.is_full(Account::Bulk, core) {
-            false => Room::ForAll,
-            true if self.is_full(Account::Calls, core) => Room::ForNone,
-            true => Room::ForSmall,
+            false => Room::All,
+            true if self.is_full(Account::Calls, core) => Room::Nothing,
+            true => Room::Small,
         }
     }
 
@@ -101,7 +101,7 @@ impl Http2 {
 
     /// Resumes queued requests as long as there is room for small responses.
     pub(super) fn resume_queued_calls(&mut self, core: &mut CoreState) {
-        while let room @ (Room::ForAll | Room::ForSmall) = self.room(core)
+        while let room @ (Room::All | Room::Small) = self.room(core)
             && let Some(stream) = self.queued_calls.pop_front()
         {
             match (self.take_queued(stream, core), self.calls.get_mut(&stream)) {
@@ -109,7 +109,7 @@ impl Http2 {
                     self.on_read_ready(stream, read, &request, core);
                 }
                 (Some(QueuedRequest::Request(request)), Some(call)) => {
-                    if room == Room::ForSmall {
+                    if room == Room::Small {
                         begin_congested(&mut self.engine, &mut call.info);
                     }
                     let result = service::dispatch(core, &call.info, &request);
@@ -178,9 +178,9 @@ impl Http2 {
         self.running_jobs.retain(|stream| self.calls.contains_key(stream));
         while self.running_jobs.len() < JOBS_MAX {
             let (oldest, start): (_, fn(Job)) = match self.room(core) {
-                Room::ForAll => (self.queued_jobs.first(), Job::start),
-                Room::ForSmall => (self.untried_jobs.first(), Job::start_trial),
-                Room::ForNone => return,
+                Room::All => (self.queued_jobs.first(), Job::start),
+                Room::Small => (self.untried_jobs.first(), Job::start_trial),
+                Room::Nothing => return,
             };
             let Some(&stream) = oldest else { return };
             self.unqueue_job(stream);

@@ -98,9 +98,9 @@ impl Http2 {
             match &mut call.state {
                 CallState::Request => {
                     match room {
-                        Room::ForAll => {}
-                        Room::ForSmall => begin_congested(&mut self.engine, &mut call.info),
-                        Room::ForNone => {
+                        Room::All => {}
+                        Room::Small => begin_congested(&mut self.engine, &mut call.info),
+                        Room::Nothing => {
                             call.kept = core.keep_request(&call.info, message).map(Kept::Request);
                             let request = QueuedRequest::Request(message.to_vec());
                             call.state = CallState::Waiting;

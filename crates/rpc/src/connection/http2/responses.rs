@@ -109,9 +109,9 @@ impl CallOwner for Http2 {
         }
         let request = read.range_request(arena);
         match self.room(core) {
-            Room::ForAll => {}
-            Room::ForSmall => begin_congested(&mut self.engine, &mut read.call),
-            Room::ForNone => {
+            Room::All => {}
+            Room::Small => begin_congested(&mut self.engine, &mut read.call),
+            Room::Nothing => {
                 self.replace_place(stream, request.unwrap_or_default(), core);
                 let (read, request) = read.detach(arena);
                 return self.queue_call(stream, QueuedRequest::Read(read, request), core);
