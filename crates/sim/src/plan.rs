@@ -196,7 +196,7 @@ impl Plan {
                 pre_vote: !rng.chance(150_000),
                 snapshot_count: if is_forgetful { 10 } else { *rng.pick(&[10, 50, 200, 10_000]) },
                 catchup_entries: if is_forgetful { 0 } else { *rng.pick(&[0, 5, 100, 5_000]) },
-                log_bytes: own.chance(200_000).then(|| *own.pick(&[200, 2_000, 20_000])),
+                log_bytes: (own.below(6) == 5).then(|| *own.pick(&[200, 2_000, 20_000])),
                 inflight_messages: *rng.pick(&[512, 512, 64, 4]),
                 // Otherwise large values would fill thousands of segments.
                 segment_bytes: (*rng.pick(&[2 << 10, 16 << 10, 256 << 10])).max(16 * value_bytes),

@@ -18,6 +18,7 @@ impl Plan {
         plan.rest_for = 0;
         (plan.value_bytes, plan.large_values) = (plan.value_bytes.min(200), 0);
         plan.settings.quota = None;
+        plan.settings.log_bytes = None;
         plan.weights.interval = *rng.pick(&[500 * MS, SECOND]);
         let others: u64 = plan.weights.kinds.iter().sum();
         for ((fault, _), weight) in KINDS.iter().zip(&mut plan.weights.kinds) {
