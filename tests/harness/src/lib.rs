@@ -21,7 +21,7 @@ use std::process::ExitCode;
 
 pub use outcome::Outcome;
 pub use parallel::{run_both, run_parallel, wait_for};
-pub use repository::{cargo, cargo_build, commit_number, our_binary, our_tool, root, target_dir};
+pub use repository::{cargo, cargo_build, our_binary, our_tool, root, target_dir};
 
 /// Runs a program: parses the arguments of this process, and exits with 0 if `run` returns true. An error in the
 /// arguments is printed with the usage.

@@ -1,4 +1,4 @@
-//! This repository: its folders, its last commit, and the programs that it builds.
+//! This repository: its folders, and the programs that it builds.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -23,17 +23,6 @@ pub fn target_dir() -> PathBuf {
 #[must_use]
 pub fn cargo() -> Command {
     Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-}
-
-/// A number that depends on the commit: it is the same in each run on a commit, and mostly differs
-/// between commits. Long suites use it to choose the part that they run.
-#[must_use]
-pub fn commit_number() -> usize {
-    let mut git = Command::new("git");
-    git.current_dir(root()).args(["log", "-1", "--format=%ct"]);
-    let output = process::run(&mut git, b"", Duration::from_secs(60));
-    let time = output.ok().and_then(|output| output.text().trim().parse::<usize>().ok());
-    time.unwrap_or(0)
 }
 
 /// The server under test: the given one, or an up-to-date release build of this workspace.

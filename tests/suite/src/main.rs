@@ -7,7 +7,7 @@
 //! not pass, with a reason for each, and those that take long. A test that is listed as failing but
 //! passes is a failure, so that the list shrinks.
 //!
-//! Each run includes all quick tests, and a part of the long ones, which take turns.
+//! Each run includes all quick tests. `--turn` chooses a part of the long ones, and `--all` runs them all.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -23,7 +23,7 @@ use std::time::Instant;
 
 use harness::go_test::Verdict;
 use harness::tools;
-use harness::{Outcome, commit_number, our_binary, run_parallel};
+use harness::{Outcome, our_binary, run_parallel};
 use lexopt::prelude::{Long, Value, ValueExt as _};
 
 use package::{Job, Package, Tool};
@@ -105,7 +105,7 @@ fn run(options: Options) -> Result<bool, String> {
     if let Turn::Number(turn) = options.turn
         && options.only.is_empty()
     {
-        println!("suite: turn {turn} of {TURNS}; --turn {turn} repeats it, --all has every test");
+        println!("suite: turn {turn} of {TURNS}; --turn N chooses another, --all has every test");
     }
     let mut jobs = Vec::new();
     let mut left_out = BTreeSet::new();
@@ -177,7 +177,7 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
         workers: WORKERS,
         list: None,
         packages: Vec::new(),
-        turn: Turn::Number(commit_number() % TURNS),
+        turn: Turn::Number(0),
         only: Vec::new(),
     };
     while let Some(arg) = args.next()? {
