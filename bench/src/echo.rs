@@ -109,20 +109,21 @@ fn least(
 }
 
 fn ours() -> Result<PathBuf, String> {
-    build(&harness::root(), &["-p", "rpc", "--example", "echo"], &target_dir())?;
-    Ok(target_dir().join("release/examples/echo"))
+    let what = ["--profile", crate::PROFILE, "-p", "rpc", "--example", "echo"];
+    build(&harness::root(), &what, &target_dir())?;
+    Ok(target_dir().join(crate::PROFILE).join("examples/echo"))
 }
 
 fn tonic() -> Result<PathBuf, String> {
     let folder = target_dir().join("bench-echo");
-    build(&harness::root().join("conformance/tonic-echo"), &[], &folder)?;
+    build(&harness::root().join("conformance/tonic-echo"), &["--release"], &folder)?;
     Ok(folder.join("release/tonic-echo"))
 }
 
 fn build(source: &Path, what: &[&str], target: &Path) -> Result<(), String> {
-    eprintln!("bench: cargo build --release {} in {}", what.join(" "), source.display());
+    eprintln!("bench: cargo build {} in {}", what.join(" "), source.display());
     let mut cargo = harness::cargo();
-    cargo.current_dir(source).args(["build", "--locked", "--release"]).args(what);
+    cargo.current_dir(source).args(["build", "--locked"]).args(what);
     cargo.arg("--target-dir").arg(target);
     process::run(&mut cargo, b"", Duration::from_secs(3600))?.success("cargo build").map(drop)
 }

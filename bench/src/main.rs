@@ -24,14 +24,16 @@ use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use harness::Outcome;
 use harness::process;
 use harness::server::{Member, Server};
 use harness::tools::{self, Tools};
-use harness::{Outcome, our_binary};
 use lexopt::prelude::{Long, ValueExt as _};
 
 const USAGE: &str =
     "usage: cargo xtask bench [--quick] [--ours PATH] [--markdown FILE] [--only NAME,...]";
+/// The profile of `Cargo.toml` with which our programs are measured: that of the packages.
+const PROFILE: &str = "dist";
 
 /// A comparison that returns a table of its own. It gets the tools, the servers, a folder, and whether to be quick.
 type LongRun = fn(&Tools, &[Side; 2], &Path, bool, &mut Outcome) -> Result<String, String>;
@@ -199,8 +201,14 @@ fn run(options: Options) -> Result<bool, String> {
         println!("{table}");
         let _ = write!(tables, "\n{table}");
     }
+    let build = match &options.ours {
+        Some(path) => format!("Our server is {}.", path.display()),
+        None => format!("Our programs are built with the profile `{PROFILE}`."),
+    };
+    println!("{build}");
     if let Some(path) = &options.markdown {
-        fs::write(path, tables).map_err(|e| format!("{}: {e}", path.display()))?;
+        fs::write(path, format!("{tables}\n{build}\n"))
+            .map_err(|e| format!("{}: {e}", path.display()))?;
         println!("written to {}", path.display());
     }
     outcome.print_total("bench", begun);
@@ -211,11 +219,19 @@ fn run(options: Options) -> Result<bool, String> {
 fn prepare(tools: &Tools, options: &Options) -> Result<([Side; 2], PathBuf), String> {
     let sides = [
         Side { name: "etcd", binary: tools.bin("etcd") },
-        Side { name: "ours", binary: our_binary(options.ours.clone())? },
+        Side { name: "ours", binary: our_server(options)? },
     ];
     let work = tools.work.join("bench");
     let _ = fs::remove_dir_all(&work);
     Ok((sides, work))
+}
+
+/// The given server, or a build with [`PROFILE`].
+fn our_server(options: &Options) -> Result<PathBuf, String> {
+    match &options.ours {
+        Some(path) => harness::our_binary(Some(path.clone())),
+        None => harness::cargo_build(&["--profile", PROFILE], PROFILE, "etcd"),
+    }
 }
 
 /// Compares the complete servers.

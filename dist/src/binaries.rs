@@ -9,6 +9,8 @@ use crate::release::Release;
 use crate::{Result, files, pgo};
 
 pub(crate) const PROGRAMS: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
+/// The profile of `Cargo.toml` for programs that are shipped.
+const PROFILE: &str = "dist";
 
 /// A processor architecture, with the names that different tools have for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,7 +139,8 @@ fn compile_with_profile(release: &Release, arch: Arch) -> Result<PathBuf> {
 pub(crate) fn static_build(arch: Arch, folder: &Path, programs: &[&str]) -> Command {
     let target = arch.target("musl");
     let mut build = cargo(&harness::root());
-    build.args(["build", "--locked", "--release", "--target", &target, "--target-dir"]).arg(folder);
+    build.args(["build", "--locked", "--profile", PROFILE, "--target", &target]);
+    build.arg("--target-dir").arg(folder);
     // Rust's own linker serves all architectures, and links the musl that comes with the target.
     build.arg("--config").arg(format!("target.{target}.linker='rust-lld'"));
     build.args(programs.iter().map(|name| format!("--package={name}")));
@@ -146,7 +149,7 @@ pub(crate) fn static_build(arch: Arch, folder: &Path, programs: &[&str]) -> Comm
 
 /// Where [`static_build`] leaves its programs.
 pub(crate) fn built_in(arch: Arch, folder: &Path) -> PathBuf {
-    folder.join(arch.target("musl")).join("release")
+    folder.join(arch.target("musl")).join(PROFILE)
 }
 
 fn strip(release: &Release, built: &Path) -> Result<Binaries> {

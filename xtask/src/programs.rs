@@ -25,7 +25,8 @@ pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, Str
             args
         }
         "cost" => {
-            // The counts depend on the profile. This one is that of CI, and without `--package` the features are, too.
+            // The counts depend on these settings, so the environment must not change them. Without `--package`, the
+            // features are those of the release build, whose compiled crates are then reused.
             cargo.args(["--release", "--bin", task]);
             cargo.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_RELEASE_DEBUG", "0");
             cargo.env("CARGO_PROFILE_RELEASE_LTO", "off");

@@ -105,7 +105,9 @@ fn build_folder() -> PathBuf {
 
 /// Builds our benchmark. The last message from cargo that names an executable has its path.
 fn ours() -> Result<PathBuf, String> {
-    let args = "bench --locked -p raft-node --bench raft --no-run --message-format=json";
+    let args =
+        "bench --locked --profile dist -p raft-node --bench raft --no-run --message-format=json";
+    println!("Our raft is built with the profile `dist`.");
     let mut command = Command::new("cargo");
     let text = output(command.args(args.split(' ')).current_dir(harness::root()))?;
     let mut paths = text.lines().filter_map(|line| {
