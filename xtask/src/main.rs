@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 const USAGE: &str = "usage: cargo xtask TASK
-  ci                  everything that must be green, as CI runs it
+  ci [...]            what must be green, as CI runs it; `ci --help` has the options
   tidy                rules of this repository that neither rustc nor clippy knows
   portable            the code for macOS and Windows compiles without warnings
   conformance [...]   the official clients, tools and files of etcd against ours
@@ -50,7 +50,7 @@ fn main() -> ExitCode {
     let task = args.first().map_or("help", String::as_str);
     let rest = args.get(1..).unwrap_or_default();
     let result = match task {
-        "ci" => ci(),
+        "ci" => ci(rest),
         "tidy" => tidy(),
         "portable" => portable::run(&root(), rest),
         "cluster" => cluster::run(&root(), rest),
@@ -89,9 +89,9 @@ fn cargo() -> Command {
     Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
-fn ci() -> Result<bool, String> {
+fn ci(args: &[String]) -> Result<bool, String> {
     let script = root().join(".ci/run");
-    let status = Command::new("bash").arg(&script).current_dir(root()).status();
+    let status = Command::new("bash").arg(&script).args(args).current_dir(root()).status();
     status.map(|status| status.success()).map_err(|err| format!("{}: {err}", script.display()))
 }
 

@@ -1,0 +1,280 @@
+# shellcheck shell=bash disable=SC2034 # .ci/run reads the lists.
+# The steps of .ci/run. They need Rust, a C compiler, Go, Python, Node and a JDK with Maven, and install the smaller tools.
+#
+# No step runs beside another, since many tests have deadlines. A step's time limit is about three times what it takes on a
+# fresh machine with two cores, downloads included. A line of output that begins with "!! " is repeated at the end of the run.
+
+readonly DEFAULT_MINUTES_MAX=30
+# The cheapest come first.
+readonly CHECKS=(toolchain fmt tidy runner workflow deny lint clippy doc portable)
+readonly QUICK=(toolchain fmt tidy clippy quick-tests)
+# The default run has no time for an optimised build. Its samples of the long suites use the programs that the tests have built.
+readonly DEFAULT=("${CHECKS[@]}" build tests raft-scripts peers conformance-sample cases-sample suite-sample faults-sample)
+readonly ALL=(
+    "${CHECKS[@]}" clippy-plain oldest-rust build tests tests-threads raft-scripts peers
+    release cost dist conformance cases suite faults robustness
+    sim sim-heal sim-mistakes sim-twice sim-found sim-quiet crash semver
+)
+
+export CARGO_TERM_COLOR=never
+export RUST_BACKTRACE=1
+# CI throws its builds away, so it leaves out what helps only later builds or debuggers.
+if [[ -n ${CI:-} ]]; then
+    export CARGO_INCREMENTAL=0
+    export CARGO_PROFILE_DEV_DEBUG=0
+fi
+
+target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
+readonly target
+readonly debug=$target/debug
+readonly tools=$target/ci/tools
+readonly TEST_TOTALS='test result: [a-zA-Z]+\. '
+
+# from_debian PROGRAM [PACKAGE]: installs a missing program, from the package of its name or from another. Only root installs.
+# Without the program, the step that needs it fails or says what it skips.
+from_debian() {
+    local package=${2:-$1}
+    if command -v "$1" >/dev/null; then return; fi
+    if ((EUID == 0)); then
+        apt-get install --yes --quiet "$package" || { apt-get update --quiet && apt-get install --yes --quiet "$package"; } || true
+    fi
+    command -v "$1" >/dev/null || echo "!! $1 is missing: apt-get install $package"
+}
+
+# from_conda PACKAGE VERSION: installs a package of conda-forge below `tools`, and puts its programs on PATH. Fails without micromamba.
+from_conda() {
+    local prefix=$tools/$1-$2
+    if [[ ! -d $prefix/bin ]]; then
+        command -v micromamba >/dev/null || return
+        micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "$1=$2" || return
+    fi
+    PATH=$prefix/bin:$PATH
+}
+
+# Checks.
+
+step toolchain 10m 'the Rust of rust-toolchain.toml is there, and so is room on the disk'
+step_toolchain() {
+    local needed_gb=15 free_gb
+    # Rustup may be set to install nothing unasked.
+    cargo --version || rustup toolchain install --no-self-update
+    cargo fetch --locked --quiet
+    free_gb=$(df --output=avail --block-size=1G "$target" | tail -n 1)
+    if ((free_gb < needed_gb)); then
+        echo "!! The disk has $((free_gb)) GB free, and a run from a clean checkout needs about $needed_gb."
+    fi
+}
+
+step fmt 2m 'rustfmt would change nothing'
+step_fmt() { cargo fmt --all --check; }
+
+step tidy 3m 'the rules of this repository'
+step_tidy() { cargo xtask tidy; }
+
+step runner 3m '.ci/run itself, with made-up steps' --totals 'runner: '
+step_runner() {
+    from_debian pkill procps
+    bash .ci/run-test.sh
+}
+
+step workflow 10m 'actionlint on the workflow file'
+step_workflow() {
+    local version=1.7.12
+    if ! from_conda actionlint "$version"; then
+        GOBIN=$tools/bin go install "github.com/rhysd/actionlint/cmd/actionlint@v$version"
+        PATH=$tools/bin:$PATH
+    fi
+    actionlint .github/workflows/*.yml
+}
+
+step deny 20m 'licences, sources, bans and advisories of the dependencies'
+step_deny() {
+    local version=0.19.0 checks=(bans licenses sources)
+    if ! from_conda cargo-deny "$version"; then
+        cargo install --locked --debug --root "$tools" "cargo-deny@$version"
+        PATH=$tools/bin:$PATH
+    fi
+    if GIT_TERMINAL_PROMPT=0 timeout 120 cargo-deny fetch db; then
+        checks+=(advisories)
+    else
+        echo '!! ADVISORIES WERE NOT CHECKED: their database cannot be fetched. Run ".ci/run deny" on a machine with a network.'
+    fi
+    cargo-deny --locked check --hide-inclusion-graph "${checks[@]}"
+}
+
+step lint 25m 'the code in Go, Python, JavaScript and shell'
+step_lint() {
+    from_debian shellcheck
+    bash .ci/lint
+}
+
+step clippy 15m 'clippy, with the features for tests'
+step_clippy() { cargo clippy --locked --workspace --all-targets --all-features -- -D warnings; }
+
+step clippy-plain 15m 'clippy without features, which "portable" also covers'
+step_clippy_plain() { cargo clippy --locked --workspace --all-targets -- -D warnings; }
+
+step doc 10m 'rustdoc has no warnings'
+step_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps; }
+
+step portable 15m 'clippy for macOS and Windows' --totals 'portable: '
+step_portable() { cargo xtask portable; }
+
+step oldest-rust 20m 'the oldest Rust that Cargo.toml promises compiles everything'
+step_oldest_rust() {
+    local version
+    version=$(sed -n 's/^rust-version = "\(.*\)"/\1.0/p' Cargo.toml)
+    if rustup toolchain install --no-self-update --profile minimal "$version"; then
+        export RUSTUP_TOOLCHAIN=$version
+    else
+        from_conda rust "$version"
+    fi
+    rustc --version | grep -F "rustc $version "
+    cargo check --locked --workspace --all-targets --target-dir "$target/ci/oldest-rust"
+}
+
+# Tests. One build serves them and the programs in `tests`. `cargo xtask` would compile each of these with other features again.
+
+step build 25m 'the debug build of all programs and tests'
+step_build() { cargo build --locked --workspace --all-targets; }
+
+install_for_tests() {
+    from_debian strace
+    # Makes certificates as operators do.
+    from_debian openssl
+    # The shells of the completion scripts.
+    from_debian zsh
+    from_debian fish
+    # For tests with a network and name servers of their own.
+    from_debian unshare util-linux
+    from_debian ip iproute2
+}
+
+step tests 40m "the README's test command" --needs build --totals "$TEST_TOTALS"
+step_tests() {
+    install_for_tests
+    ETCD_FRONT_DOOR_THREADS=1 cargo test --workspace --locked --no-fail-fast
+}
+
+step tests-threads 15m 'whole members with 32 front-door threads' --needs build --totals "$TEST_TOTALS"
+step_tests_threads() {
+    install_for_tests
+    ETCD_FRONT_DOOR_THREADS=32 cargo test --workspace --locked --no-fail-fast --test member
+}
+
+step quick-tests 30m 'the tests that start no servers' --totals "$TEST_TOTALS"
+step_quick_tests() {
+    cargo test --workspace --locked --no-fail-fast --exclude={etcd,client,proxy,raftexample,ui}
+}
+
+step raft-scripts 3m "etcd's scripts for the raft library" --needs build --totals ''
+step_raft_scripts() { "$debug/raft-scripts"; }
+
+step peers 15m 'members of etcd as peers of the crates transport and raft' --needs build --totals 'peers: '
+step_peers() { "$debug/peers"; }
+
+# Samples of the long suites.
+
+step conformance-sample 15m "etcd's tools, client library and JSON gateway" --needs build --totals 'conformance: '
+step_conformance_sample() {
+    from_debian curl
+    "$debug/conformance" --ours "$debug/etcd" cli gateway auth
+}
+
+step cases-sample 15m "taking over etcd's directories and clusters" --needs build --totals 'cases: '
+step_cases_sample() {
+    from_debian curl
+    "$debug/cases" --ours "$debug/etcd" startup/openshift-pod operation/signals \
+        takeover/{authentication-is-on,questions-about-users,restored-and-grown,restored-cluster}
+}
+
+step suite-sample 15m "three of etcd's own tests" --needs build --totals 'suite: '
+step_suite_sample() { "$debug/suite" --ours "$debug/etcd" --etcdctl ours common TestKVPut TestTxnSucc TestLeaseGrantAndList; }
+
+step faults-sample 10m 'a leader is killed under load' --needs build --totals 'faults: '
+step_faults_sample() { "$debug/faults" --ours "$debug/etcd" --story kill-leader; }
+
+# The long suites.
+
+step release 30m 'the release build'
+step_release() { cargo build --locked --release --bin={etcd,etcdctl,etcdutl,raftexample}; }
+
+step cost 10m 'instructions and allocations per request' --needs release --totals 'cost: '
+step_cost() {
+    from_debian valgrind
+    cargo xtask cost
+}
+
+step dist 20m 'the archive, the crates and the Debian package' --needs 'build release' --totals 'dist: '
+step_dist() {
+    from_debian mmdebstrap
+    from_debian lintian
+    "$debug/dist" --check --binaries "$target/release" archive crates deb
+}
+
+step conformance 75m "etcd's clients, tools, files and members" --needs 'build release' --totals 'conformance: '
+step_conformance() {
+    from_debian /usr/lib/postgresql/15/bin/initdb postgresql-15
+    from_debian nghttp nghttp2-client
+    from_debian chromium
+    from_debian curl
+    "$debug/conformance" --all
+}
+
+step cases 20m "situations of etcd's users" --needs 'build release' --totals 'cases: '
+step_cases() {
+    install_for_tests
+    from_debian curl
+    "$debug/cases"
+}
+
+step suite 55m "etcd's own tests" --needs 'build release' --totals 'suite: '
+step_suite() { "$debug/suite" --all; }
+
+step faults 10m 'kills, cut links and failing disks' --needs 'build release' --totals 'faults: '
+step_faults() {
+    install_for_tests
+    "$debug/faults"
+}
+
+step robustness 20m "etcd's robustness suite" --needs 'build release' --totals 'robustness: '
+step_robustness() { "$debug/robustness" --last-release; }
+
+# The simulator. Each limit leaves time for its build.
+
+step sim 20m 'clusters under random faults' --totals ''
+step_sim() { cargo xtask sim --seeds 300; }
+
+step sim-heal 15m 'members that lose data and heal' --totals ''
+step_sim_heal() { cargo xtask sim --heal --seeds 300; }
+
+step sim-mistakes 15m "an operator's mistakes" --totals ''
+step_sim_mistakes() { cargo xtask sim --mistakes --seeds 300; }
+
+step sim-twice 15m 'a seed gives the same run in two processes' --totals 'twice: '
+step_sim_twice() { cargo xtask sim --twice 50; }
+
+# They repeat the finding as long as the simulator draws the same plan for them.
+step sim-found 15m 'seeds that have led to a fix'
+step_sim_found() {
+    local seed
+    for seed in 1082 12352 19242 20750 24474 34938 39022; do
+        cargo xtask sim --seed "$seed" --no-rest
+    done
+}
+
+step sim-quiet 15m 'an hour without faults'
+step_sim_quiet() { cargo xtask sim --quiet-hour; }
+
+step crash 25m 'the disk states that a power failure can leave' --totals ''
+step_crash() { cargo xtask crash --images 100000; }
+
+step semver 60m 'the public crates against each release' --totals 'semver: '
+step_semver() {
+    local version=0.51.0
+    PATH=$tools/bin:$PATH
+    if [[ $(cargo-semver-checks --version 2>/dev/null) != *" $version" ]]; then
+        cargo install --locked --debug --root "$tools" "cargo-semver-checks@$version"
+    fi
+    cargo xtask semver
+}
