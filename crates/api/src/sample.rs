@@ -1,7 +1,5 @@
 //! Random messages and hostile bytes for the tests of the codecs.
 
-mod nested;
-
 use crate::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest,
     compare::TargetUnion, request_op::Request,
@@ -151,7 +149,7 @@ pub(crate) fn txn_request() -> impl Strategy<Value = TxnRequest> {
 
 /// `count` nested transactions, encoded without recursion.
 pub(crate) fn nested_txns(count: usize) -> Bytes {
-    nested::nest_txn(Vec::new(), count).into()
+    testkit::txn::nest_txn(Vec::new(), count).into()
 }
 
 /// Bytes that no valid client sends: noise, fields of any number and type, nested or cut short.

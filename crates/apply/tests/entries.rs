@@ -1,8 +1,5 @@
 //! Committed entries from members of any release are applied or skipped, with the same result on all members.
 
-#[path = "../../api/src/sample/nested.rs"]
-mod nested;
-
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
@@ -253,7 +250,7 @@ fn nested(count: usize) -> Vec<u8> {
     let put = pb::PutRequest { key: "deep".into(), ..Default::default() };
     let put = pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) };
     let innermost = pb::TxnRequest { success: vec![put], ..Default::default() };
-    nested::nest_txn(innermost.encode_to_vec(), count)
+    testkit::txn::nest_txn(innermost.encode_to_vec(), count)
 }
 
 /// Go decodes transactions that are nested 5,000 deep. Entries with a local id may be in the log from the time when this

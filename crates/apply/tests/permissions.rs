@@ -16,17 +16,12 @@ use pb::request_op::Request;
 use platform::MemDisk;
 use prost::Message;
 use raft::{ConfState, Entry, EntryType, Snapshot, SnapshotMetadata};
+use sim::check::users::Users;
 
 #[path = "support/member.rs"]
 mod member;
 #[path = "support/restart.rs"]
 mod restart;
-/// The simulator's reference implementation of permission checks.
-#[path = "../../sim/src/check/users.rs"]
-#[allow(unreachable_pub, reason = "it is public in the simulator")]
-mod users;
-
-use users::Users;
 
 const KEYS: [&str; 6] = ["a", "b", "ba", "c", "d", "e"];
 const ENDS: [&str; 7] = ["", "", "\0", "b", "c", "d", "f"];

@@ -5,7 +5,6 @@
 //! content of the file), `quota BYTES` (restarts with this quota), `renew ID`, `ttl ID`, `leases`, `view` and `get KEY [END
 //! [REVISION]]`. The output follows after `----`. Transactions have the form `txn if CONDITIONS then OPS else OPS`, with
 //! semicolons between operations and brackets around nested transactions.
-#![expect(clippy::disallowed_methods, reason = "scripts are files")]
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -26,8 +25,6 @@ use member::open;
 
 #[path = "support/member.rs"]
 mod member;
-#[path = "support/script.rs"]
-mod script;
 #[path = "support/txn_text.rs"]
 mod txn_text;
 
@@ -269,7 +266,7 @@ fn op_text(op: &OpOutcome) -> String {
 
 #[test]
 fn scripts() {
-    script::run_all(env!("CARGO_MANIFEST_DIR"), 6, || {
+    testkit::script::run_all(env!("CARGO_MANIFEST_DIR"), 6, || {
         let mut state = State::new();
         move |line: &str| state.run(line)
     });

@@ -2,10 +2,7 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-
-#[path = "../../../fuzz/src/pem.rs"]
-#[expect(unreachable_pub, reason = "it is so in the crate of the fuzz targets")]
-mod pem;
+use testkit::fuzz::pem;
 
 /// Random bytes would never form a block, so most pieces are parts of one.
 fn piece() -> impl Strategy<Value = Vec<u8>> {

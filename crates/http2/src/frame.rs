@@ -1,6 +1,6 @@
 //! The frame layer (RFC 9113 4, 6), for either half: headers, payload layouts, and functions that write frames.
 
-mod codes;
+pub mod codes;
 
 use crate::{Error, ErrorCode};
 pub(crate) use codes::{flag, kind, setting};

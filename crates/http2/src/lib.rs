@@ -109,6 +109,7 @@ pub use connection::Connection;
 pub use error::{Error, ErrorCode};
 pub use event::{Event, StreamId};
 pub use field::{Field, Indexing, Name};
+pub use frame::codes;
 pub use header_list::HeaderList;
 pub use output::Output;
 pub use server::{Server, ServerHalf};

@@ -4,10 +4,7 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, Strategy, any, prop_oneof, proptest};
 use raft::{ConfState, Entry, EntryType, Message, MessageType, Snapshot, SnapshotMetadata};
-
-#[path = "../../../fuzz/src/raft_step.rs"]
-#[expect(unreachable_pub, reason = "it is so in the crate of the fuzz targets")]
-mod raft_step;
+use testkit::fuzz::raft_step;
 
 /// Generates messages of peers that are valid often enough to reach interesting states.
 fn message() -> impl Strategy<Value = Message> {

@@ -3,7 +3,6 @@
 //!
 //! Each command is followed by `----` and its output, up to an empty line. `persist` and `apply`
 //! finish the oldest unfinished effect of their kind; no effect finishes by itself.
-#![expect(clippy::disallowed_methods, reason = "scripts are files")]
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -13,9 +12,6 @@ use raft::{
     ConfChange, ConfState, Entry, EntryId, EntryType, HardState, Message, MessageType, Peer,
 };
 use replica::{Boot, Effect, Event, INFLIGHT_MESSAGES_MAX, Options, Proposal, Replica};
-
-#[path = "../../apply/tests/support/script.rs"]
-mod script;
 
 #[derive(Default)]
 struct Member {
@@ -202,7 +198,7 @@ fn name(entry: &Entry) -> String {
 
 #[test]
 fn scripts() {
-    script::run_all(env!("CARGO_MANIFEST_DIR"), 4, || {
+    testkit::script::run_all(env!("CARGO_MANIFEST_DIR"), 4, || {
         let mut member = Member::default();
         move |line: &str| member.run(line)
     });

@@ -6,11 +6,8 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, GeneralSubtree,
     IsCa, Issuer, KeyIdMethod, KeyPair, NameConstraints, RevokedCertParams, date_time_ymd,
 };
+use testkit::fuzz::chain;
 use x509::{Certificate, Revoked, Role, Roots};
-
-#[path = "../../../fuzz/src/chain.rs"]
-#[expect(unreachable_pub, reason = "it is so in the crate of the fuzz targets")]
-mod chain;
 
 const NOW: i64 = 1_800_000_000;
 

@@ -1,11 +1,9 @@
 //! Frames, as the judge finds them in its input and in the output of both sides.
 
-#[path = "../../../crates/http2/src/frame/codes.rs"]
-#[expect(dead_code, reason = "the judge does not need all numbers")]
-mod codes;
-
-pub(crate) use codes::flag::{ACK, END_HEADERS, END_STREAM, PADDED, PRIORITY as PRIORITIZED};
-pub(crate) use codes::kind::{
+pub(crate) use http2::codes::flag::{
+    ACK, END_HEADERS, END_STREAM, PADDED, PRIORITY as PRIORITIZED,
+};
+pub(crate) use http2::codes::kind::{
     CONTINUATION, DATA, GOAWAY, HEADERS, PING, PRIORITY, PUSH_PROMISE, RST_STREAM, SETTINGS,
     WINDOW_UPDATE,
 };

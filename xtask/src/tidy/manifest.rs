@@ -15,7 +15,7 @@ const RANKS: &[&[&str]] = &[
     &["backup", "server"],
     &["proxy", "ui"],
     &["benchmark", "etcd", "etcdctl", "etcdutl", "raftexample"],
-    &["harness"],
+    &["harness", "testkit"],
     &[
         "bench",
         "cases",

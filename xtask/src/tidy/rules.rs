@@ -51,6 +51,9 @@ pub(crate) fn check_text(path: &str, text: &str, findings: &mut Vec<Finding>) {
         if is_prose(path, line) {
             words::check_line(line).iter().for_each(|what| complain(what));
         }
+        if borrows_source(path, line) {
+            complain("a module from another crate's folder: move it into tests/testkit");
+        }
         if !is_script && names_machine_path(line) {
             complain("an absolute path of one machine");
         }
@@ -58,6 +61,16 @@ pub(crate) fn check_text(path: &str, text: &str, findings: &mut Vec<Finding>) {
     if !text.is_empty() && !text.ends_with('\n') {
         findings.push(Finding::new(path, text.lines().count(), "no newline at the end".to_owned()));
     }
+}
+
+/// Whether `line` is a `#[path]` that leads out of the crate of the file.
+fn borrows_source(path: &str, line: &str) -> bool {
+    // Packages in `conformance` are outside the workspace, and a benchmark there must share our counting allocator.
+    let is_in_workspace = !path.starts_with("conformance/");
+    let folders_in_crate = path.matches('/').count().saturating_sub(2);
+    is_in_workspace
+        && line.starts_with("#[path = ")
+        && line.matches("../").count() > folders_in_crate
 }
 
 /// Whether a line is part of a document, or a comment. [`check_rust`] finds the comments of Rust.
@@ -217,6 +230,20 @@ mod tests {
             let mut findings = Vec::new();
             check_text(path, &format!("{line}\n"), &mut findings);
             assert_eq!(findings.len(), expected, "{path}: {line}");
+        }
+    }
+
+    #[test]
+    fn modules_stay_in_their_crate() {
+        for (path, module, expected) in [
+            ("crates/a/tests/b.rs", "../examples/c.rs", 0),
+            ("crates/a/tests/b/main.rs", "../../examples/c.rs", 0),
+            ("crates/a/tests/b.rs", "../../d/src/c.rs", 1),
+            ("fuzz/a/src/b.rs", "../../../crates/d/src/c.rs", 1),
+        ] {
+            let mut findings = Vec::new();
+            check_text(path, &format!("#[path = \"{module}\"]\n"), &mut findings);
+            assert_eq!(findings.len(), expected, "{path}: {module}");
         }
     }
 

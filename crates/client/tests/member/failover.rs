@@ -7,18 +7,20 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
-use crate::support::{Cluster, SHORT, Wire, alone, eventually, quick, run};
+use crate::support::{
+    Cluster, SHORT, Wire, alone, config_for, connect_to, eventually, quick, run, start, start_with,
+};
 
 #[test]
 fn a_cluster_goes_on_without_a_member_and_with_it_again() {
     run(async {
-        let mut cluster = Cluster::start(3).await;
-        let client = Client::connect(quick(cluster.config())).await.expect("a client");
+        let mut cluster = start(3).await;
+        let client = Client::connect(quick(config_for(&cluster))).await.expect("a client");
         let mut watcher = client.watch("k").await.expect("a watcher");
         let mut heard = Vec::new();
         let mut last = 0;
         for number in 0..3 {
-            cluster.servers[number].stop().await;
+            cluster.stop_async(number).await;
             // If this member was the leader, a write may fail even though it has taken effect.
             let put = async || client.put("k", number.to_string()).await.ok();
             let header = eventually(put).await.header.expect("a header");
@@ -30,7 +32,7 @@ fn a_cluster_goes_on_without_a_member_and_with_it_again() {
                 );
             }
             last = header.revision;
-            cluster.servers[number].start().await;
+            cluster.restart_async(number).await;
         }
         while heard.last() != Some(&last) {
             let response = watcher.next().await.expect("a response").expect("events");
@@ -55,9 +57,9 @@ fn a_cluster_goes_on_without_a_member_and_with_it_again() {
 #[test]
 fn calls_wait_for_a_member_and_say_why() {
     run(async {
-        let mut cluster = Cluster::start(1).await;
-        cluster.servers[0].stop().await;
-        let client = Client::connect(quick(cluster.config())).await.expect("a client");
+        let mut cluster = start(1).await;
+        cluster.stop_async(0).await;
+        let client = Client::connect(quick(config_for(&cluster))).await.expect("a client");
         let error = client.with_timeout(SHORT).get("k").await.expect_err("nobody there");
         assert!(error.to_string().starts_with("context deadline exceeded: "), "{error}");
         assert_eq!(error.code(), Code::DeadlineExceeded);
@@ -67,7 +69,7 @@ fn calls_wait_for_a_member_and_say_why() {
         };
         assert!(reason.contains("onnection refused"), "{reason}");
         let waiting = tokio::spawn(client.put("k", "1").into_future());
-        cluster.servers[0].start().await;
+        cluster.restart_async(0).await;
         waiting.await.expect("a task").expect("put");
     });
 }
@@ -173,7 +175,7 @@ fn a_sent_write_is_retried_only_if_the_server_reports_it_unprocessed() {
     run(async {
         let (cluster, direct) = alone().await;
         for (reply, expected) in table {
-            let (address, server) = first_says(reply, cluster.servers[0].address()).await;
+            let (address, server) = first_says(reply, cluster.address(0)).await;
             let client = Client::connect(quick(Config::new([address]))).await.expect("a client");
             let put = client.put("k", "v").await;
             assert_eq!(put.as_ref().err().map(client::Error::code), expected, "{reply:?} {put:?}");
@@ -184,11 +186,11 @@ fn a_sent_write_is_retried_only_if_the_server_reports_it_unprocessed() {
         }
         // Reads are repeated.
         for reply in [GOES_AWAY_AFTER_IT, CANCELED, b""] {
-            let (address, server) = first_says(reply, cluster.servers[0].address()).await;
+            let (address, server) = first_says(reply, cluster.address(0)).await;
             let client = Client::connect(quick(Config::new([address]))).await.expect("a client");
             client.get("k").await.expect("get");
             server.abort();
-            let (address, server) = first_says(reply, cluster.servers[0].address()).await;
+            let (address, server) = first_says(reply, cluster.address(0)).await;
             let client = Client::connect(quick(Config::new([address]))).await.expect("a client");
             client.txn().then(client::Get::new("k")).await.expect("txn");
             server.abort();
@@ -199,8 +201,8 @@ fn a_sent_write_is_retried_only_if_the_server_reports_it_unprocessed() {
 #[test]
 fn a_member_that_stops_in_good_order_loses_no_write() {
     run(async {
-        let mut cluster = Cluster::start(1).await;
-        let client = Client::connect(quick(cluster.config())).await.expect("a client");
+        let mut cluster = start(1).await;
+        let client = Client::connect(quick(config_for(&cluster))).await.expect("a client");
         let (stop, stopped) = tokio::sync::watch::channel(false);
         let writers = [(); 8].map(|()| {
             let (client, stopped) = (client.clone(), stopped.clone());
@@ -216,8 +218,8 @@ fn a_member_that_stops_in_good_order_loses_no_write() {
         for _ in 0..5 {
             let version =
                 client.get("k").await.expect("get").kvs.first().map_or(0, |kv| kv.version);
-            cluster.servers[0].stop().await;
-            cluster.servers[0].start().await;
+            cluster.stop_async(0).await;
+            cluster.restart_async(0).await;
             eventually(async || {
                 let kvs = client.get("k").await.expect("get").kvs;
                 (kvs.first()?.version > version + 8).then_some(())
@@ -240,8 +242,8 @@ fn a_server_that_is_silent_is_given_up() {
             keepalive_min_time: Duration::from_millis(1),
             ..config
         };
-        let cluster = Cluster::start_with(1, often).await;
-        let wire = Wire::to(cluster.servers[0].address()).await;
+        let cluster = start_with(1, often).await;
+        let wire = Wire::to(cluster.address(0)).await;
         let config = quick(Config::new([wire.endpoint()])).keep_alive(SHORT, SHORT);
         let client = Client::connect(config).await.expect("a client");
         client.put("k", "1").await.expect("put");
@@ -287,15 +289,14 @@ fn a_non_grpc_server_is_reported() {
 }
 
 async fn endpoints_come_from(cluster: &Cluster) {
-    let client = cluster.servers[0].client().await;
+    let client = connect_to(cluster, 0).await;
     client.sync().await.expect("sync");
     let mut found = client.endpoints();
     found.sort();
-    let mut expected: Vec<String> =
-        cluster.servers.iter().map(crate::support::Server::endpoint).collect();
+    let mut expected = cluster.endpoints();
     expected.sort();
     assert_eq!(found, expected);
-    let config = Config::new([cluster.servers[0].endpoint()]);
+    let config = Config::new([cluster.endpoint(0)]);
     let config = config.auto_sync_interval(Duration::from_millis(5)).reject_old_cluster();
     let client = Client::connect(config).await.expect("a client");
     eventually(async || (client.endpoints().len() == 3).then_some(())).await;
@@ -306,12 +307,12 @@ async fn endpoints_come_from(cluster: &Cluster) {
 fn a_leaderless_member_refuses_calls_that_require_a_leader() {
     run(async {
         let restless = |config| server::Config { heartbeat_ms: 20, election_ms: 200, ..config };
-        let mut cluster = Cluster::start_with(3, restless).await;
+        let mut cluster = start_with(3, restless).await;
         endpoints_come_from(&cluster).await;
-        let client = cluster.servers[0].client().await.with_require_leader();
+        let client = connect_to(&cluster, 0).await.with_require_leader();
         client.get("k").await.expect("get");
-        cluster.servers[1].stop().await;
-        cluster.servers[2].stop().await;
+        cluster.stop_async(1).await;
+        cluster.stop_async(2).await;
         let none = client.with_timeout(Duration::from_secs(30));
         let error = eventually(async || none.get("k").serializable().await.err()).await;
         assert!(error.is(client::EtcdError::NoLeader), "{error}");
@@ -322,10 +323,10 @@ fn a_leaderless_member_refuses_calls_that_require_a_leader() {
 #[test]
 fn a_unix_socket_is_an_endpoint() {
     run(async {
-        let cluster = Cluster::start(1).await;
+        let cluster = start(1).await;
         let path = cluster.scratch.join("wire.sock");
         let listener = tokio::net::UnixListener::bind(&path).expect("a socket");
-        let target = cluster.servers[0].address();
+        let target = cluster.address(0);
         let wire = tokio::spawn(async move {
             let (mut local, _) = listener.accept().await.expect("a connection");
             let mut remote = TcpStream::connect(target).await.expect("the server");

@@ -4,14 +4,15 @@ use std::fs;
 use std::sync::{Arc, Mutex};
 
 use client::{Client, Config, Error, Tls};
+use testkit::Scratch;
+use testkit::authority::{Authority, params};
 use tls::{Acceptor, Options};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 
-use crate::authority::{Authority, params};
 use crate::gate::Gate;
 use crate::listener::Listener;
-use crate::support::{SHORT, Scratch, alone, run};
+use crate::support::{SHORT, alone, run};
 
 const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 const UNAUTHORIZED: &str = "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n";
@@ -81,7 +82,7 @@ async fn client(gate: &Gate, change: impl FnOnce(Config) -> Config) -> Client {
 fn pages_of_a_member_are_read_whatever_their_status() {
     run(async {
         let (cluster, client) = alone().await;
-        let endpoint = cluster.servers[0].endpoint();
+        let endpoint = cluster.endpoint(0);
         let (own, to) = (client.clone(), endpoint.clone());
         // The future can be moved to a task.
         let metrics = tokio::spawn(async move { own.http(&to, "/metrics", None).await });
@@ -177,7 +178,7 @@ fn an_invalid_path_or_token_is_not_sent() {
 #[test]
 fn unix_sockets_are_used_and_a_missing_one_is_unreachable() {
     run(async {
-        let (scratch, gate) = (Scratch::new(), Gate::new().await);
+        let (scratch, gate) = (Scratch::new("client"), Gate::new().await);
         let client = client(&gate, |config| config).await;
         let path = scratch.join("s");
         let endpoint = format!("unix://{}", path.display());
@@ -195,7 +196,8 @@ fn unix_sockets_are_used_and_a_missing_one_is_unreachable() {
 #[test]
 fn tls_offers_http_1_and_presents_the_certificate() {
     run(async {
-        let (scratch, gate, authority) = (Scratch::new(), Gate::new().await, Authority::new("CA"));
+        let (scratch, gate, authority) =
+            (Scratch::new("client"), Gate::new().await, Authority::new("CA"));
         let write = |name: &str, text: &str| {
             fs::write(scratch.join(name), text).expect("a file");
             scratch.join(name)

@@ -5,7 +5,7 @@ use client::{
     SortTarget, Txn,
 };
 
-use crate::support::{Cluster, run, with_member};
+use crate::support::{config_for, connect, run, start, with_member};
 
 /// The keys in a response, in the same order.
 fn keys(answer: &client::GetResponse) -> String {
@@ -193,8 +193,8 @@ fn a_large_range_comes_in_parts() {
 #[test]
 fn sizes_have_limits_on_both_sides() {
     run(async {
-        let cluster = Cluster::start(1).await;
-        let config = cluster.config().send_bytes_max(1000).receive_bytes_max(1500);
+        let cluster = start(1).await;
+        let config = config_for(&cluster).send_bytes_max(1000).receive_bytes_max(1500);
         let client = Client::connect(config).await.expect("a client");
         for key in ["a", "b"] {
             client.put(key, vec![0; 900]).await.expect("put");
@@ -206,7 +206,7 @@ fn sizes_have_limits_on_both_sides() {
         );
         let text = failure(client.get("").prefix().await);
         assert!(text.contains("desc = grpc: received message larger than max (18"), "{text}");
-        let large = cluster.client().await.put("k", vec![0; 1_600_000]).await;
+        let large = connect(&cluster).await.put("k", vec![0; 1_600_000]).await;
         assert_eq!(failure(large), "InvalidArgument: etcdserver: request is too large");
     });
 }

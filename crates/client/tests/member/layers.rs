@@ -7,7 +7,7 @@ use client::mirror::Syncer;
 use client::naming::{Endpoint, Manager, Update};
 use client::{Client, Code, Compare, Comparison, Get, Put};
 
-use crate::support::{Cluster, alone, eventually, run, with_member};
+use crate::support::{alone, connect, eventually, run, start, with_member};
 
 async fn value(leasing: &Leasing, key: &str) -> String {
     let kvs = leasing.get(key).await.expect("get").kvs;
@@ -34,7 +34,7 @@ fn a_key_with_a_lease_is_read_without_asking() {
         let changed = leasing.put("k", "2").prev_kv().await.expect("put");
         assert_eq!(changed.prev_kv.expect("was there").value, "1");
         assert_eq!(value(&leasing, "k").await, "2");
-        cluster.servers[0].stop().await;
+        cluster.stop_async(0).await;
         for _ in 0..10 {
             assert_eq!(value(&leasing, "k").await, "2");
         }
@@ -42,7 +42,7 @@ fn a_key_with_a_lease_is_read_without_asking() {
         assert_eq!((&*keys_only.key, keys_only.value.len()), (&b"k"[..], 0));
         assert_eq!(leasing.get("k").count_only().await.expect("get").count, 1);
         assert_eq!(leasing.get("k").min_mod_revision(99).await.expect("get").kvs, []);
-        cluster.servers[0].start().await;
+        cluster.restart_async(0).await;
         assert_eq!(leasing.delete("k").await.expect("delete").deleted, 1);
         assert_eq!(value(&leasing, "k").await, "");
         leasing.close().await.expect("close");
@@ -93,8 +93,8 @@ fn no_read_is_older_than_a_write_elsewhere() {
 #[test]
 fn ordered_reads_never_return_an_older_revision() {
     run(async {
-        let cluster = Cluster::start(3).await;
-        let client = cluster.client().await;
+        let cluster = start(3).await;
+        let client = connect(&cluster).await;
         let ordered = client.with_ordering();
         let mut shown = 0;
         for number in 0..30 {
@@ -108,8 +108,8 @@ fn ordered_reads_never_return_an_older_revision() {
         let newest = client.put("k", "newest").await.expect("put").header.expect("a header");
         let told = ordered.get("k").await.expect("get").header.expect("a header");
         assert_eq!(told.revision, newest.revision);
-        let old = Cluster::start(1).await;
-        ordered.set_endpoints([old.servers[0].endpoint()]).expect("endpoints");
+        let old = start(1).await;
+        ordered.set_endpoints([old.endpoint(0)]).expect("endpoints");
         let error = ordered.get("k").serializable().await.expect_err("nobody is new enough");
         assert_eq!(
             error.to_string(),

@@ -7,7 +7,9 @@ use client::naming::{Endpoint, Manager, Update};
 use client::{Client, Code, Config, Error, EtcdError, Get, OpResponse, Put};
 use tokio::net::TcpListener;
 
-use crate::support::{Cluster, SHORT, Wire, alone, eventually, quick, run, with_member};
+use crate::support::{
+    SHORT, Wire, alone, connect_to, eventually, quick, run, start_with, with_member,
+};
 
 /// An address at which nothing listens.
 async fn nowhere() -> String {
@@ -57,11 +59,11 @@ fn a_write_without_an_answer_may_have_happened() {
 fn the_reason_of_attempts_that_failed_is_told() {
     run(async {
         let restless = |config| server::Config { heartbeat_ms: 20, election_ms: 200, ..config };
-        let mut cluster = Cluster::start_with(3, restless).await;
-        let client = cluster.servers[0].client().await.with_require_leader();
+        let mut cluster = start_with(3, restless).await;
+        let client = connect_to(&cluster, 0).await.with_require_leader();
         client.get("k").await.expect("get");
-        cluster.servers[1].stop().await;
-        cluster.servers[2].stop().await;
+        cluster.stop_async(1).await;
+        cluster.stop_async(2).await;
         let error = eventually(async || {
             let error = client.with_timeout(SHORT).get("k").serializable().await.err()?;
             error.to_string().contains("no leader").then_some(error)
@@ -186,8 +188,8 @@ fn candidates_and_observers_outlast_a_restart_and_a_compaction() {
         wire.mute(false);
         wire.cut();
         put().await;
-        cluster.servers[0].stop().await;
-        cluster.servers[0].start().await;
+        cluster.stop_async(0).await;
+        cluster.restart_async(0).await;
         let gone = Update::Delete { key: "service/1".to_owned() };
         let updates = endpoints.next().await.expect("a change").expect("a change");
         assert_eq!(updates.first(), Some(&gone));

@@ -8,7 +8,7 @@ use client::maintenance::AlarmMember;
 use client::{Client, EtcdError};
 use sha2::{Digest as _, Sha256};
 
-use crate::support::{Cluster, Wire, alone, run};
+use crate::support::{Cluster, Wire, alone, connect, connect_to, run, start};
 
 #[test]
 fn members_are_listed_and_changed() {
@@ -28,7 +28,7 @@ fn members_are_listed_and_changed() {
         assert_eq!(left, members);
         let error = client.member_remove(learner.id).await.expect_err("gone");
         assert!(error.is(EtcdError::MemberNotFound), "{error}");
-        let status = client.status(&cluster.servers[0].endpoint()).await.expect("status");
+        let status = client.status(&cluster.endpoint(0)).await.expect("status");
         assert_eq!((status.version.as_str(), status.leader), ("3.7.4", members[0].id));
         let error = client.move_leader(77).await.expect_err("no such member");
         assert!(error.is(EtcdError::BadLeaderTransferee), "{error}");
@@ -38,14 +38,14 @@ fn members_are_listed_and_changed() {
 #[test]
 fn maintenance_targets_one_member_and_leadership_is_transferred() {
     run(async {
-        let cluster = Cluster::start(3).await;
-        let client = cluster.client().await;
+        let cluster = start(3).await;
+        let client = connect(&cluster).await;
         let put = client.put("k", "v").await.expect("put").header.expect("a header");
         let mut hashes = Vec::new();
-        for server in &cluster.servers {
-            let endpoint = server.endpoint();
+        for number in 0..3 {
+            let endpoint = cluster.endpoint(number);
             // A linearizable read brings the member up to date.
-            server.client().await.get("k").await.expect("get");
+            connect_to(&cluster, number).await.get("k").await.expect("get");
             client.defragment(&endpoint).await.expect("defragment");
             client.hash(&endpoint).await.expect("hash");
             hashes.push(client.hash_kv(&endpoint, put.revision).await.expect("hash").hash);
@@ -58,7 +58,7 @@ fn maintenance_targets_one_member_and_leadership_is_transferred() {
 }
 
 async fn hand_over(cluster: &Cluster, client: &Client) {
-    let first = cluster.servers[0].endpoint();
+    let first = cluster.endpoint(0);
     let status = client.status(&first).await.expect("status");
     let members = client.member_list().await.expect("members").members;
     let leader = members.iter().find(|member| member.id == status.leader).expect("a leader");
@@ -90,7 +90,7 @@ fn a_snapshot_is_whole_or_nothing() {
         assert!(heard.is_sorted_by_key(|progress| progress.received_bytes));
         assert!(!cluster.scratch.join("saved.db.part").exists());
 
-        let wire = Wire::to(cluster.servers[0].address()).await;
+        let wire = Wire::to(cluster.address(0)).await;
         let cut = Client::connect(client::Config::new([wire.endpoint()])).await.expect("a client");
         let failed = cut.snapshot_save(&path, |_| wire.cut()).await;
         failed.expect_err("the connection broke");
@@ -112,7 +112,7 @@ fn users_do_what_their_roles_permit() {
         client.role_add("root").await.expect("a role");
         client.user_grant_role("root", "root").await.expect("a grant");
         client.auth_enable().await.expect("users");
-        let root = client::Config::new([cluster.servers[0].endpoint()]).user("root", "secret");
+        let root = client::Config::new([cluster.endpoint(0)]).user("root", "secret");
         let root = Client::connect(root).await.expect("a client");
         root.role_add("reader").await.expect("a role");
         let keys = KeyRange::prefix("color/");
@@ -124,7 +124,7 @@ fn users_do_what_their_roles_permit() {
         assert_eq!(root.user_get("ann").await.expect("a user").roles, ["reader"]);
         root.put("color/sky", "blue").await.expect("put");
 
-        let ann = client::Config::new([cluster.servers[0].endpoint()]).user("ann", "first");
+        let ann = client::Config::new([cluster.endpoint(0)]).user("ann", "first");
         let ann = Client::connect(ann).await.expect("a client");
         let mut watcher = ann.watch("color/").prefix().await.expect("a watcher");
         assert_eq!(ann.get("color/sky").await.expect("get").count, 1);

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use client::{Client, Config, Error, Tls};
 use rcgen::date_time_ymd;
+use testkit::Scratch;
+use testkit::authority::{Authority, params};
 use tls::{Acceptor, Options};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::task::JoinHandle;
 
-use crate::authority::{Authority, params};
-use crate::support::{Cluster, SHORT, Scratch, alone, eventually, quick, run};
+use crate::support::{SHORT, alone, eventually, quick, run, start};
 
 /// Makes a certificate for these names. Returns the files with the certificate and its key.
 fn sign(scratch: &Scratch, authority: &Authority, names: &[&str]) -> (PathBuf, PathBuf) {
@@ -106,7 +107,7 @@ fn calls_watches_and_streams_go_over_tls() {
         let (authority, scratch) = (Authority::new("CA"), &cluster.scratch);
         let trusted = write(scratch, &authority.pem);
         let server = sign(scratch, &authority, &["127.0.0.1"]);
-        let front = Front::new(server, Some(trusted.clone()), cluster.servers[0].address()).await;
+        let front = Front::new(server, Some(trusted.clone()), cluster.address(0)).await;
         let (cert, key) = sign(scratch, &authority, &["ann"]);
         let tls = Tls::new().authorities(&trusted).certificate(cert, key);
         // For an address without a scheme, the client uses its TLS settings.
@@ -122,7 +123,7 @@ fn calls_watches_and_streams_go_over_tls() {
             client.status(&front.endpoint()).await.expect("status");
         }
         // Endpoints with and without TLS can be mixed.
-        let both = [front.endpoint(), cluster.servers[0].endpoint()];
+        let both = [front.endpoint(), cluster.endpoint(0)];
         let client = Client::connect(Config::new(both).tls(tls)).await.expect("a client");
         for _ in 0..4 {
             client.get("k").await.expect("get");
@@ -134,7 +135,7 @@ fn calls_watches_and_streams_go_over_tls() {
 #[test]
 fn a_socket_speaks_tls_under_the_name_of_its_file() {
     run(async {
-        let cluster = Cluster::start(1).await;
+        let cluster = start(1).await;
         let (authority, scratch) = (Authority::new("CA"), &cluster.scratch);
         let (cert, key) = sign(scratch, &authority, &["localhost"]);
         let mut options = Options::default();
@@ -142,7 +143,7 @@ fn a_socket_speaks_tls_under_the_name_of_its_file() {
         let acceptor = Acceptor::new(&options, &["h2"]).expect("good files");
         let path = scratch.join("localhost:7");
         let listener = UnixListener::bind(&path).expect("a socket");
-        let target = cluster.servers[0].address();
+        let target = cluster.address(0);
         let server = tokio::spawn(async move {
             let (socket, _) = listener.accept().await.expect("a connection");
             let mut socket = acceptor.accept(socket).await.expect("a handshake");
@@ -160,9 +161,9 @@ fn a_socket_speaks_tls_under_the_name_of_its_file() {
 #[test]
 fn a_refusal_names_its_cause() {
     run(async {
-        let cluster = Cluster::start(1).await;
+        let cluster = start(1).await;
         let (authority, scratch) = (Authority::new("CA"), &cluster.scratch);
-        let target = cluster.servers[0].address();
+        let target = cluster.address(0);
         let trusted = write(scratch, &authority.pem);
         let tls = || Some(Tls::new().authorities(&trusted));
         let good = sign(scratch, &authority, &["127.0.0.1"]);
@@ -203,7 +204,7 @@ fn a_refusal_names_its_cause() {
 #[test]
 fn unusable_tls_files_are_reported_immediately() {
     run(async {
-        let scratch = Scratch::new();
+        let scratch = Scratch::new("client");
         let (authority, other) = (Authority::new("CA"), Authority::new("CA"));
         let (cert, _) = sign(&scratch, &authority, &["ann"]);
         let (_, key) = sign(&scratch, &other, &["bob"]);
@@ -224,10 +225,10 @@ fn unusable_tls_files_are_reported_immediately() {
 #[test]
 fn certificates_are_replaced_while_the_client_lives() {
     run(async {
-        let cluster = Cluster::start(1).await;
+        let cluster = start(1).await;
         let scratch = &cluster.scratch;
         let (before, after) = (Authority::new("CA"), Authority::new("CA"));
-        let target = cluster.servers[0].address();
+        let target = cluster.address(0);
         let trusted = write(scratch, &before.pem);
         let old = Front::new(sign(scratch, &before, &["127.0.0.1"]), None, target.clone()).await;
         let config = quick(Config::new([old.endpoint()])).tls(Tls::new().authorities(&trusted));

@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use rustix::process::{Pid, Signal, kill_process};
+use testkit::Scratch;
+use testkit::etcd::{Client, Launch, Server};
 
-use crate::client::Client;
 use crate::frames::{
     ACK, Attacker, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, Heard,
     INITIAL_WINDOW_SIZE, PADDED, PING, PREFACE, PRIORITY, SETTINGS, block, call, frame, head,
     message, reset, settings, window_update,
 };
 use crate::measure::{be_honest, calls, usage, wait_until};
-use crate::support::{Launch, Scratch, Server};
 
 /// The number of calls that the honest client makes during each attack.
 const HONEST_CALLS: usize = 6;

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use rustix::net::sockopt::set_socket_linger;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use testkit::etcd::{Authority, Launch, THREADS_VARIABLE, with};
+use testkit::{KillOnDrop, Scratch, http};
 
 use crate::frames::{PREFACE, settings};
 use crate::measure::{be_honest, usage, wait_until};
-use crate::support::{KillOnDrop, Launch, Scratch, THREADS_VARIABLE, http};
-use crate::tls_support::{Authority, with};
 
 /// The number of connections to open, if the machine permits it.
 const CROWD: usize = 20_000;

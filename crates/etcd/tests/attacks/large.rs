@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
+use testkit::Scratch;
+use testkit::etcd::{Client, Launch, Server};
 
 use crate::attacks::{CPU_BASE, range, start_with_large_rows, watch_create};
-use crate::client::Client;
 use crate::frames::{
     Attacker, DATA, END_STREAM, INITIAL_WINDOW_SIZE, call, message, window_update,
 };
 use crate::measure::{be_honest, calls, usage, wait_until};
-use crate::support::{Launch, Scratch, Server};
 
 /// What an attack has cost while an honest client was served.
 struct Cost {

@@ -5,16 +5,7 @@
 #![expect(clippy::print_stderr, reason = "tells of what is skipped, and what attacks cost")]
 
 mod attacks;
-#[path = "../member/client.rs"]
-#[allow(dead_code, reason = "the tests of members need more of it")]
-mod client;
 mod crowd;
 mod frames;
 mod large;
 mod measure;
-#[path = "../member/support.rs"]
-#[allow(dead_code, reason = "the tests of members need more of it")]
-mod support;
-#[path = "../member/tls_support.rs"]
-#[allow(dead_code, reason = "the tests of members need more of it")]
-mod tls_support;

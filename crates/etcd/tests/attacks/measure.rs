@@ -4,8 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::client::Client;
-use crate::support::Server;
+use testkit::etcd::{Client, Server};
 
 /// The time within which an honest call must be answered, however slow the machine is.
 const PATIENCE: Duration = Duration::from_secs(120);

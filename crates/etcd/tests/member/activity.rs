@@ -7,11 +7,10 @@ use std::net::TcpStream;
 use api::etcdserverpb as pb;
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use testkit::etcd::{Authority, Cluster, Launch, Server, with};
+use testkit::{Scratch, eventually, http, http_with};
 
 use crate::auth::{PASSWORD, add_users, enable, login};
-use crate::cluster::{Cluster, eventually};
-use crate::support::{Launch, Scratch, Server, http, http_with};
-use crate::tls_support::{Authority, with};
 
 const HOSTILE_KEY: &[u8] = b"/a/b/\n\x1b[2J\"\xff";
 const HOSTILE_TEXT: &str = r#"/a/b/\n\x1b[2J\"\xff"#;
@@ -141,7 +140,7 @@ fn a_write_whose_client_has_left_or_run_out_of_time_is_logged_with_its_revision(
     // The leader keeps its role, and so the write, while the other member is stopped.
     let launch =
         logging(cluster.launch(0, 2, "existing"), &scratch).flags(&["--election-timeout=10000"]);
-    cluster.servers[0] = Some(launch.start());
+    cluster.insert(0, launch.start());
     if cluster.leader() != 0 {
         let transfer = pb::MoveLeaderRequest { target_id: cluster.id(0) };
         let _: pb::MoveLeaderResponse =
@@ -227,7 +226,7 @@ fn a_promotion_on_the_peer_port_is_logged_with_its_caller() {
     let scratch = Scratch::new("access-log-peer");
     let mut cluster = Cluster::start("access-log-peer", 1, &[]);
     cluster.take(0).terminate();
-    cluster.servers[0] = Some(logging(cluster.launch(0, 1, "existing"), &scratch).start());
+    cluster.insert(0, logging(cluster.launch(0, 1, "existing"), &scratch).start());
     let add = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: true };
     let added: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &add);
     let id = added.member.expect("a member").id;

@@ -5,10 +5,8 @@ use std::io::Read as _;
 use api::authpb::Permission;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
-
-use crate::client::{Client, Failure};
-use crate::cluster::{Cluster, eventually};
-use crate::support::{Launch, Scratch, Server, http};
+use testkit::etcd::{Client, Cluster, Failure, Launch, Server};
+use testkit::{Scratch, eventually, http};
 
 pub(crate) const PASSWORD: &str = "correct-horse-battery-staple";
 /// Passwords are hashed quickly, and everything that can be logged is logged.

@@ -7,9 +7,8 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use api::mvccpb::KeyValue;
 use platform::OsDisk;
 use prost::Message as _;
-
-use crate::client::Failure;
-use crate::cluster::{Cluster, eventually};
+use testkit::etcd::{Cluster, Failure};
+use testkit::eventually;
 
 pub(crate) const CORRUPT: i32 = pb::AlarmType::Corrupt as i32;
 const COMPACTIONS: [&str; 2] =
@@ -179,7 +178,7 @@ fn equal_members_are_found_equal() {
     let _: pb::CompactionResponse = client.call("KV/Compact", &request).expect("compacted");
     let leader = cluster.leader();
     let mut cluster = cluster;
-    let server = cluster.servers[leader].as_mut().expect("it runs");
+    let server = cluster.server_mut(leader);
     server.wait_for("successfully checked hash on whole cluster");
     server.wait_for("finished peer corruption check");
     for through in 0..3 {

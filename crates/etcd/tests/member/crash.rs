@@ -7,9 +7,8 @@ use std::thread;
 use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
-
-use crate::client::Client;
-use crate::support::{Launch, Scratch};
+use testkit::Scratch;
+use testkit::etcd::{Client, Launch};
 
 const WRITERS: usize = 6;
 const ROUNDS: usize = 4;
@@ -178,7 +177,7 @@ fn leases_and_compaction_survive_a_kill() {
     };
     let failure = client.call::<pb::RangeResponse>("KV/Range", &old).expect_err("compacted");
     let text = "etcdserver: mvcc: required revision has been compacted".to_owned();
-    assert_eq!(failure, crate::client::Failure::Status(11, text));
+    assert_eq!(failure, testkit::etcd::Failure::Status(11, text));
     let revoke = pb::LeaseRevokeRequest { id: 7 };
     client.call::<pb::LeaseRevokeResponse>("Lease/LeaseRevoke", &revoke).expect("revoke");
     assert_eq!(client.get(b"k").expect("get"), None);

@@ -7,12 +7,11 @@ use std::sync::mpsc;
 use api::etcdserverpb as pb;
 use rustix::process::Signal;
 use server::{Config, DebugPages, Member, MemberNotice, Url};
+use testkit::etcd::{Authority, Cluster, Launch, with};
+use testkit::{Scratch, http, http_with};
 
 use crate::auth::{add_users, enable, login};
-use crate::cluster::Cluster;
 use crate::ports::own_host;
-use crate::support::{Launch, Scratch, http, http_with};
-use crate::tls_support::{Authority, with};
 
 const PAGES: [&str; 3] = ["/debug/busy", "/debug/settings", "/debug/self-heal"];
 const POST: &str = "POST /debug/settings";

@@ -3,11 +3,10 @@
 use api::etcdserverpb as pb;
 use dial::mock::{record, serve};
 use dial::srv;
+use testkit::etcd::{Authority, Cluster, Launch, Server, with};
+use testkit::{End, Scratch, eventually};
 
 use crate::auth;
-use crate::cluster::{Cluster, eventually};
-use crate::support::{End, Launch, Scratch, Server};
-use crate::tls_support::{Authority, with};
 
 const SIZE: &[u8] = b"/_etcd/registry/t/_config/size";
 const WAITING: &str = "waiting for peers from discovery service";
@@ -51,8 +50,9 @@ fn assert_refused(end: &End, reason: &str) {
 #[test]
 fn members_find_each_other_in_srv_records() {
     let cluster = Cluster::start("srv", 0, &["--discovery-srv=a.test", "--discovery-srv-name=b"]);
-    let records =
-        [2380, 2381].map(|port| ("_etcd-server-b._tcp.a.test", record(&cluster.host, port)));
+    let host = cluster.host.to_string();
+    let ports = [0, 1].map(|number| cluster.place(number).peer_port());
+    let records = ports.map(|port| ("_etcd-server-b._tcp.a.test", record(&host, port)));
     let (dns, empty) = (serve(records).expect("a server"), serve([]).expect("a server"));
     let launch = |number, dns| member(&cluster, number).env(srv::SERVERS_VARIABLE, dns);
     assert_refused(&launch(0, &empty).end(), "no such host");
@@ -125,7 +125,7 @@ fn a_wrong_registry_is_refused() {
 fn a_member_waits_for_a_service_that_is_down() {
     let (scratch, cluster) = (Scratch::new("service"), Cluster::start("down", 0, &[]));
     service(&scratch, "1").kill();
-    let address = format!("{}:2379", cluster.host);
+    let address = cluster.host.address(2379);
     let flags = [
         "--discovery-token=t",
         "--discovery-endpoints",

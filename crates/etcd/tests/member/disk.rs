@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use bytes::Bytes;
-
-use crate::client::Client;
-use crate::support::{End, Launch, Outcome, Scratch, copy_dir};
+use testkit::etcd::{Client, Launch, Outcome};
+use testkit::{End, Scratch, copy_dir};
 
 const SEGMENT: &str = "member/wal/0000000000000000-0000000000000000.wal";
 const DB: &str = "member/snap/db";

@@ -2,10 +2,8 @@
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::downgrade_request::DowngradeAction::{self, Cancel, Enable, Validate};
-
-use crate::client::Failure;
-use crate::cluster::{Cluster, eventually};
-use crate::support::{Launch, Scratch, Server};
+use testkit::etcd::{Cluster, Failure, Launch, Server};
+use testkit::{Scratch, eventually};
 
 /// The cluster version in the response, or the code and text of the error.
 fn downgrade(server: &Server, action: impl Into<i32>, version: &str) -> String {

@@ -4,9 +4,8 @@ use api::etcdserverpb as pb;
 use bytes::Bytes;
 use platform::{Disk, File, Open, OsDisk};
 use server::{Config, Member, Url};
-
-use crate::client::Client;
-use crate::support::Scratch;
+use testkit::Scratch;
+use testkit::etcd::Client;
 
 /// The member can be restarted at once, because nothing of the first one still reads the database.
 #[test]

@@ -4,10 +4,10 @@ use std::fs;
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
+use testkit::etcd::{Cluster, Server, refused};
+use testkit::eventually;
 
-use crate::cluster::{Cluster, eventually, refused};
 use crate::corruption::{CORRUPT, alarms, alter};
-use crate::support::Server;
 
 const FLAGS: [&str; 4] = [
     "--self-heal",
@@ -79,7 +79,7 @@ fn a_damaged_log_is_replaced_and_so_is_a_copy_that_fails_verification() {
     let journal = journal.replacen("sound", &format!("verifying {successor:x}"), 1);
     fs::write(member.join("self-heal"), journal).expect("written");
     let ungated = ["--feature-gates=InitialCorruptCheck=false"];
-    cluster.servers[2] = Some(cluster.launch(2, 3, "new").flags(&ungated).start());
+    cluster.insert(2, cluster.launch(2, 3, "new").flags(&ungated).start());
     assert_replaced(&cluster, successor);
     assert_logged(cluster.take(2), "the data from the leader failed verification");
 }
@@ -98,7 +98,7 @@ fn two_emptied_members_wait_and_say_what_to_do() {
     cluster.take(0).terminate();
     expect_waiting(&cluster, "Start the other members");
 
-    cluster.servers[0] = Some(cluster.launch(0, 3, "new").flags(&["--force-new-cluster"]).start());
+    cluster.insert(0, cluster.launch(0, 3, "new").flags(&["--force-new-cluster"]).start());
     assert_eq!(cluster.agree(), KEYS);
     // That has removed the other members, and they stay removed.
     assert!(refused(&cluster.launch(1, 3, "new").end()).contains("etcdctl member add"));
@@ -125,7 +125,6 @@ fn learners_are_promoted_and_an_emptied_lone_founder_finds_them() {
     let old = cluster.id(0);
     empty(&mut cluster, 0);
     // A long election timeout makes it listen for as long as a loaded machine may need.
-    cluster.servers[0] =
-        Some(cluster.launch(0, 1, "new").flags(&["--election-timeout=30000"]).start());
+    cluster.insert(0, cluster.launch(0, 1, "new").flags(&["--election-timeout=30000"]).start());
     assert_replaced(&cluster, old);
 }

@@ -6,11 +6,11 @@ use std::path::Path;
 use api::etcdserverpb as pb;
 use platform::OsDisk;
 use prost::Message as _;
+use testkit::etcd::{Cluster, Launch, Server, refused};
+use testkit::{copy_dir, eventually};
 
-use crate::cluster::{Cluster, eventually, refused};
 use crate::corruption::alter;
 use crate::healing::{KEYS, assert_logged, assert_replaced, empty, filled};
-use crate::support::{Launch, Server, copy_dir};
 
 const ALARM: &str = "self-heal: this member needs an operator";
 const OTHER_HISTORY: &str = "this member has data that the other members lack";
@@ -22,14 +22,8 @@ fn alarm(server: &Server) -> String {
     })
 }
 
-/// Starts members at the same time, since none serves without a quorum.
 fn start_all(cluster: &mut Cluster, numbers: &[usize]) {
-    let launches = numbers.iter().map(|number| cluster.launch(*number, 3, "new"));
-    let starting: Vec<_> =
-        launches.map(|launch| std::thread::spawn(move || launch.start())).collect();
-    for (number, thread) in numbers.iter().zip(starting) {
-        cluster.servers[*number] = Some(thread.join().expect("serves"));
-    }
+    cluster.start_together(numbers.to_vec(), |cluster, number| cluster.launch(number, 3, "new"));
 }
 
 fn volume(cluster: &Cluster, number: usize) -> std::path::PathBuf {
@@ -109,7 +103,7 @@ fn a_volume_that_returns_between_removal_and_addition_heals_too() {
     unmount(&mut cluster, 2);
     let mut emptied = cluster.launch(2, 3, "new").flags(&["--max-learners=2"]).start_waiting();
     emptied.wait_for_text("proposed to add the learner");
-    cluster.servers[2] = Some(emptied);
+    cluster.insert(2, emptied);
     mount(&mut cluster, 2);
 
     let mut returned = cluster.launch(2, 3, "new").start_waiting();
@@ -167,7 +161,7 @@ fn a_damaged_member_stays_while_the_quorum_needs_it_and_does_not_force_a_cluster
     let mut cluster = Cluster::start("heal-needed", 1, &flags);
     (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));
     cluster.take(0).terminate();
-    cluster.servers[0] = Some(cluster.launch(0, 1, "new").flags(&["--force-new-cluster"]).start());
+    cluster.insert(0, cluster.launch(0, 1, "new").flags(&["--force-new-cluster"]).start());
     for number in 1..3 {
         let request =
             pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner: false };

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use testkit::etcd::{Cluster, Launch, Server};
+use testkit::{Scratch, eventually, http};
 
-use crate::cluster::{Cluster, eventually};
 use crate::corruption::alter;
-use crate::support::{Launch, Scratch, Server, http};
 
 fn page(server: &Server) -> Value {
     serde_json::from_str(&server.page("/debug/self-heal")).expect("JSON")

@@ -5,10 +5,10 @@ use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::thread;
 
+use testkit::etcd::{Cluster, Failure, Launch, Server, THREADS_VARIABLE};
+use testkit::{Scratch, eventually};
+
 use crate::auth::{add_users, enable, login};
-use crate::client::Failure;
-use crate::cluster::{Cluster, eventually};
-use crate::support::{Launch, Scratch, Server, THREADS_VARIABLE};
 
 fn launch(scratch: &Scratch, threads: &str) -> Launch {
     Launch::new(&scratch.data()).env(THREADS_VARIABLE, threads)

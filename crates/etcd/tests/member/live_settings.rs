@@ -7,11 +7,10 @@ use std::process::Command;
 use api::etcdserverpb as pb;
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use testkit::etcd::{Authority, Launch, Server, with};
+use testkit::{Scratch, eventually};
 
 use crate::activity::{access_lines, logging, request};
-use crate::cluster::eventually;
-use crate::support::{Launch, Scratch, Server};
-use crate::tls_support::{Authority, with};
 
 fn post(server: &Server, body: &Value) -> (u16, String) {
     request(server, "POST /debug/settings", "", &body.to_string())

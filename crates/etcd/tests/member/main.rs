@@ -4,8 +4,6 @@
 
 mod activity;
 mod auth;
-mod client;
-mod cluster;
 mod corruption;
 mod crash;
 mod debug_pages;
@@ -35,9 +33,7 @@ mod signals;
 mod slow;
 mod space;
 mod stall;
-mod support;
 mod tls_ports;
 mod tls_rotation;
-mod tls_support;
 mod traces;
 mod watches;

@@ -3,9 +3,8 @@
 use std::fs;
 
 use api::etcdserverpb as pb;
-
-use crate::cluster::eventually;
-use crate::support::{Launch, Scratch, Server};
+use testkit::etcd::{Launch, Server};
+use testkit::{Scratch, eventually};
 
 /// Waits until exactly the database is locked, and its size in KiB is in this range.
 fn wait_until_locked(server: &Server, expected: std::ops::Range<i64>) {

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use api::etcdserverpb as pb;
-
-use crate::cluster::eventually;
-use crate::support::{Launch, Scratch};
+use testkit::etcd::Launch;
+use testkit::{Scratch, eventually};
 
 #[test]
 fn metrics_have_etcds_names_and_count() {

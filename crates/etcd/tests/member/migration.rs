@@ -8,10 +8,8 @@ use std::path::Path;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use platform::OsDisk;
-
-use crate::client::Failure;
-use crate::cluster::eventually;
-use crate::support::{End, Launch, Scratch, Server};
+use testkit::etcd::{Failure, Launch, Server};
+use testkit::{End, Scratch, eventually};
 
 /// A change of a row: bucket, key and new value; `None` removes the row.
 type Row<'a> = (&'a str, &'a str, Option<&'a str>);

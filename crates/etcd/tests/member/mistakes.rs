@@ -1,12 +1,12 @@
 //! Mistakes that operators make with members. Each is refused in etcd's words, and the other members go on.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::thread;
 
 use api::etcdserverpb as pb;
-
-use crate::cluster::{Cluster, eventually, refused};
-use crate::support::{Launch, Outcome, Scratch};
+use testkit::etcd::{Cluster, Launch, Outcome, refused};
+use testkit::{Scratch, eventually};
 
 /// A member that founds a cluster, with its name, its advertised URLs and its list of members.
 fn founder(scratch: &Scratch, name: &str, advertised: &str, initial: &str) -> Launch {
@@ -114,21 +114,16 @@ fn list(cluster: &Cluster, members: &[(&str, usize)]) -> String {
 
 /// Starts founders together, each with changes of its command line, and waits until all serve.
 fn found(cluster: &mut Cluster, changes: &[(usize, &[&str])]) {
-    let starting = changes.iter().map(|(number, flags)| {
-        let launch = cluster.launch(*number, 3, "new").flags(flags);
-        thread::spawn(move || launch.start())
+    let flags: BTreeMap<usize, &[&str]> = changes.iter().copied().collect();
+    cluster.start_together(flags.keys().copied(), |cluster, number| {
+        cluster.launch(number, 3, "new").flags(flags[&number])
     });
-    let starting: Vec<_> = starting.collect();
-    for ((number, _), server) in changes.iter().zip(starting) {
-        cluster.servers[*number] = Some(server.join().expect("it serves"));
-    }
 }
 
 #[test]
 fn founders_who_disagree_about_the_third_found_two_clusters() {
     const MISMATCH: &str = "request sent was ignored by remote peer due to cluster ID mismatch";
     let mut cluster = Cluster::start("third", 0, &[]);
-    cluster.servers.resize_with(3, || None);
     // Each of the two counts on the other, and on a third member that is not running.
     let other = list(&cluster, &[("n0", 0), ("n1", 1), ("n3", 3)]);
     let mut odd = cluster.launch(1, 3, "new").flags(&["--initial-cluster", &other]).start_waiting();
@@ -179,7 +174,6 @@ fn a_member_missing_from_its_own_list_is_refused_and_the_others_continue() {
 #[test]
 fn two_members_of_one_name_are_told_by_their_ids() {
     let mut cluster = Cluster::start("one-name", 0, &[]);
-    cluster.servers.resize_with(3, || None);
     let swapped = list(&cluster, &[("n1", 0), ("n0", 1), ("n2", 2)]);
     found(
         &mut cluster,
@@ -218,10 +212,17 @@ fn a_second_process_with_the_id_of_a_member_ends_and_the_others_go_on() {
     let twin = cluster.follower();
     let id = cluster.id(twin);
     cluster.put(twin, "before");
-    // Everything is like the running member's, except for the directory and the socket.
+    // Everything is like the running member's, except for the directory and the sockets.
     let data = cluster.data(7);
     let data = data.to_str().expect("a path in UTF-8");
-    let elsewhere = ["--data-dir", data, "--listen-peer-urls", &cluster.peer_url(7)];
+    let elsewhere = [
+        "--data-dir",
+        data,
+        "--listen-peer-urls",
+        &cluster.peer_url(7),
+        "--listen-client-urls",
+        &cluster.endpoint(7),
+    ];
     let launch = cluster.launch(twin, 3, "new").flags(&elsewhere);
     let expected = format!("member {id:x} has already been bootstrapped");
     assert_eq!(refused(&launch.end()), expected);
@@ -241,7 +242,6 @@ fn a_second_process_with_the_id_of_a_member_ends_and_the_others_go_on() {
 #[test]
 fn two_members_do_not_share_a_directory() {
     let mut cluster = Cluster::start("one-directory", 0, &[]);
-    cluster.servers.resize_with(3, || None);
     found(&mut cluster, &[(0, &[]), (2, &[])]);
     let data = cluster.data(0);
     let data = data.to_str().expect("a path in UTF-8");
@@ -285,7 +285,7 @@ fn a_change_waits_for_a_leader() {
     });
     let address = cluster.server(0).address.clone();
     let waiting = thread::spawn(move || {
-        let client = crate::client::Client::connect(&address);
+        let client = testkit::etcd::Client::connect(&address);
         client.call::<pb::MemberUpdateResponse>("Cluster/MemberUpdate", &request)
     });
     cluster.run(1, 3);

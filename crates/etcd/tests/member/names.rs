@@ -4,11 +4,8 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 
 use rustix::net::{self, AddressFamily, SocketType};
-
-use crate::client::Client;
-use crate::cluster::eventually;
-use crate::support::{Launch, Scratch};
-use crate::tls_support::{Authority, with};
+use testkit::etcd::{Authority, Client, Launch, with};
+use testkit::{Scratch, eventually};
 
 /// Set once the test runs in its namespaces.
 const IS_INSIDE: &str = "NAMES_TEST_IN_NAMESPACES";

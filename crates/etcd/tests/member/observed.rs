@@ -6,9 +6,8 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-
-use crate::cluster::{Cluster, eventually};
-use crate::support::{End, Launch, Scratch, Server};
+use testkit::etcd::{Cluster, Launch, Server};
+use testkit::{End, Scratch, eventually};
 
 /// Warnings that etcd also writes at a normal start, and those that a slow machine causes.
 const USUAL_WARNINGS: [&str; 8] = [
@@ -78,11 +77,7 @@ fn members_that_start_together_log_nothing_to_worry_about() {
             servers.into_iter().map(|server| thread::spawn(|| server.terminate())).collect();
         let ends: Vec<End> = ends.into_iter().map(|end| end.join().expect("an end")).collect();
         assert_eq!(worries(&ends), [""; 0], "{start} start");
-        let again = (0..3).map(|number| cluster.launch(number, 3, "new"));
-        let again: Vec<_> = again.map(|launch| thread::spawn(move || launch.start())).collect();
-        for (number, server) in again.into_iter().enumerate() {
-            cluster.servers[number] = Some(server.join().expect("serves"));
-        }
+        cluster.start_together(0..3, |cluster, number| cluster.launch(number, 3, "new"));
     }
 }
 

@@ -9,10 +9,9 @@ use bytes::Bytes;
 use platform::OsDisk;
 use prost::Message as _;
 use raft::{Entry, HardState};
+use testkit::Scratch;
+use testkit::etcd::{Failure, Launch};
 use wal::{SnapshotRecord, Wal};
-
-use crate::client::Failure;
-use crate::support::{Launch, Scratch};
 
 /// Appends committed entries to the log of a member that has stopped.
 fn commit(data: &Path, requests: Vec<Vec<u8>>) {

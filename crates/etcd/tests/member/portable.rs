@@ -2,9 +2,8 @@
 #![cfg(debug_assertions)]
 
 use api::etcdserverpb as pb;
-
-use crate::client::Client;
-use crate::support::{Launch, Scratch};
+use testkit::Scratch;
+use testkit::etcd::{Client, Launch};
 
 /// With this many values, the database outgrows its first map.
 const VALUES: u8 = 20;

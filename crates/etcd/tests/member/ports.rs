@@ -5,9 +5,8 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use crate::client::{Client, Failure};
-use crate::cluster::eventually;
-use crate::support::{Launch, Scratch, Server, http};
+use testkit::etcd::{Client, Failure, Launch, Server};
+use testkit::{Scratch, eventually, http};
 
 /// An address of this machine that no other test uses, so that ports are known in advance.
 pub(crate) fn own_host() -> String {

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
-
-use crate::support::{End, Launch, Scratch};
+use testkit::etcd::Launch;
+use testkit::{End, Scratch};
 
 fn bare(scratch: &Scratch, flags: &[&str]) -> End {
     Launch::bare(scratch.path()).flags(flags).end()
@@ -156,7 +156,7 @@ fn environment_and_file_stand_for_flags() {
     assert_eq!(end.errors(), ["both --discovery-token and --discovery-endpoints must be set"]);
 }
 
-fn member(client: &crate::client::Client) -> api::etcdserverpb::Member {
+fn member(client: &testkit::etcd::Client) -> api::etcdserverpb::Member {
     let request = api::etcdserverpb::MemberListRequest::default();
     let response: api::etcdserverpb::MemberListResponse =
         client.call("Cluster/MemberList", &request).expect("member list");

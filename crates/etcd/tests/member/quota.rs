@@ -4,9 +4,9 @@
 use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use bytes::Bytes;
+use testkit::etcd::{Cluster, Failure};
+use testkit::eventually;
 
-use crate::client::Failure;
-use crate::cluster::{Cluster, eventually};
 use crate::corruption::alarms;
 
 const NOSPACE: i32 = pb::AlarmType::Nospace as i32;
@@ -17,7 +17,7 @@ fn one_member_over_its_quota_stops_writes_on_all() {
     let small = cluster.follower();
     drop(cluster.take(small).kill());
     let launch = cluster.launch(small, 3, "existing").flags(&["--quota-backend-bytes=300000"]);
-    cluster.servers[small] = Some(launch.start());
+    cluster.insert(small, launch.start());
     let id = cluster.id(small);
     let full = || Failure::Status(8, "etcdserver: mvcc: database space exceeded".to_owned());
 

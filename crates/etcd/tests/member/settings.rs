@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use crate::support::{Launch, Scratch};
+use testkit::Scratch;
+use testkit::etcd::Launch;
 
 /// A member that learns from its file or environment alone where to listen.
 fn bare(scratch: &Scratch) -> Launch {

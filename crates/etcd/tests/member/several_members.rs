@@ -5,10 +5,8 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-
-use crate::client::{Client, Failure};
-use crate::cluster::{Cluster, PAUSE, eventually, refused};
-use crate::support::{Launch, Outcome, Scratch, http};
+use testkit::etcd::{Client, Cluster, Failure, Launch, Outcome, refused};
+use testkit::{Scratch, eventually, http};
 
 #[test]
 fn a_cluster_of_three_survives_the_loss_of_any_member() {
@@ -26,7 +24,7 @@ fn a_cluster_of_three_survives_the_loss_of_any_member() {
             1 => assert_eq!(server.terminate().signal(), Some(15)),
             _ => {
                 let follower = cluster.running()[0];
-                cluster.servers[leader] = Some(server);
+                cluster.insert(leader, server);
                 drop(cluster.take(follower).kill());
             }
         }
@@ -170,7 +168,7 @@ fn a_member_with_another_url_is_found() {
     let _: pb::MemberUpdateResponse = cluster.change(through, "Cluster/MemberUpdate", &request);
     drop(cluster.take(2).kill());
     let launch = cluster.launch(2, 3, "existing").flags(&["--listen-peer-urls", &moved]);
-    cluster.servers[2] = Some(launch.start());
+    cluster.insert(2, launch.start());
     cluster.put(2, "k");
     assert_eq!(cluster.agree(), 1);
 }
@@ -261,7 +259,7 @@ fn force_new_cluster_restarts_one_member_alone() {
         drop(cluster.take(number).kill());
     }
     let launch = cluster.launch(0, 3, "new").flags(&["--force-new-cluster"]);
-    cluster.servers[0] = Some(launch.start());
+    cluster.insert(0, launch.start());
     let list = cluster.list(0);
     assert_eq!((list.len(), list[0].id), (1, id));
     cluster.put(0, "alone");
@@ -335,8 +333,8 @@ fn a_client_sees_one_cluster() {
         });
     }
     for number in 0..3 {
-        let port = 2380 + u16::try_from(number).expect("a few");
-        let page = http((cluster.host.as_str(), port), "GET /downgrade/enabled");
+        let address = cluster.host.address(cluster.place(number).peer_port());
+        let page = http(address, "GET /downgrade/enabled");
         assert_eq!(page, (200, "false".to_owned()));
         let downgrade = cluster.server(number).client().status().downgrade_info;
         assert_eq!(downgrade, Some(pb::DowngradeInfo::default()));

@@ -1,8 +1,8 @@
 //! Tests that each signal has the same effect as on etcd.
 
 use rustix::process::Signal;
-
-use crate::support::{Launch, Scratch, Server};
+use testkit::Scratch;
+use testkit::etcd::{Launch, Server};
 
 /// Signals that Go programs ignore, by their numbers on Linux.
 const IGNORED: [i32; 14] = [10, 12, 13, 14, 17, 18, 23, 24, 25, 26, 27, 28, 29, 30];

@@ -2,9 +2,8 @@
 
 use api::etcdserverpb as pb;
 use serde_json::{Value, json};
-
-use crate::client::Failure;
-use crate::support::{Launch, Scratch};
+use testkit::Scratch;
+use testkit::etcd::{Failure, Launch};
 
 fn range(key: &'static str, revision: i64, serializable: bool) -> pb::RangeRequest {
     pb::RangeRequest { key: key.into(), revision, serializable, ..Default::default() }

@@ -5,10 +5,8 @@ use std::path::Path;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use serde_json::{Value, json};
-
-use crate::client::{Client, Failure};
-use crate::cluster::{Cluster, eventually};
-use crate::support::{Launch, Scratch, http, http_with};
+use testkit::etcd::{Client, Cluster, Failure, Launch};
+use testkit::{Scratch, eventually, http, http_with};
 
 const FINISHED: &str = "finished defragmenting directory";
 

@@ -3,9 +3,10 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use crate::cluster::{Cluster, eventually};
+use testkit::etcd::Cluster;
+use testkit::{KillOnDrop, eventually};
+
 use crate::disk::has_strace;
-use crate::support::KillOnDrop;
 
 /// Makes each sync of a process take an hour, until the result is dropped.
 fn stall_syncs(pid: u32) -> KillOnDrop {

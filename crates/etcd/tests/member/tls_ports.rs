@@ -5,9 +5,8 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
-use crate::client::Client;
-use crate::support::{Launch, Scratch, http};
-use crate::tls_support::{Authority, with};
+use testkit::etcd::{Authority, Client, Launch, with};
+use testkit::{Scratch, http};
 
 fn request(method: &str, path: &str) -> http::Request<()> {
     let request = http::Request::builder().method(method).uri(format!("https://127.0.0.1{path}"));
@@ -73,7 +72,7 @@ fn one_address_may_serve_with_and_without_tls() {
     let mut client = tls::Options::default();
     client.insecure_skip_verify = true;
     let client = tls::Connector::new(&client, &["h2"]).expect("a client");
-    let client = crate::tls_support::TlsClient(client).connect(&server.address).expect("served");
+    let client = testkit::etcd::TlsClient(client).connect(&server.address).expect("served");
     assert!(client.get(b"a").expect("a read").is_some());
     let end = server.terminate();
     assert!(end.log().contains("ignoring key and cert files"), "{}", end.log());
@@ -92,7 +91,7 @@ fn members_and_clients_may_have_certificates_that_are_made_for_them() {
     let mut options = tls::Options::default();
     options.trusted_ca = Some(scratch.join("data/fixtures/client/cert.pem"));
     let client = tls::Connector::new(&options, &["h2"]).expect("a client");
-    let client = crate::tls_support::TlsClient(client).connect(&server.address).expect("served");
+    let client = testkit::etcd::TlsClient(client).connect(&server.address).expect("served");
     client.put(b"a", b"b").expect("a write");
     assert!(scratch.join("data/fixtures/peer/key.pem").exists());
     server.terminate();

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::support::{Launch, Scratch};
-use crate::tls_support::{Authority, with};
+use testkit::Scratch;
+use testkit::etcd::{Authority, Launch, with};
 
 #[test]
 fn a_revoked_certificate_opens_no_port() {
@@ -34,13 +34,12 @@ fn a_revoked_certificate_opens_no_port() {
     let [good, bad] = ["good", "bad"]
         .map(|name| (authority.client(Some(name), "h2"), authority.client(Some(name), "http/1.1")));
     // Whether a client is accepted at the ports for calls, for pages, for metrics and for members.
-    let gets_in =
-        |(calls, pages): &(crate::tls_support::TlsClient, crate::tls_support::TlsClient)| {
-            let calls = calls.connect(&at(1001)).is_ok_and(|client| client.get(b"a").is_ok());
-            let pages = [(1002, "/health"), (1003, "/metrics"), (1004, "/members")]
-                .map(|(port, page)| pages.is_served(&at(port), page));
-            [&[calls][..], &pages].concat()
-        };
+    let gets_in = |(calls, pages): &(testkit::etcd::TlsClient, testkit::etcd::TlsClient)| {
+        let calls = calls.connect(&at(1001)).is_ok_and(|client| client.get(b"a").is_ok());
+        let pages = [(1002, "/health"), (1003, "/metrics"), (1004, "/members")]
+            .map(|(port, page)| pages.is_served(&at(port), page));
+        [&[calls][..], &pages].concat()
+    };
     assert_eq!((gets_in(&good), gets_in(&bad)), (vec![true; 4], vec![true; 4]));
     authority.revoke(&[3]);
     // Both clients resume their TLS sessions.

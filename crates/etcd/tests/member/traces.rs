@@ -13,9 +13,8 @@ use api::otlp::{
 use bytes::{Bytes, BytesMut};
 use h2::server::SendResponse;
 use prost::Message as _;
-
-use crate::cluster::Cluster;
-use crate::support::{Launch, Scratch, Server};
+use testkit::etcd::{Launch, Server};
+use testkit::{Port, Scratch};
 
 /// A batch with this key is a partial success.
 const REJECTED: &[u8] = b"rejected";
@@ -178,7 +177,8 @@ fn the_clients_decision_counts_more_than_the_rate() {
 #[test]
 fn a_member_serves_without_a_collector_and_finds_it_later() {
     let scratch = Scratch::new("outage");
-    let address = format!("{}:2379", Cluster::start("collector", 0, &[]).host);
+    let port = Port::reserve();
+    let address = port.address();
     let mut server = start(&scratch, &address, "1000000");
     let client = server.client();
     // These are more spans than the queue and a batch hold together.

@@ -2,9 +2,8 @@
 
 use api::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
-
-use crate::cluster::eventually;
-use crate::support::{Launch, Scratch};
+use testkit::etcd::Launch;
+use testkit::{Scratch, eventually};
 
 #[test]
 fn a_first_watcher_gets_earlier_and_later_writes_once() {

@@ -11,7 +11,7 @@ use crate::support::{Setup, wait_for};
 
 /// The flag that gives a follower its pages, and their address.
 pub(crate) fn pages(setup: &Setup) -> (String, String) {
-    let address = setup.endpoint.replace(":12479", ":12483");
+    let address = setup.host.address(12483);
     (format!("--listen-metrics-urls http://{address}"), address)
 }
 
@@ -56,7 +56,7 @@ fn a_follower_that_cannot_do_the_job_leaves_the_store_alone() {
     setup.record(2..=2);
     let owner = || fs::read(setup.dir.join("store/owner")).expect("an owner");
     let (expected, elsewhere) = (owner(), format!("--endpoints {}", other.endpoint));
-    let nowhere = setup.endpoint.replace(":12479", ":12484");
+    let nowhere = setup.host.address(12484);
     let check = |flags: &str, message| {
         setup.follow(flags, message);
         assert_eq!(owner(), expected, "{flags}");

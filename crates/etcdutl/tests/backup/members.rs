@@ -7,55 +7,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
-use server::{Member, Url};
+use testkit::etcd::embedded::{self, Cluster};
 
 use crate::support::{Setup, wait_for};
 
-/// Three members in the folder of a setup, whose calls go to the last of them.
-struct Cluster {
-    members: Vec<Member>,
-    endpoints: [String; 3],
+/// Starts three members. The calls of the setup go to the last of them.
+fn start_cluster(setup: &mut Setup) -> Cluster {
+    let cluster = Cluster::start("backup-members", 3, &embedded::config());
+    setup.endpoint = cluster.address(2);
+    setup.call(async |client| client.get("k").await);
+    cluster
 }
 
-impl Cluster {
-    fn start(setup: &mut Setup) -> Self {
-        let address = |port: usize| setup.endpoint.replace(":12479", &format!(":{port}"));
-        let url = |port| vec![Url::parse(&format!("http://{}", address(port))).expect("a URL")];
-        let peers = [0, 1, 2].map(|index| format!("m{index}=http://{}", address(12500 + index)));
-        let configs = [0, 1, 2].map(|index| server::Config {
-            name: format!("m{index}"),
-            data_dir: setup.dir.join(format!("m{index}")),
-            listen_peer_urls: url(12500 + index),
-            advertise_peer_urls: url(12500 + index),
-            listen_client_urls: url(12490 + index),
-            initial_cluster: peers.join(","),
-            unsafe_no_fsync: true,
-            front_door_threads: 1,
-            ..server::Config::default()
-        });
-        let starts =
-            configs.map(|config| thread::spawn(move || Member::start(&config).expect("a member")));
-        let members = Vec::from_iter(starts.map(|start| start.join().expect("a start")));
-        let endpoints = [12490, 12491, 12492].map(address);
-        setup.endpoint.clone_from(&endpoints[2]);
-        setup.call(async |client| client.get("k").await);
-        Self { members, endpoints }
-    }
-
-    fn flag(&self, count: usize) -> String {
-        format!("--endpoints {}", self.endpoints[..count].join(","))
-    }
+/// The addresses of the first `count` members.
+fn addresses(cluster: &Cluster, count: usize) -> Vec<String> {
+    (0..count).map(|number| cluster.address(number)).collect()
 }
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        self.members.drain(..).for_each(Member::stop);
-    }
+fn flag(cluster: &Cluster, count: usize) -> String {
+    format!("--endpoints {}", addresses(cluster, count).join(","))
 }
 
 /// Changes a value in the file of the first member. Its pages stay well-formed.
-fn damage(setup: &Setup) {
-    let path = setup.dir.join("m0/member/snap/db");
+fn damage(cluster: &Cluster) {
+    let path = cluster.data(0).join("member/snap/db");
     wait_for("GOOD-VALUE", || {
         String::from_utf8_lossy(&fs::read(&path).expect("read")).into_owned()
     });
@@ -128,8 +103,8 @@ fn the_follower_leaves_a_member_that_answers_probes_but_sends_no_revisions() {
 #[test]
 fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     let mut setup = Setup::new();
-    let cluster = Cluster::start(&mut setup);
-    let (all, good) = (cluster.flag(3), "\"k\" \"GOOD-VALUE\"\n");
+    let cluster = start_cluster(&mut setup);
+    let (all, good) = (flag(&cluster, 3), "\"k\" \"GOOD-VALUE\"\n");
     setup.store = "backlog";
     setup.follow(&all, "stored a base").stop();
     setup.store = "spared";
@@ -140,10 +115,10 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     setup.put("last", "");
     setup.wait_stored(3);
     follower.stop();
-    damage(&setup);
+    damage(&cluster);
 
     // With no other member to ask, the base is stored. The segments contradict it.
-    setup.follow(&format!("{} --base-interval 1ms", cluster.flag(1)), "stored a base").stop();
+    setup.follow(&format!("{} --base-interval 1ms", flag(&cluster, 1)), "stored a base").stop();
     setup.refuses("verify", "and the segments have different changes in revision 2");
     assert_eq!(setup.succeeds("get k"), good);
 
@@ -155,13 +130,13 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
 
     // The backlog comes from the damaged member, and the hash from the majority.
     setup.store = "backlog";
-    let follower = setup.follow(&format!("{} --hash-interval 0", cluster.flag(1)), "following");
+    let follower = setup.follow(&format!("{} --hash-interval 0", flag(&cluster, 1)), "following");
     setup.wait_stored(3);
     follower.stop();
     setup.follow(&all, "following").stop();
     setup.refuses("verify --restore", "does not have the hash");
 
-    let balanced = format!("--endpoints {}", balancer(&cluster.endpoints).0);
+    let balanced = format!("--endpoints {}", balancer(&addresses(&cluster, 3)).0);
     for (store, flags) in [("direct", &all), ("balanced", &balanced)] {
         setup.store = store;
         setup.follow(flags, "\"confirmed_by\": 2").stop();
@@ -169,6 +144,6 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     }
 
     setup.store = "tie";
-    setup.follow(&cluster.flag(2), "stored a base").logs("since the timeline has no other");
+    setup.follow(&flag(&cluster, 2), "stored a base").logs("since the timeline has no other");
     setup.refuses("verify", "was contradicted by members");
 }

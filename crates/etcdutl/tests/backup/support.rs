@@ -1,7 +1,7 @@
 //! A member in this process, and `etcdutl backup` as a child process.
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use client::{Client, Config};
 use rustix::process::{Pid, Signal, kill_process};
 use server::{Member, Url};
+use testkit::{Host, Scratch};
 use tokio::runtime::{Builder, Runtime};
 
 /// A wait that takes longer than this hangs.
@@ -42,17 +43,24 @@ pub(crate) struct Setup {
     /// The whole environment of each command.
     pub(crate) variables: Vec<(&'static str, String)>,
     member: Option<Member>,
+    /// The loopback address of the member. Its other ports are free for the test.
+    pub(crate) host: Host,
+    _scratch: Scratch,
 }
 
 impl Setup {
     pub(crate) fn new() -> Self {
-        let (process, number) = (std::process::id(), next_number());
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("backup-{process}-{number}"));
-        let _ = fs::remove_dir_all(&dir);
-        fs::create_dir_all(&dir).expect("a folder");
-        // Each test has a loopback address of its own.
-        let endpoint = format!("127.{}.{}.{}:12479", 1 + number, process >> 8 & 255, process & 255);
-        let mut setup = Self { dir, endpoint, store: "store", variables: Vec::new(), member: None };
+        let scratch = Scratch::new("backup");
+        let host = Host::reserve();
+        let mut setup = Self {
+            dir: scratch.path().to_owned(),
+            endpoint: host.address(12479),
+            store: "store",
+            variables: Vec::new(),
+            member: None,
+            host,
+            _scratch: scratch,
+        };
         setup.serve("data");
         setup
     }
@@ -182,9 +190,6 @@ impl Setup {
 impl Drop for Setup {
     fn drop(&mut self) {
         self.member.take().into_iter().for_each(Member::stop);
-        if !std::thread::panicking() {
-            fs::remove_dir_all(&self.dir).expect("remove");
-        }
     }
 }
 

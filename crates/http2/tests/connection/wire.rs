@@ -3,12 +3,8 @@
 use bytes::Buf;
 use http2::{Client, Config, Error, Event, Output, Server, StreamId};
 
-#[path = "../../src/frame/codes.rs"]
-#[expect(dead_code, reason = "the tests do not need all numbers")]
-mod codes;
-
-pub(crate) use codes::flag::{ACK, END_HEADERS, END_STREAM, PADDED};
-pub(crate) use codes::kind::{
+pub(crate) use http2::codes::flag::{ACK, END_HEADERS, END_STREAM, PADDED};
+pub(crate) use http2::codes::kind::{
     CONTINUATION, DATA, GOAWAY, HEADERS, PING, PRIORITY, PUSH_PROMISE, RST_STREAM, SETTINGS,
     WINDOW_UPDATE,
 };

@@ -4,9 +4,9 @@ use std::fs;
 use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+use testkit::authority::{Authority, HERE, params};
 use tls::{Acceptor, Connector, InUse, Options};
 
-use crate::authority::{Authority, HERE, params};
 use crate::pairs::{Folder, meet, options};
 
 fn ending_in(days: i32, params: &mut CertificateParams) {

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use testkit::authority::{Authority, HERE, params};
 use tls::{Acceptor, Connector, Options};
 
-use crate::authority::{Authority, HERE, params};
 use crate::pairs::{Folder, exchange, run, side};
 
 #[test]

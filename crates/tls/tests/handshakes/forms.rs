@@ -3,10 +3,10 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
+use testkit::authority::{Authority, HERE, params};
 use tls::{Acceptor, Connector, Options};
 use tokio::net::TcpListener;
 
-use crate::authority::{Authority, HERE, params};
 use crate::pairs::{Folder, meet, options, run, side};
 
 fn command(folder: &Folder, arguments: &str) -> Command {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use testkit::authority::{Authority, HERE, params};
 use tls::{Acceptor, Connector};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::authority::{Authority, HERE, params};
 use crate::pairs::{Folder, exchange, run, side};
 
 fn server(folder: &Folder) -> (Acceptor, Connector) {

@@ -1,6 +1,5 @@
 //! Handshakes between clients and servers over the loopback address, with certificates made in the test.
 
-mod authority;
 mod expiry;
 mod files;
 mod forms;

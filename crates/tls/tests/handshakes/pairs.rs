@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use rcgen::CertificateParams;
+use testkit::authority::Authority;
 use tls::{Acceptor, Connector, Options, Refused, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-
-use crate::authority::Authority;
 
 /// A temporary folder, which is deleted when the test ends.
 pub(crate) struct Folder(PathBuf);

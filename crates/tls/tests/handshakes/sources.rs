@@ -6,9 +6,9 @@ use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
 use rustix::fs::{CWD, Mode, mkfifoat};
+use testkit::authority::{Authority, HERE, params};
 use tls::{Acceptor, Connector, Options};
 
-use crate::authority::{Authority, HERE, params};
 use crate::pairs::{Folder, exchange, meet, options, run, side};
 
 fn make_fifo(path: &Path) {

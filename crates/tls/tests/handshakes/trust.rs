@@ -1,9 +1,9 @@
 //! Which certificates each side accepts, and which error the other side gets.
 
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, date_time_ymd};
+use testkit::authority::{Authority, HERE, params};
 use tls::{CipherSuite, Version};
 
-use crate::authority::{Authority, HERE, params};
 use crate::pairs::{Folder, Seen, meet, side};
 
 const BY_CLIENT: &str = "remote error: tls: bad certificate";

@@ -6,12 +6,12 @@ use client::auth::{KeyRange, PermissionType};
 use client::{Client, Config};
 use serde_json::json;
 
-use crate::support::{Page, b64, each, eventually, fill, options, run};
+use crate::support::{Page, b64, connect, each, eventually, fill, open_page, options, run};
 
 #[test]
 fn the_page_survives_a_member_and_reports_a_lost_majority() {
     run(3, async |cluster| {
-        let (page, client) = cluster.page().await;
+        let (page, client) = open_page(cluster).await;
         let hasty =
             Page::start(&client, ui::Options { timeout: Duration::from_secs(1), ..options() })
                 .await;
@@ -27,7 +27,7 @@ fn the_page_survives_a_member_and_reports_a_lost_majority() {
         let busy = page.call("busy", json!({})).await;
         assert!(busy["members"][2]["busy"]["total"].is_object(), "{busy}");
 
-        cluster.stop_one().await;
+        cluster.stop_async(2).await;
         eventually(async || answering(2).await).await;
         let list = json!({ "prefix": b64("a/") });
         for _ in 0..6 {
@@ -37,7 +37,7 @@ fn the_page_survives_a_member_and_reports_a_lost_majority() {
             );
         }
 
-        cluster.stop_one().await;
+        cluster.stop_async(1).await;
         assert_eq!(hasty.call("list", list).await["error"]["code"], "unavailable");
         eventually(async || {
             page.call("cluster", json!({})).await["error"].is_string().then_some(())
@@ -49,7 +49,7 @@ fn the_page_survives_a_member_and_reports_a_lost_majority() {
 #[test]
 fn leases_are_paged() {
     run(1, async |cluster| {
-        let (page, client) = cluster.page().await;
+        let (page, client) = open_page(cluster).await;
         for id in [-1, 10, 11] {
             client.lease_grant(600).id(id).await.expect("a lease");
         }
@@ -71,7 +71,7 @@ fn leases_are_paged() {
 fn a_restricted_user_sees_what_the_roles_allow() {
     const USER: &str = "<script>";
     run(1, async |cluster| {
-        let client = cluster.client().await;
+        let client = connect(cluster).await;
         for key in ["/app/a", "/app/b/c", "/one", "/one2", "/secret/a"] {
             client.put(key, "").await.expect("a put");
         }
@@ -89,7 +89,7 @@ fn a_restricted_user_sees_what_the_roles_allow() {
         }
         client.auth_enable().await.expect("enabled");
         let login = async |user: &str| {
-            let config = Config::new(cluster.endpoints.clone()).user(user, "password");
+            let config = Config::new(cluster.endpoints()).user(user, "password");
             let client = Client::connect(config).await.expect("a client");
             (
                 Page::start(&client, ui::Options { user: Some(user.to_owned()), ..options() })

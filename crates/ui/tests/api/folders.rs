@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use crate::support::{contents, each, fill, revision, run};
+use crate::support::{contents, each, fill, open_page, revision, run};
 
 #[test]
 fn folders_keep_their_bytes_and_leases() {
     run(1, async |cluster| {
-        let (page, client) = cluster.page().await;
+        let (page, client) = open_page(cluster).await;
         let lease = client.lease_grant(600).await.expect("a lease").id;
         fill(&client, "a/", 300).await;
         client.put(b"a/\xff\0", b"\xfe").lease(lease).await.expect("a put");
@@ -40,7 +40,7 @@ fn folders_keep_their_bytes_and_leases() {
 #[test]
 fn overlapping_folders_are_refused() {
     run(1, async |cluster| {
-        let (page, _) = cluster.page().await;
+        let (page, _) = open_page(cluster).await;
         for (operation, source, target) in [
             ("copy", "a/", "a/"),
             ("rename", "a/", "a/b/"),
@@ -56,7 +56,7 @@ fn overlapping_folders_are_refused() {
 #[test]
 fn a_change_after_the_preview_stops_everything() {
     run(1, async |cluster| {
-        let (page, client) = cluster.page().await;
+        let (page, client) = open_page(cluster).await;
         fill(&client, "a/", 300).await;
         for (operation, key) in [
             ("rename", "a/00299"),
@@ -86,7 +86,7 @@ fn a_change_after_the_preview_stops_everything() {
 #[test]
 fn existing_keys_are_overwritten_only_on_request() {
     run(1, async |cluster| {
-        let (page, client) = cluster.page().await;
+        let (page, client) = open_page(cluster).await;
         fill(&client, "a/", 3).await;
         client.put("b/00000", "0").await.expect("a put");
         client.put("b/00001", "other").await.expect("a put");
@@ -109,7 +109,7 @@ fn existing_keys_are_overwritten_only_on_request() {
 #[test]
 fn a_write_during_a_rename_is_never_lost() {
     run(1, async |cluster| {
-        let (page, client) = cluster.page().await;
+        let (page, client) = open_page(cluster).await;
         for (round, key) in ["a/02999", "a/02998x", "b/02999"].into_iter().enumerate() {
             let (source, target, key) =
                 (format!("{round}a/"), format!("{round}b/"), format!("{round}{key}"));
@@ -133,7 +133,7 @@ fn a_write_during_a_rename_is_never_lost() {
 #[test]
 fn a_cancelled_rename_says_how_far_it_came() {
     run(1, async |cluster| {
-        let (page, client) = cluster.page().await;
+        let (page, client) = open_page(cluster).await;
         fill(&client, "a/", 5000).await;
         let plan = json!({ "plan": page.preview("rename", "a/", "b/").await["plan"] });
         let mut watcher = client.watch("b/00000").await.expect("a watch");

@@ -3,12 +3,12 @@
 use hyper::Method;
 use serde_json::json;
 
-use crate::support::{Page, b64, fill, options, revision, run};
+use crate::support::{Page, b64, connect, fill, open_page, options, revision, run};
 
 #[test]
 fn requests_need_the_token_and_the_own_host_and_origin() {
     run(1, async |cluster| {
-        let (page, client) = cluster.page().await;
+        let (page, client) = open_page(cluster).await;
         let other = Page::start(&client, options()).await;
         assert_eq!(page.token.len(), 32);
         for (name, value, status) in [
@@ -35,7 +35,7 @@ fn requests_need_the_token_and_the_own_host_and_origin() {
 #[test]
 fn files_need_no_token_and_carry_the_policy() {
     run(1, async |cluster| {
-        let (page, _) = cluster.page().await;
+        let (page, _) = open_page(cluster).await;
         for (path, status) in [("/", 200), ("/../Cargo.toml", 404), ("/api/session", 401)] {
             let mut request = page.request("", "");
             (*request.method_mut(), *request.uri_mut()) =
@@ -53,7 +53,7 @@ fn files_need_no_token_and_carry_the_policy() {
 #[test]
 fn nothing_is_written_without_the_write_flag() {
     run(1, async |cluster| {
-        let client = cluster.client().await;
+        let client = connect(cluster).await;
         let page = Page::start(&client, ui::Options { write: false, ..options() }).await;
         fill(&client, "a/", 1).await;
         let preview = page.preview("delete", "a/", "").await;
@@ -75,7 +75,7 @@ fn nothing_is_written_without_the_write_flag() {
 #[test]
 fn bad_and_excessive_requests_are_refused() {
     run(1, async |cluster| {
-        let (page, _) = cluster.page().await;
+        let (page, _) = open_page(cluster).await;
         for (route, body, code) in [
             ("nothing", json!({}), "not_found"),
             ("list", json!({ "prefix": "!" }), "invalid"),

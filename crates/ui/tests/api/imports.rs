@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use crate::support::{Lines, Page, b64, contents, each, fill, run};
+use crate::support::{Lines, Page, b64, contents, each, fill, open_page, run};
 
 async fn preview(page: &Page, file: impl Into<Bytes>, target: Option<&str>) -> Value {
     let mut request = page.request("preview-import", file);
@@ -16,7 +16,7 @@ async fn preview(page: &Page, file: impl Into<Bytes>, target: Option<&str>) -> V
 #[test]
 fn an_export_round_trips_binary_keys_and_values() {
     run(1, async |cluster| {
-        let (page, client) = cluster.page().await;
+        let (page, client) = open_page(cluster).await;
         fill(&client, "a/", 200).await;
         for (key, value) in [
             (&b"a/"[..], &b""[..]),
@@ -45,7 +45,7 @@ fn an_export_round_trips_binary_keys_and_values() {
 #[test]
 fn a_write_after_the_export_is_a_conflict() {
     run(1, async |cluster| {
-        let (page, client) = cluster.page().await;
+        let (page, client) = open_page(cluster).await;
         fill(&client, "a/", 4).await;
         let file = page.bytes("export", json!({ "prefix": b64("a/") })).await;
         let file =

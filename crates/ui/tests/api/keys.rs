@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use crate::support::{b64, each, run};
+use crate::support::{b64, each, open_page, run};
 
 #[test]
 fn a_large_value_is_cut_and_downloaded_whole() {
     run(1, async |cluster| {
-        let (page, client) = cluster.page().await;
+        let (page, client) = open_page(cluster).await;
         let (key, value) = (b"<script>\xff\n", Vec::from_iter((0..=255).cycle().take(1 << 20)));
         client.put(key, value.clone()).await.expect("a put");
         let shown = page.call("value", json!({ "key": b64(key) })).await;
@@ -22,7 +22,7 @@ fn a_large_value_is_cut_and_downloaded_whole() {
 #[test]
 fn writes_check_the_revision_and_keep_the_lease() {
     run(1, async |cluster| {
-        let (page, client) = cluster.page().await;
+        let (page, client) = open_page(cluster).await;
         let lease = client.lease_grant(600).await.expect("a lease").id;
         client.put("a", "first").lease(lease).await.expect("a put");
         let at = |seen| json!({ "key": b64("a"), "value": b64("second"), "revision": 2, "mod_revision": seen });
@@ -46,7 +46,7 @@ fn writes_check_the_revision_and_keep_the_lease() {
 #[test]
 fn history_goes_back_to_the_creation_or_the_compaction() {
     run(1, async |cluster| {
-        let (page, client) = cluster.page().await;
+        let (page, client) = open_page(cluster).await;
         for _ in 0..20 {
             client.put("a", "").await.expect("a put");
             client.put("other", "").await.expect("a put");
@@ -81,7 +81,7 @@ fn history_goes_back_to_the_creation_or_the_compaction() {
 #[test]
 fn events_follow_a_listing_without_a_gap() {
     run(1, async |cluster| {
-        let (page, client) = cluster.page().await;
+        let (page, client) = open_page(cluster).await;
         let listing = page.call("list", json!({ "prefix": b64("a/") })).await;
         client.put("b", "").await.expect("a put");
         client.put("a/1", "").await.expect("a put");

@@ -1,9 +1,5 @@
 //! Members in this process, the page's server in front of them, and requests to it.
 
-use std::cell::RefCell;
-use std::net::TcpListener;
-use std::time::Duration;
-
 use bytes::Bytes;
 use client::{Client, Config, Put};
 use data_encoding::BASE64;
@@ -12,34 +8,20 @@ use hyper::body::Incoming;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use server::{Member, Url};
+use testkit::PATIENCE;
+pub(crate) use testkit::etcd::embedded::eventually;
+use testkit::etcd::embedded::{self, Cluster};
 use tokio::net::TcpStream;
 
-/// A test that takes longer than this hangs.
-const PATIENCE: Duration = Duration::from_secs(120);
-
-/// The members of a test.
-pub(crate) struct Cluster {
-    members: RefCell<Vec<Member>>,
-    pub(crate) endpoints: Vec<String>,
+/// A client of all members.
+pub(crate) async fn connect(cluster: &Cluster) -> Client {
+    Client::connect(Config::new(cluster.endpoints())).await.expect("a client")
 }
 
-impl Cluster {
-    /// Stops the last member that is still running.
-    pub(crate) async fn stop_one(&self) {
-        let member = self.members.borrow_mut().pop().expect("a member");
-        tokio::task::spawn_blocking(move || member.stop()).await.expect("stops");
-    }
-
-    pub(crate) async fn client(&self) -> Client {
-        Client::connect(Config::new(self.endpoints.clone())).await.expect("a client")
-    }
-
-    /// A page that may write, and a client of the same cluster.
-    pub(crate) async fn page(&self) -> (Page, Client) {
-        let client = self.client().await;
-        (Page::start(&client, options()).await, client)
-    }
+/// A page that may write, and a client of the same cluster.
+pub(crate) async fn open_page(cluster: &Cluster) -> (Page, Client) {
+    let client = connect(cluster).await;
+    (Page::start(&client, options()).await, client)
 }
 
 pub(crate) fn options() -> ui::Options {
@@ -47,51 +29,9 @@ pub(crate) fn options() -> ui::Options {
 }
 
 /// Runs a test with a cluster of this size.
-pub(crate) fn run(size: usize, test: impl AsyncFnOnce(&Cluster)) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let ports: Vec<_> =
-        (0..2 * size).map(|_| TcpListener::bind("127.0.0.1:0").expect("a port")).collect();
-    let mut endpoints: Vec<_> = ports
-        .into_iter()
-        .map(|port| format!("http://{}", port.local_addr().expect("an address")))
-        .collect();
-    let peers = endpoints.split_off(size);
-    let list: Vec<_> =
-        peers.iter().enumerate().map(|(number, peer)| format!("n{number}={peer}")).collect();
-    let url = |text: &str| vec![Url::parse(text).expect("a URL")];
-    let start = |number: usize| {
-        let config = server::Config {
-            name: format!("n{number}"),
-            data_dir: folder.path().join(number.to_string()),
-            listen_peer_urls: url(&peers[number]),
-            advertise_peer_urls: url(&peers[number]),
-            listen_client_urls: url(&endpoints[number]),
-            advertise_client_urls: url(&endpoints[number]),
-            initial_cluster: list.join(","),
-            unsafe_no_fsync: true,
-            front_door_threads: 1,
-            bcrypt_cost: 4,
-            ..server::Config::default()
-        };
-        std::thread::spawn(move || Member::start(&config).expect("a member"))
-    };
-    let starting: Vec<_> = (0..size).map(start).collect();
-    let members = starting.into_iter().map(|thread| thread.join().expect("starts")).collect();
-    let cluster = Cluster { members: RefCell::new(members), endpoints };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let test = async { tokio::time::timeout(PATIENCE, test(&cluster)).await.expect("hangs") };
-    runtime.expect("a runtime").block_on(Box::pin(test));
-    cluster.members.take().into_iter().for_each(Member::stop);
-}
-
-/// Repeats a question until there is an answer.
-pub(crate) async fn eventually<T>(mut ask: impl AsyncFnMut() -> Option<T>) -> T {
-    loop {
-        match ask().await {
-            Some(answer) => return answer,
-            None => tokio::time::sleep(Duration::from_millis(20)).await,
-        }
-    }
+pub(crate) fn run(size: usize, test: impl AsyncFnOnce(&mut Cluster)) {
+    let mut cluster = Cluster::start("ui", size, &embedded::config());
+    embedded::run(test(&mut cluster));
 }
 
 pub(crate) fn b64(bytes: impl AsRef<[u8]>) -> String {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{Client, Config, Put};
-use server::{Member, Url};
+use testkit::etcd::embedded::{self, Cluster};
 
 use super::{Depth, ListRequest, read_page};
 use crate::store::{Span, Store};
@@ -83,17 +83,7 @@ async fn compare_with_model(endpoint: String) {
 
 #[test]
 fn pages_add_up_to_the_model() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let any_port = || vec![Url::parse("http://127.0.0.1:0").expect("a URL")];
-    let config = server::Config {
-        data_dir: folder.path().join("data"),
-        listen_peer_urls: any_port(),
-        listen_client_urls: any_port(),
-        unsafe_no_fsync: true,
-        ..server::Config::default()
-    };
-    let member = Member::start(&config).expect("a member");
+    let cluster = Cluster::start("ui-list", 1, &embedded::config());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(compare_with_model(member.client_addresses()[0].clone()));
-    member.stop();
+    runtime.expect("a runtime").block_on(compare_with_model(cluster.address(0)));
 }

@@ -1,9 +1,5 @@
 //! Certificates, and clients that use TLS.
 
-#[path = "../../../tls/tests/handshakes/authority.rs"]
-#[allow(dead_code, reason = "the tests of `tls` need more of it")]
-mod authority;
-
 use std::fs;
 use std::io;
 use std::path::PathBuf;
@@ -15,17 +11,18 @@ use tls::{Connector, Options};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::client::Client;
-use crate::support::{Launch, Scratch};
+use super::{Client, Launch};
+use crate::{Scratch, authority};
 
 /// A certificate authority with its files: `ca.crt`, and the certificates and keys that it has made, by name.
-pub(crate) struct Authority {
+#[derive(Debug)]
+pub struct Authority {
     folder: PathBuf,
     ca: authority::Authority,
 }
 
 impl Authority {
-    pub(crate) fn new(scratch: &Scratch) -> Self {
+    pub fn new(scratch: &Scratch) -> Self {
         let usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let ca = authority::Authority::with("CA", |params| params.key_usages = usages);
         let folder = scratch.path().to_owned();
@@ -33,24 +30,24 @@ impl Authority {
         Self { folder, ca }
     }
 
-    pub(crate) fn path(&self, name: &str) -> String {
+    pub fn path(&self, name: &str) -> String {
         self.folder.join(name).to_str().expect("UTF-8").to_owned()
     }
 
     /// Writes `name.crt` and `name.key` for this machine, with this common name and serial number.
-    pub(crate) fn sign(&self, name: &str, serial: u8) {
+    pub fn sign(&self, name: &str, serial: u8) {
         self.sign_for(name, serial, "127.0.0.1");
     }
 
     /// Like [`Authority::sign`], for one more address of this machine.
-    pub(crate) fn sign_for(&self, name: &str, serial: u8, host: &str) {
+    pub fn sign_for(&self, name: &str, serial: u8, host: &str) {
         let mut params = authority::params(name, &["localhost", "127.0.0.1", host]);
         params.serial_number = Some(vec![serial].into());
         self.write(name, &params);
     }
 
     /// Like [`Authority::sign`], for a certificate that expires when this year begins.
-    pub(crate) fn sign_until(&self, name: &str, year: i32) {
+    pub fn sign_until(&self, name: &str, year: i32) {
         let mut params = authority::params(name, authority::HERE);
         params.not_after = date_time_ymd(year, 1, 1);
         self.write(name, &params);
@@ -63,7 +60,7 @@ impl Authority {
     }
 
     /// Writes the revocation list `revoked.crl` with these serial numbers.
-    pub(crate) fn revoke(&self, serials: &[u8]) {
+    pub fn revoke(&self, serials: &[u8]) {
         let revoked = serials.iter().map(|serial| RevokedCertParams {
             serial_number: vec![*serial].into(),
             revocation_time: date_time_ymd(2020, 1, 1),
@@ -84,7 +81,7 @@ impl Authority {
 
     /// The flags of a server that presents `server.crt` and trusts this authority. `prefix` is
     /// `peer-` for members.
-    pub(crate) fn flags(&self, prefix: &str) -> Vec<String> {
+    pub fn flags(&self, prefix: &str) -> Vec<String> {
         let flag = |name: &str, file: &str| format!("--{prefix}{name}={}", self.path(file));
         vec![
             flag("cert-file", "server.crt"),
@@ -95,7 +92,7 @@ impl Authority {
     }
 
     /// A client that presents the certificate `name`, and speaks `protocol`.
-    pub(crate) fn client(&self, name: Option<&str>, protocol: &str) -> TlsClient {
+    pub fn client(&self, name: Option<&str>, protocol: &str) -> TlsClient {
         let mut options = Options::default();
         options.trusted_ca = Some(self.path("ca.crt").into());
         if let Some(name) = name {
@@ -106,23 +103,25 @@ impl Authority {
     }
 }
 
-pub(crate) fn with(launch: Launch, flags: &[String]) -> Launch {
+/// Adds flags such as those of [`Authority::flags`].
+pub fn with(launch: Launch, flags: &[String]) -> Launch {
     launch.flags(&flags.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 /// A client over TLS, which resumes its sessions.
-pub(crate) struct TlsClient(pub(crate) Connector);
+#[derive(Debug)]
+pub struct TlsClient(pub Connector);
 
 impl TlsClient {
     /// Opens a connection for calls and pages over HTTP/2.
-    pub(crate) fn connect(&self, address: &str) -> io::Result<Client> {
+    pub fn connect(&self, address: &str) -> io::Result<Client> {
         Client::over(async {
             self.0.connect("127.0.0.1", TcpStream::connect(address).await?).await
         })
     }
 
     /// The answer to a request over HTTP/1.1, or the error.
-    pub(crate) fn get(&self, address: &str, path: &str) -> Result<String, String> {
+    pub fn get(&self, address: &str, path: &str) -> Result<String, String> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let answer = runtime.expect("a runtime").block_on(async {
             let socket = TcpStream::connect(address).await?;
@@ -137,7 +136,7 @@ impl TlsClient {
     }
 
     /// Whether a port answers this client.
-    pub(crate) fn is_served(&self, address: &str, path: &str) -> bool {
+    pub fn is_served(&self, address: &str, path: &str) -> bool {
         self.get(address, path).is_ok_and(|answer| answer.starts_with("HTTP/1.1 "))
     }
 }

@@ -15,7 +15,8 @@ use tokio::runtime::{Builder, Runtime};
 const WINDOW_BYTES: u32 = 64 << 20;
 
 /// A client with one connection.
-pub(crate) struct Client {
+#[derive(Debug)]
+pub struct Client {
     runtime: Runtime,
     sender: SendRequest<Bytes>,
     /// The metadata of each call.
@@ -24,7 +25,7 @@ pub(crate) struct Client {
 
 /// Why a call failed: the server's status, or that the connection broke.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub enum Failure {
     Status(i32, String),
     Broken,
 }
@@ -36,7 +37,8 @@ impl From<h2::Error> for Failure {
 }
 
 /// A call whose responses come one by one.
-pub(crate) struct Stream<'a> {
+#[derive(Debug)]
+pub struct Stream<'a> {
     client: &'a Client,
     _request: SendStream<Bytes>,
     body: RecvStream,
@@ -44,13 +46,13 @@ pub(crate) struct Stream<'a> {
 }
 
 impl Client {
-    pub(crate) fn connect(address: &str) -> Self {
+    pub fn connect(address: &str) -> Self {
         Self::over(async { Ok(TcpStream::connect(address).await.expect("connect")) })
             .expect("no handshake")
     }
 
     /// Speaks HTTP/2 on the connection that `open` opens, or returns the error of `open`.
-    pub(crate) fn over<S>(open: impl Future<Output = std::io::Result<S>>) -> std::io::Result<Self>
+    pub fn over<S>(open: impl Future<Output = std::io::Result<S>>) -> std::io::Result<Self>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
@@ -68,7 +70,7 @@ impl Client {
     }
 
     /// Sends a request that is not gRPC, and returns status and body of the answer.
-    pub(crate) fn page(&self, request: http::Request<()>, body: &str) -> (u16, String) {
+    pub fn page(&self, request: http::Request<()>, body: &str) -> (u16, String) {
         self.runtime.block_on(async {
             let mut sender = self.sender.clone().ready().await.expect("a connection");
             let (response, mut send) = sender.send_request(request, false).expect("sent");
@@ -85,18 +87,18 @@ impl Client {
     }
 
     /// The same client, which sends a token from now on.
-    pub(crate) fn with(self, token: &str) -> Self {
+    pub fn with(self, token: &str) -> Self {
         self.with_metadata("token", token)
     }
 
     /// The same client, which sends this field from now on.
-    pub(crate) fn with_metadata(mut self, name: &'static str, value: &str) -> Self {
+    pub fn with_metadata(mut self, name: &'static str, value: &str) -> Self {
         self.metadata.insert(name, value.to_owned());
         self
     }
 
     /// Makes a call with one request and one response.
-    pub(crate) fn call<A: Message + Default>(
+    pub fn call<A: Message + Default>(
         &self,
         method: &str,
         request: &impl Message,
@@ -111,7 +113,7 @@ impl Client {
     }
 
     /// Opens a call with one request and many responses. The request stays open, as a watch needs it.
-    pub(crate) fn stream(&self, method: &str, request: &impl Message) -> Stream<'_> {
+    pub fn stream(&self, method: &str, request: &impl Message) -> Stream<'_> {
         self.open(method, request, false).expect("a stream")
     }
 
@@ -158,7 +160,7 @@ impl Client {
     }
 
     /// Sends puts with values of this size side by side, so that all are incomplete at once. Returns the failures.
-    pub(crate) fn put_at_once(&self, count: usize, bytes: usize) -> Vec<Failure> {
+    pub fn put_at_once(&self, count: usize, bytes: usize) -> Vec<Failure> {
         let value = vec![0; bytes].into();
         let put = pb::PutRequest { key: "key".into(), value, ..Default::default() };
         // After a first answer the client knows the server's windows, which have room for all streams.
@@ -167,7 +169,7 @@ impl Client {
         sent.into_iter().filter_map(|sent| sent.and_then(|it| self.receive(it)).err()).collect()
     }
 
-    pub(crate) fn put(&self, key: &[u8], value: &[u8]) -> Result<i64, Failure> {
+    pub fn put(&self, key: &[u8], value: &[u8]) -> Result<i64, Failure> {
         let request = pb::PutRequest {
             key: Bytes::copy_from_slice(key),
             value: Bytes::copy_from_slice(value),
@@ -176,20 +178,20 @@ impl Client {
         Ok(revision(self.call::<pb::PutResponse>("KV/Put", &request)?.header))
     }
 
-    pub(crate) fn delete(&self, key: &[u8]) -> Result<i64, Failure> {
+    pub fn delete(&self, key: &[u8]) -> Result<i64, Failure> {
         let request =
             pb::DeleteRangeRequest { key: Bytes::copy_from_slice(key), ..Default::default() };
         Ok(revision(self.call::<pb::DeleteRangeResponse>("KV/DeleteRange", &request)?.header))
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
+    pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
         let request = pb::RangeRequest { key: Bytes::copy_from_slice(key), ..Default::default() };
         let response: pb::RangeResponse = self.call("KV/Range", &request)?;
         Ok(response.kvs.into_iter().next().map(|kv| kv.value))
     }
 
     /// The store's revision, and all keys.
-    pub(crate) fn all(&self) -> Result<(i64, Vec<api::mvccpb::KeyValue>), Failure> {
+    pub fn all(&self) -> Result<(i64, Vec<api::mvccpb::KeyValue>), Failure> {
         let request = pb::RangeRequest {
             key: Bytes::from_static(&[0]),
             range_end: Bytes::from_static(&[0]),
@@ -199,14 +201,18 @@ impl Client {
         Ok((revision(response.header), response.kvs))
     }
 
-    pub(crate) fn status(&self) -> pb::StatusResponse {
+    pub fn status(&self) -> pb::StatusResponse {
         self.call("Maintenance/Status", &pb::StatusRequest::default()).expect("status")
     }
 }
 
 impl Stream<'_> {
     /// The next message. [`Failure::Status`] with code 0 is the successful end.
-    pub(crate) fn next<A: Message + Default>(&mut self) -> Result<A, Failure> {
+    #[expect(
+        clippy::should_implement_trait,
+        reason = "the caller chooses the type of each message"
+    )]
+    pub fn next<A: Message + Default>(&mut self) -> Result<A, Failure> {
         let Self { client, body, buffer, .. } = self;
         client.runtime.block_on(async {
             loop {
@@ -234,6 +240,6 @@ fn status(headers: &http::HeaderMap) -> Option<Failure> {
     Some(Failure::Status(code, text("grpc-message").unwrap_or_default().to_owned()))
 }
 
-pub(crate) fn revision(header: Option<pb::ResponseHeader>) -> i64 {
+pub fn revision(header: Option<pb::ResponseHeader>) -> i64 {
     header.expect("a header").revision
 }

@@ -6,22 +6,23 @@ use rcgen::{
 };
 
 /// A CA that signs certificates.
-pub(crate) struct Authority {
-    pub(crate) pem: String,
-    pub(crate) issuer: Issuer<'static, KeyPair>,
+#[derive(Debug)]
+pub struct Authority {
+    pub pem: String,
+    pub issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    pub(crate) fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         Self::with(name, |_| {})
     }
 
-    pub(crate) fn with(name: &str, change: impl FnOnce(&mut CertificateParams)) -> Self {
+    pub fn with(name: &str, change: impl FnOnce(&mut CertificateParams)) -> Self {
         Self::signed_by(None, name, change)
     }
 
     /// Makes an intermediate CA that this one has signed.
-    pub(crate) fn below(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Self {
+    pub fn below(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Self {
         Self::signed_by(Some(self), name, change)
     }
 
@@ -43,7 +44,7 @@ impl Authority {
     }
 
     /// Makes a certificate and its key, in PEM.
-    pub(crate) fn sign(&self, params: &CertificateParams) -> (String, String) {
+    pub fn sign(&self, params: &CertificateParams) -> (String, String) {
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         (certificate.pem(), key.serialize_pem())
@@ -51,7 +52,7 @@ impl Authority {
 }
 
 /// Parameters of a certificate for `names`, which may be addresses.
-pub(crate) fn params(common_name: &str, names: &[&str]) -> CertificateParams {
+pub fn params(common_name: &str, names: &[&str]) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     if !common_name.is_empty() {
@@ -71,4 +72,4 @@ fn alternative_name(name: &str) -> SanType {
 }
 
 /// Names of the loopback address.
-pub(crate) const HERE: &[&str] = &["localhost", "127.0.0.1"];
+pub const HERE: &[&str] = &["localhost", "127.0.0.1"];

@@ -1,7 +1,7 @@
-//! Deeply nested transactions. The tests of `apply` include this file, too.
+//! Deeply nested transactions.
 
 /// Wraps an encoded transaction in others until there are `count` levels. It does not recurse, so any depth works.
-pub(crate) fn nest_txn(mut message: Vec<u8>, count: usize) -> Vec<u8> {
+pub fn nest_txn(mut message: Vec<u8>, count: usize) -> Vec<u8> {
     for _ in 1..count {
         for tag in [0x22, 0x12] {
             let mut outer = vec![tag];

@@ -1,0 +1,209 @@
+//! The one cluster of the tests: where its members run, and which of them do.
+
+use std::borrow::Borrow;
+use std::fmt;
+use std::path::PathBuf;
+use std::thread;
+
+use crate::{Host, Scratch};
+
+/// The ports of the first member. Those of the others follow.
+const PEER_PORT: u16 = 2380;
+const CLIENT_PORT: u16 = 12380;
+
+/// The name, the directory and the addresses of a member. They stay the same over restarts.
+#[derive(Clone, Debug)]
+pub struct Place {
+    /// Members are numbered from 0.
+    pub number: usize,
+    pub host: Host,
+    /// The directory of the whole cluster.
+    pub scratch: Scratch,
+}
+
+impl Place {
+    pub fn name(&self) -> String {
+        format!("n{}", self.number)
+    }
+
+    pub fn data(&self) -> PathBuf {
+        self.scratch.join(&self.name())
+    }
+
+    pub fn peer_port(&self) -> u16 {
+        self.port_after(PEER_PORT)
+    }
+
+    pub fn peer_url(&self) -> String {
+        format!("http://{}", self.host.address(self.peer_port()))
+    }
+
+    /// The address for clients.
+    pub fn address(&self) -> String {
+        self.host.address(self.port_after(CLIENT_PORT))
+    }
+
+    /// The URL for clients.
+    pub fn endpoint(&self) -> String {
+        format!("http://{}", self.address())
+    }
+
+    fn port_after(&self, first: u16) -> u16 {
+        first + u16::try_from(self.number).expect("few members")
+    }
+}
+
+/// A running member of a [`Cluster`]. It must end when it is dropped.
+pub trait Member: Send + Sized + 'static {
+    /// What all members of a cluster are started with.
+    type Settings: ToOwned + ?Sized;
+    /// All that is needed to start one member.
+    type Launch: Send + 'static;
+
+    /// `initial` are the members that it is told about. `state` is `new` or `existing`, as for `--initial-cluster-state`.
+    fn launch(
+        settings: &Self::Settings,
+        place: Place,
+        initial: &[Place],
+        state: &str,
+    ) -> Self::Launch;
+
+    /// Starts a member, and returns when it serves. That may need other members.
+    fn start(launch: Self::Launch) -> Self;
+
+    /// Stops the member as an operator would, and waits for its end.
+    fn stop(self);
+}
+
+/// Members on an address and in a directory of their own.
+pub struct Cluster<M: Member> {
+    /// By their numbers; `None` for one that does not run. They are dropped before their address and directory.
+    members: Vec<Option<M>>,
+    settings: <M::Settings as ToOwned>::Owned,
+    pub host: Host,
+    pub scratch: Scratch,
+}
+
+impl<M: Member> Cluster<M> {
+    /// Starts a new cluster with this many members. `name` is part of the name of its directory.
+    pub fn start(name: &str, size: usize, settings: &M::Settings) -> Self {
+        Self::start_with(name, size, settings, |launch| launch)
+    }
+
+    /// Like [`Cluster::start`]; `adjust` changes the first start of each member.
+    pub fn start_with(
+        name: &str,
+        size: usize,
+        settings: &M::Settings,
+        adjust: impl Fn(M::Launch) -> M::Launch,
+    ) -> Self {
+        let mut cluster = Self {
+            members: Vec::new(),
+            settings: settings.to_owned(),
+            host: Host::reserve(),
+            scratch: Scratch::new(name),
+        };
+        cluster
+            .start_together(0..size, |cluster, number| adjust(cluster.launch(number, size, "new")));
+        cluster
+    }
+
+    /// Starts members at the same time, since none serves without a quorum.
+    pub fn start_together(
+        &mut self,
+        numbers: impl IntoIterator<Item = usize>,
+        launch: impl Fn(&Self, usize) -> M::Launch,
+    ) {
+        let start = |number| {
+            let launch = launch(self, number);
+            (number, thread::spawn(move || M::start(launch)))
+        };
+        let starting: Vec<_> = numbers.into_iter().map(start).collect();
+        for (number, thread) in starting {
+            self.insert(number, thread.join().expect("the member serves"));
+        }
+    }
+
+    /// What starts a member that is told about the first `size` members. See [`Member::launch`].
+    pub fn launch(&self, number: usize, size: usize, state: &str) -> M::Launch {
+        let initial: Vec<Place> = (0..size).map(|number| self.place(number)).collect();
+        M::launch(self.settings.borrow(), self.place(number), &initial, state)
+    }
+
+    /// Starts a member of a cluster that exists and has `size` members: one that has stopped, or one that was added.
+    pub fn run(&mut self, number: usize, size: usize) {
+        self.insert(number, M::start(self.launch(number, size, "existing")));
+    }
+
+    /// Starts a founder again, as it was started first.
+    pub fn restart(&mut self, number: usize) {
+        self.insert(number, M::start(self.launch(number, self.size(), "new")));
+    }
+
+    pub fn stop(&mut self, number: usize) {
+        self.take(number).stop();
+    }
+
+    /// Takes a running member out, for a test that ends it in its own way.
+    pub fn take(&mut self, number: usize) -> M {
+        self.members[number].take().expect("it runs")
+    }
+
+    /// Puts in a member that the test has started itself.
+    pub fn insert(&mut self, number: usize, member: M) {
+        if number >= self.members.len() {
+            self.members.resize_with(number + 1, || None);
+        }
+        self.members[number] = Some(member);
+    }
+
+    pub fn server(&self, number: usize) -> &M {
+        self.members[number].as_ref().expect("it runs")
+    }
+
+    pub fn server_mut(&mut self, number: usize) -> &mut M {
+        self.members[number].as_mut().expect("it runs")
+    }
+
+    /// The number of members, whether they run or not.
+    pub fn size(&self) -> usize {
+        self.members.len()
+    }
+
+    /// The numbers of the members that run.
+    pub fn running(&self) -> Vec<usize> {
+        (0..self.size()).filter(|number| self.members[*number].is_some()).collect()
+    }
+
+    /// The place of any member, also of one that has never run.
+    pub fn place(&self, number: usize) -> Place {
+        Place { number, host: self.host.clone(), scratch: self.scratch.clone() }
+    }
+
+    pub fn data(&self, number: usize) -> PathBuf {
+        self.place(number).data()
+    }
+
+    pub fn peer_url(&self, number: usize) -> String {
+        self.place(number).peer_url()
+    }
+
+    pub fn address(&self, number: usize) -> String {
+        self.place(number).address()
+    }
+
+    pub fn endpoint(&self, number: usize) -> String {
+        self.place(number).endpoint()
+    }
+
+    /// The URLs for clients of all members, whether they run or not.
+    pub fn endpoints(&self) -> Vec<String> {
+        (0..self.size()).map(|number| self.endpoint(number)).collect()
+    }
+}
+
+impl<M: Member> fmt::Debug for Cluster<M> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "members {:?} at {}", self.running(), self.host)
+    }
+}

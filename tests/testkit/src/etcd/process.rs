@@ -1,0 +1,274 @@
+//! Members as processes of the program `etcd`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use super::{Client, Serves, initial_cluster};
+use crate::files::scratch_root;
+use crate::{End, Member, Place, Process, http, program};
+
+/// The only `ETCD_` variable that servers inherit, so that all tests can run with any number of front-door threads.
+pub const THREADS_VARIABLE: &str = "ETCD_FRONT_DOOR_THREADS";
+
+/// A command line for a server. The system chooses the ports, so that tests do not collide.
+#[derive(Debug)]
+pub struct Launch {
+    wrapper: Vec<String>,
+    arguments: Vec<String>,
+    environment: Vec<(String, String)>,
+    dir: PathBuf,
+}
+
+impl Launch {
+    /// A member with this data directory, which listens for clients at `address`.
+    pub fn at(data: &Path, address: &str) -> Self {
+        let data = data.to_str().expect("a path in UTF-8");
+        Self::bare(&scratch_root()).flags(&[
+            "--data-dir",
+            data,
+            "--listen-client-urls",
+            &format!("http://{address}"),
+            "--advertise-client-urls",
+            "http://127.0.0.1:2379",
+            "--listen-peer-urls",
+            "http://127.0.0.1:0",
+        ])
+    }
+
+    /// Like [`Launch::at`], on any port.
+    pub fn new(data: &Path) -> Self {
+        Self::at(data, "127.0.0.1:0")
+    }
+
+    /// A command line without flags, with this working directory.
+    pub fn bare(dir: &Path) -> Self {
+        Self {
+            wrapper: Vec::new(),
+            arguments: Vec::new(),
+            environment: Vec::new(),
+            dir: dir.to_owned(),
+        }
+    }
+
+    pub fn flags(mut self, flags: &[&str]) -> Self {
+        self.arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
+        self
+    }
+
+    pub fn env(mut self, key: &str, value: &str) -> Self {
+        self.environment.push((key.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// Runs the server under another program.
+    pub fn under(mut self, wrapper: &[&str]) -> Self {
+        self.wrapper = wrapper.iter().map(|&word| word.to_owned()).collect();
+        self
+    }
+
+    fn spawn(&self) -> Process {
+        let mut words = self.wrapper.iter().map(String::as_str);
+        let mut command = match words.next() {
+            Some(wrapper) => Command::new(wrapper),
+            None => Command::new(program("etcd")),
+        };
+        command.args(words);
+        if !self.wrapper.is_empty() {
+            command.arg(program("etcd"));
+        }
+        command.args(&self.arguments).current_dir(&self.dir);
+        let is_hidden = |key: &str| key.starts_with("ETCD_") && key != THREADS_VARIABLE;
+        for (key, _) in std::env::vars().filter(|(key, _)| is_hidden(key)) {
+            command.env_remove(key);
+        }
+        command.envs(self.environment.iter().map(|(key, value)| (key, value)));
+        Process::spawn(&mut command)
+    }
+
+    /// Runs the server until it serves or has ended.
+    pub fn run(&self) -> Outcome {
+        let mut process = self.spawn();
+        let is_ready = |line: &Value| line["msg"] == "ready to serve client requests";
+        if wait_for_entry(&mut process, is_ready).is_none() {
+            return Outcome::Ended(process.finish());
+        }
+        match wait_for_entry(&mut process, |line| !line["traffic"].is_null()) {
+            None => Outcome::Ended(process.finish()),
+            Some(line) => {
+                let address = line["address"].as_str().expect("an address").to_owned();
+                Outcome::Serving(Server { process, address })
+            }
+        }
+    }
+
+    /// Runs the server until it serves; panics if it ends before.
+    pub fn start(&self) -> Server {
+        match self.run() {
+            Outcome::Serving(server) => server,
+            Outcome::Ended(end) => panic!("ended with {:?}:\n{}", end.status, end.log()),
+        }
+    }
+
+    /// Runs the server without waiting, since it may never serve.
+    pub fn start_waiting(&self) -> Server {
+        Server { process: self.spawn(), address: String::new() }
+    }
+
+    /// Runs the server, and sends it a signal as soon as it has logged its first line.
+    pub fn start_and_signal(&self, signal: Signal) -> End {
+        let mut process = self.spawn();
+        process.wait_for_line(|_| true).expect("a line");
+        process.signal(signal);
+        process.finish()
+    }
+
+    /// Runs the server until it ends by itself.
+    pub fn end(&self) -> End {
+        match self.run() {
+            Outcome::Serving(server) => panic!("serves: {}", server.kill().log()),
+            Outcome::Ended(end) => end,
+        }
+    }
+}
+
+/// The outcome of a start.
+#[derive(Debug)]
+pub enum Outcome {
+    Serving(Server),
+    Ended(End),
+}
+
+/// A running server.
+#[derive(Debug)]
+pub struct Server {
+    process: Process,
+    /// The address to which clients connect.
+    pub address: String,
+}
+
+impl Server {
+    pub fn client(&self) -> Client {
+        Client::connect(&self.address)
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.process.pid()
+    }
+
+    /// Ends the server with SIGKILL.
+    pub fn kill(self) -> End {
+        self.signal(Signal::KILL)
+    }
+
+    /// Ends the server with SIGTERM.
+    pub fn terminate(self) -> End {
+        self.signal(Signal::TERM)
+    }
+
+    /// Sends a signal that does not end the server.
+    pub fn send(&self, signal: Signal) {
+        self.process.signal(signal);
+    }
+
+    pub fn signal(mut self, signal: Signal) -> End {
+        self.process.signal(signal);
+        self.process.finish()
+    }
+
+    /// Waits until the server ends by itself.
+    pub fn wait(mut self) -> End {
+        self.process.finish()
+    }
+
+    /// Waits for a message in the log.
+    pub fn wait_for(&mut self, message: &str) {
+        let found = wait_for_entry(&mut self.process, |line| line["msg"] == message);
+        assert!(found.is_some(), "ended without {message:?}:\n{}", self.process.log());
+    }
+
+    /// Waits for a line that has this text in any of its fields.
+    pub fn wait_for_text(&mut self, text: &str) {
+        let found = wait_for_entry(&mut self.process, |line| line.to_string().contains(text));
+        assert!(found.is_some(), "ended without {text:?}:\n{}", self.process.log());
+    }
+
+    /// The body of a page.
+    pub fn page(&self, path: &str) -> String {
+        self.page_with(path, 200)
+    }
+
+    /// The body of a page whose answer must have this status.
+    pub fn page_with(&self, path: &str, status: u16) -> String {
+        let (found, body) = http(&self.address, &format!("GET {path}"));
+        assert_eq!(found, status, "{body}");
+        body
+    }
+
+    /// All samples of the metrics page, by name and labels.
+    pub fn metrics(&self) -> BTreeMap<String, f64> {
+        let page = self.page("/metrics");
+        let samples = page.lines().filter(|line| !line.starts_with('#'));
+        samples
+            .filter_map(|line| {
+                let (name, value) = line.rsplit_once(' ')?;
+                Some((name.to_owned(), value.parse().ok()?))
+            })
+            .collect()
+    }
+}
+
+impl Member for Server {
+    type Settings = [&'static str];
+    type Launch = Launch;
+
+    fn launch(flags: &[&'static str], place: Place, initial: &[Place], state: &str) -> Launch {
+        let url = place.peer_url();
+        Launch::at(&place.data(), &place.address())
+            .flags(&["--name", &place.name(), "--advertise-client-urls", &place.endpoint()])
+            .flags(&["--listen-peer-urls", &url, "--initial-advertise-peer-urls", &url])
+            .flags(&["--initial-cluster", &initial_cluster(initial)])
+            .flags(&["--initial-cluster-state", state])
+            .flags(flags)
+    }
+
+    fn start(launch: Launch) -> Self {
+        launch.start()
+    }
+
+    fn stop(self) {
+        self.terminate();
+    }
+}
+
+impl Serves for Server {
+    fn address(&self) -> &str {
+        &self.address
+    }
+}
+
+/// Waits for a line of the log, which `is_wanted` gets as JSON; `None` if the log ends before.
+fn wait_for_entry(process: &mut Process, is_wanted: impl Fn(&Value) -> bool) -> Option<Value> {
+    let parse = |line: &str| -> Value { serde_json::from_str(line).unwrap_or_default() };
+    process.wait_for_line(|line| is_wanted(&parse(line))).map(parse)
+}
+
+impl End {
+    /// The texts of all `error` fields in the log.
+    pub fn errors(&self) -> Vec<String> {
+        let texts = self.lines.iter().filter_map(|line| {
+            let line: Value = serde_json::from_str(line).ok()?;
+            Some(line["error"].as_str()?.to_owned())
+        });
+        texts.collect()
+    }
+}
+
+/// The reason for which a server has refused to start.
+pub fn refused(end: &End) -> String {
+    assert_eq!(end.code(), 1);
+    end.errors().pop().expect("an error")
+}

@@ -1,0 +1,26 @@
+//! What the tests of several crates share. Crates name it only as a dev-dependency, and it is never published.
+//!
+//! A [`Cluster`] gives its members addresses and directories, and starts and stops them. The type of its [`Member`] says
+//! how they run: the module `etcd` has one for processes and one for embedded members. Tests without a cluster take a
+//! [`Host`] or a [`Port`] that no other test can get, and a [`Scratch`] directory. [`eventually`] waits for a condition.
+
+mod address;
+#[cfg(feature = "certificates")]
+pub mod authority;
+mod cluster;
+#[cfg(feature = "etcd")]
+pub mod etcd;
+mod files;
+pub mod fuzz;
+mod process;
+mod request;
+pub mod script;
+pub mod txn;
+mod wait;
+
+pub use address::{Host, Port};
+pub use cluster::{Cluster, Member, Place};
+pub use files::{Scratch, copy_dir, program};
+pub use process::{End, KillOnDrop, Process};
+pub use request::{http, http_with};
+pub use wait::{PATIENCE, eventually, eventually_within};
