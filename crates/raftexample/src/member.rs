@@ -38,10 +38,9 @@ pub(crate) enum Proposal {
 /// Why a member has stopped.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Ended {
+    /// It has applied its own removal, or another member has told it that the removal is applied.
     #[error("I've been removed from the cluster! Shutting down.")]
     Removed,
-    #[error("the member has been permanently removed from the cluster")]
-    RemovedByPeer,
     #[error("raftexample: {0}")]
     Files(#[from] wal::Error),
     #[error("raftexample: {0}")]
@@ -179,7 +178,9 @@ impl Member {
                 }
                 Event::Unreachable(id) => self.node.report_unreachable(id),
                 Event::Snapshot { to, status } => self.node.report_snapshot(to, status),
-                Event::Removed => return Err(Ended::RemovedByPeer),
+                // The others send nothing more once they have applied the removal, so a member that is behind never
+                // learns that the entry is committed. DIFF(etcd): there, such a member runs on forever.
+                Event::Removed => return Err(Ended::Removed),
                 Event::Gone(_) => {}
             }
             next = more.try_recv().ok();

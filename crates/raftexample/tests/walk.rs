@@ -2,34 +2,30 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::net::TcpStream;
+use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
 
-/// Time limit for each wait. Everything here is fast, but the machine may be slow.
-const LIMIT: Duration = Duration::from_secs(120);
+use testkit::{Place, Port, Process, Scratch, eventually, http_with, program};
 
-/// Calls `ask` until it returns an answer.
-fn wait<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + LIMIT;
-    loop {
-        if let Some(answer) = ask() {
-            return answer;
-        }
-        assert!(Instant::now() < deadline, "{what}: not in time");
-        thread::sleep(Duration::from_millis(10));
-    }
-}
+/// Members are numbered from 0, and their ids begin at 1.
+type Cluster = testkit::Cluster<Member>;
+
+const ONE: usize = 0;
+const TWO: usize = 1;
+const THREE: usize = 2;
+const FOUR: usize = 3;
+
+/// A proposal is made again after this many checks for its effect.
+const CHECKS_PER_PROPOSAL: usize = 100;
 
 /// The status and body of a response.
 type Answer = (u16, String);
 
 /// Sends one request over a new connection.
-fn ask(port: u16, request: &str) -> Option<Answer> {
-    let mut socket = TcpStream::connect(("127.0.0.1", port)).ok()?;
+fn ask(port: &Port, request: &str) -> Option<Answer> {
+    let mut socket = TcpStream::connect(port.address()).ok()?;
     socket.write_all(request.as_bytes()).ok()?;
     let mut answer = String::new();
     socket.read_to_string(&mut answer).ok()?;
@@ -45,156 +41,154 @@ fn request(method: &str, target: &str, body: &str) -> String {
 }
 
 struct Member {
-    id: usize,
-    port: u16,
-    child: Child,
-    log: PathBuf,
+    process: Process,
+    /// The API listens on all addresses, so the cluster's own address does not keep its port free.
+    port: Port,
+}
+
+impl testkit::Member for Member {
+    type Settings = ();
+    type Launch = Command;
+
+    fn launch((): &(), place: Place, initial: &[Place], state: &str) -> Command {
+        let urls: Vec<String> = initial.iter().map(Place::peer_url).collect();
+        let mut command = Command::new(program("raftexample"));
+        command.args(["--id", &(place.number + 1).to_string(), "--cluster", &urls.join(",")]);
+        command.args((state == "existing").then_some("--join"));
+        command.current_dir(place.scratch.path());
+        command
+    }
+
+    /// Does not wait, since a removed member may end before it listens. Requests are repeated instead.
+    fn start(mut command: Command) -> Self {
+        let port = Port::reserve();
+        let process = Process::spawn(command.args(["--port", &port.number().to_string()]));
+        Self { process, port }
+    }
+
+    /// Kills the process, as any signal would.
+    fn stop(self) {}
 }
 
 impl Member {
     fn ask(&self, method: &str, target: &str, body: &str) -> Answer {
-        wait(&format!("{method} {target} of member {}", self.id), || {
-            ask(self.port, &request(method, target, body))
+        eventually(&format!("{method} {target}"), || {
+            ask(&self.port, &request(method, target, body))
         })
     }
 
-    fn put(&self, key: &str, value: &str) {
-        assert_eq!(self.ask("PUT", key, value).0, 204);
-    }
-
     fn has(&self, key: &str, value: &str) -> bool {
-        let answer = ask(self.port, &request("GET", key, ""));
+        let answer = ask(&self.port, &request("GET", key, ""));
         answer == Some((200, value.to_owned()))
     }
 
     /// Waits until the member has the value.
     fn expect(&self, key: &str, value: &str) {
-        wait(&format!("{key} of member {}", self.id), || self.has(key, value).then_some(()));
+        eventually(key, || self.has(key, value).then_some(()));
     }
 
-    fn kill(mut self) {
-        self.child.kill().expect("a running process");
-        self.child.wait().expect("its end");
+    fn wait_log(&mut self, text: &str) {
+        eventually(text, || self.process.log().contains(text).then_some(()));
     }
 
-    /// Waits until the process has ended on its own.
-    fn end(mut self) -> ExitStatus {
-        wait(&format!("the end of member {}", self.id), || self.child.try_wait().expect("a child"))
-    }
-
-    fn wait_log(&self, text: &str) {
-        wait(&format!("{text:?} in the log of member {}", self.id), || {
-            fs::read_to_string(&self.log).ok()?.contains(text).then_some(())
-        });
+    /// Waits until the member has ended because it was removed.
+    fn expect_removal(mut self) {
+        let end = self.process.finish();
+        let last = end.lines.last().map(String::as_str);
+        assert_eq!(last, Some("I've been removed from the cluster! Shutting down."));
+        assert_eq!(end.code(), 0);
     }
 }
 
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// The members' folder, which is removed at the end, and their ports.
-struct Cluster {
-    folder: PathBuf,
-    ports: Vec<(u16, u16)>,
-}
-
-impl Cluster {
-    fn new(name: &str, count: usize) -> Self {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("raftexample-{name}"));
-        let _ = fs::remove_dir_all(&folder);
-        fs::create_dir_all(&folder).expect("a folder");
-        // Bind all ports at the same time, so that they all differ.
-        let listeners: Vec<TcpListener> =
-            (0..2 * count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a port")).collect();
-        let port = |listener: &TcpListener| listener.local_addr().expect("an address").port();
-        let ports = listeners.chunks(2).map(|pair| (port(&pair[0]), port(&pair[1]))).collect();
-        Self { folder, ports }
-    }
-
-    fn peer_url(&self, id: usize) -> String {
-        format!("http://127.0.0.1:{}", self.ports[id - 1].0)
-    }
-
-    /// Starts member `id` with the URLs of the first `count` members.
-    fn start(&self, id: usize, count: usize, flags: &[&str]) -> Member {
-        let urls: Vec<String> = (1..=count).map(|id| self.peer_url(id)).collect();
-        let port = self.ports[id - 1].1;
-        let log = self.folder.join(format!("{id}.log"));
-        let stderr = fs::File::create(&log).expect("a log");
-        let child = Command::new(env!("CARGO_BIN_EXE_raftexample"))
-            .args(["--id", &id.to_string(), "--cluster", &urls.join(",")])
-            .args(["--port", &port.to_string()])
-            .args(flags)
-            .current_dir(&self.folder)
-            .stderr(Stdio::from(stderr))
-            .spawn()
-            .expect("a process");
-        Member { id, port, child, log }
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        if !thread::panicking() {
-            let _ = fs::remove_dir_all(&self.folder);
+/// Sends a request until it has had its effect. A proposal is answered before it is committed, and is silently lost if
+/// the leader changes or has crashed.
+fn propose(member: &Member, [method, target, body]: [&str; 3], is_done: impl Fn() -> bool) {
+    let mut checks = 0_usize;
+    eventually(&format!("the effect of {method} {target}"), || {
+        if checks.is_multiple_of(CHECKS_PER_PROPOSAL) {
+            assert_eq!(member.ask(method, target, body), (204, String::new()));
         }
+        checks += 1;
+        is_done().then_some(())
+    });
+}
+
+/// Writes through one member, and waits until all running members have the value.
+fn put(cluster: &Cluster, through: usize, key: &str, value: &str) {
+    propose(cluster.server(through), ["PUT", key, value], || {
+        cluster.running().into_iter().all(|number| cluster.server(number).has(key, value))
+    });
+}
+
+/// Waits until all running members work together, and a write through this one reaches them.
+fn settle(cluster: &Cluster, through: usize) {
+    static CALLS: AtomicUsize = AtomicUsize::new(0);
+    put(cluster, through, &format!("/settled-{}", CALLS.fetch_add(1, Ordering::Relaxed)), "");
+}
+
+/// What a member knows of another one.
+#[derive(Debug, PartialEq, Eq)]
+enum Standing {
+    Unknown,
+    Known,
+    Removed,
+}
+
+/// Asks a member for a stream in the name of `other`. The request names no receiver, so it never gets one.
+fn standing(cluster: &Cluster, number: usize, other: usize) -> Standing {
+    let address = cluster.host.address(cluster.place(number).peer_port());
+    let request = format!("GET /raft/stream/message/{}", other + 1);
+    let headers = "X-Etcd-Cluster-ID: 1000\r\nX-Server-Version: 3.7.4\r\n";
+    match http_with(address, &request, headers, "") {
+        (404, _) => Standing::Unknown,
+        (410, _) => Standing::Removed,
+        (412, text) if text.contains("to field mismatch") => Standing::Known,
+        answer => panic!("{answer:?}"),
     }
 }
 
-/// Waits until a value that the first member accepts reaches all members. It tries repeatedly, because a proposal is
-/// silently lost if the leader that received it has crashed.
-fn settle(members: &[&Member]) {
-    // Each try needs a new key, because the keys of earlier calls are there already.
-    static TRIES: AtomicUsize = AtomicUsize::new(0);
-    wait("all work together", || {
-        let key = format!("/settled-{}", TRIES.fetch_add(1, Ordering::Relaxed));
-        members[0].put(&key, "");
-        let deadline = Instant::now() + Duration::from_secs(1);
-        while Instant::now() < deadline {
-            if members.iter().all(|member| member.has(&key, "")) {
-                return Some(());
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
-        None
+/// Removes a member through another one, and waits until that one has applied the change.
+fn remove(cluster: &Cluster, through: usize, gone: usize) {
+    propose(cluster.server(through), ["DELETE", &format!("/{}", gone + 1), ""], || {
+        standing(cluster, through, gone) == Standing::Removed
     });
 }
 
 #[test]
 fn the_walk_through() {
-    let cluster = Cluster::new("walk", 4);
-    let [one, two, three] = [1, 2, 3].map(|id| cluster.start(id, 3, &[]));
-    settle(&[&one, &two, &three]);
-    one.put("/my-key", "foo");
-    for member in [&one, &two, &three] {
-        member.expect("/my-key", "foo");
+    let mut cluster = Cluster::start("walk", 3, &());
+    put(&cluster, ONE, "/my-key", "foo");
+
+    cluster.stop(TWO);
+    put(&cluster, ONE, "/my-key", "bar");
+    cluster.restart(TWO);
+    cluster.server(TWO).expect("/my-key", "bar");
+
+    propose(cluster.server(ONE), ["POST", "/4", &cluster.peer_url(FOUR)], || {
+        standing(&cluster, ONE, FOUR) == Standing::Known
+    });
+    cluster.run(FOUR, 4);
+    cluster.server(FOUR).expect("/my-key", "bar");
+    put(&cluster, FOUR, "/my-key", "from the fourth");
+
+    remove(&cluster, TWO, THREE);
+    cluster.take(THREE).expect_removal();
+    for number in [ONE, TWO, FOUR] {
+        settle(&cluster, number);
     }
+}
 
-    two.kill();
-    settle(&[&one, &three]);
-    one.put("/my-key", "bar");
-    three.expect("/my-key", "bar");
-    let two = cluster.start(2, 3, &[]);
-    two.expect("/my-key", "bar");
-
-    assert_eq!(one.ask("POST", "/4", &cluster.peer_url(4)), (204, String::new()));
-    let four = cluster.start(4, 4, &["--join"]);
-    four.expect("/my-key", "bar");
-    settle(&[&four, &one, &two, &three]);
-    four.put("/my-key", "from the fourth");
-    three.expect("/my-key", "from the fourth");
-
-    settle(&[&two]);
-    assert_eq!(two.ask("DELETE", "/3", ""), (204, String::new()));
-    three.wait_log("I've been removed from the cluster! Shutting down.");
-    assert_eq!(three.end().code(), Some(0));
-    for member in [&one, &two, &four] {
-        settle(&[member, &one, &two, &four]);
-    }
+/// The same happens to a member that is only slow.
+#[test]
+fn a_member_that_misses_its_removal_ends_like_one_that_applies_it() {
+    let mut cluster = Cluster::start("missed", 3, &());
+    settle(&cluster, ONE);
+    cluster.stop(THREE);
+    remove(&cluster, ONE, THREE);
+    // After this write, both have applied the removal, and neither sends the entry any more.
+    settle(&cluster, ONE);
+    cluster.restart(THREE);
+    cluster.take(THREE).expect_removal();
 }
 
 /// Puts the keys `/key-<number>` with pipelined requests, as fast as the member accepts them.
@@ -208,7 +202,7 @@ fn fill(member: &Member, numbers: std::ops::Range<usize>) {
         );
     }
     requests += &request("GET", "/none", "");
-    let mut socket = TcpStream::connect(("127.0.0.1", member.port)).expect("a connection");
+    let mut socket = TcpStream::connect(member.port.address()).expect("a connection");
     let mut writer = socket.try_clone().expect("a handle");
     let writing = thread::spawn(move || writer.write_all(requests.as_bytes()));
     let mut answers = String::new();
@@ -220,13 +214,12 @@ fn fill(member: &Member, numbers: std::ops::Range<usize>) {
 /// Puts keys until the member has compacted its log twice. A member that missed everything then needs a snapshot,
 /// because a leader no longer has the entries. Only some keys are put at a time, because a follower drops proposals
 /// that it cannot forward fast enough.
-fn fill_two_snapshots(one: &Member, two: &Member) {
+fn fill_two_snapshots(cluster: &mut Cluster) {
     const AT_A_TIME: usize = 1000;
     for round in 0.. {
-        fill(one, round * AT_A_TIME..(round + 1) * AT_A_TIME);
-        settle(&[one, two]);
-        let log = fs::read_to_string(&one.log).expect("a log");
-        if log.matches("compacted log at index").count() == 2 {
+        fill(cluster.server(ONE), round * AT_A_TIME..(round + 1) * AT_A_TIME);
+        settle(cluster, ONE);
+        if cluster.server_mut(ONE).process.log().matches("compacted log at index").count() == 2 {
             return;
         }
     }
@@ -234,29 +227,25 @@ fn fill_two_snapshots(one: &Member, two: &Member) {
 
 #[test]
 fn snapshots_and_replay() {
-    let cluster = Cluster::new("snapshots", 3);
-    let [one, two, three] = [1, 2, 3].map(|id| cluster.start(id, 3, &[]));
-    settle(&[&one, &two, &three]);
-    one.put("/first", "1");
-    three.expect("/first", "1");
+    let mut cluster = Cluster::start("snapshots", 3, &());
+    put(&cluster, ONE, "/first", "1");
 
-    three.kill();
-    settle(&[&one, &two]);
-    fill_two_snapshots(&one, &two);
-    one.put("/last", "2");
-    for member in [&one, &two] {
-        member.expect("/last", "2");
-    }
-    let three = cluster.start(3, 3, &[]);
+    cluster.stop(THREE);
+    settle(&cluster, ONE);
+    fill_two_snapshots(&mut cluster);
+    put(&cluster, ONE, "/last", "2");
+    cluster.restart(THREE);
+    let three = cluster.server_mut(THREE);
     three.wait_log("finished publishing snapshot at index");
     three.expect("/last", "2");
     three.expect("/first", "1");
 
     // The member restarts from its own snapshot and the log after it.
-    let snapshots = fs::read_dir(cluster.folder.join("raftexample-1-snap")).expect("a folder");
+    let snapshots = fs::read_dir(cluster.scratch.join("raftexample-1-snap")).expect("a folder");
     assert_eq!(snapshots.count(), 2);
-    one.kill();
-    let one = cluster.start(1, 3, &[]);
+    cluster.stop(ONE);
+    cluster.restart(ONE);
+    let one = cluster.server_mut(ONE);
     one.wait_log("loading snapshot at term");
     one.expect("/first", "1");
     one.expect("/last", "2");
@@ -264,8 +253,8 @@ fn snapshots_and_replay() {
 
 #[test]
 fn requests_that_cannot_be_answered() {
-    let cluster = Cluster::new("requests", 1);
-    let one = cluster.start(1, 1, &[]);
+    let mut cluster = Cluster::start("requests", 1, &());
+    let one = cluster.server_mut(ONE);
     let text = |text: &str| format!("{text}\n");
     assert_eq!(one.ask("GET", "/none", ""), (404, text("Failed to GET")));
     assert_eq!(one.ask("POST", "/four", "http://127.0.0.1:1"), (400, text("Failed on POST")));
@@ -274,11 +263,11 @@ fn requests_that_cannot_be_answered() {
     // This would remove the only member. The change is refused, and the member continues.
     assert_eq!(one.ask("DELETE", "/1", "").0, 204);
     one.wait_log("impossible change");
-    one.put("/a?b=c", "with a query");
+    assert_eq!(one.ask("PUT", "/a?b=c", "with a query").0, 204);
     one.expect("/a?b=c", "with a query");
     let too_long = "PUT /long HTTP/1.1\r\nHost: a\r\nContent-Length: 17000000\r\n\r\n";
     let cut = format!("{too_long}{}", "x".repeat(100));
-    let mut socket = TcpStream::connect(("127.0.0.1", one.port)).expect("a connection");
+    let mut socket = TcpStream::connect(one.port.address()).expect("a connection");
     socket.write_all(cut.as_bytes()).expect("written");
     drop(socket);
     assert_eq!(one.ask("GET", "/long", "").0, 404);
@@ -286,21 +275,21 @@ fn requests_that_cannot_be_answered() {
 
 #[test]
 fn invalid_command_lines_start_no_member() {
-    let cluster = Cluster::new("flags", 1);
+    let scratch = Scratch::new("flags");
     for (flags, code, text) in [
         (&["--id", "2", "--cluster", "http://127.0.0.1:1"][..], 1, "no member 2 among the 1"),
         (&["--cluster", "nowhere"], 1, "Failed parsing URL"),
         (&["--what"], 2, "flag provided but not defined: -what\nUsage of "),
         (&["--help"], 0, "  -join\n    \tjoin an existing cluster\n"),
     ] {
-        let end = Command::new(env!("CARGO_BIN_EXE_raftexample"))
+        let end = Command::new(program("raftexample"))
             .args(flags)
-            .current_dir(&cluster.folder)
+            .current_dir(scratch.path())
             .output()
             .expect("a process");
         let stderr = String::from_utf8_lossy(&end.stderr);
         assert_eq!(end.status.code(), Some(code), "{flags:?}: {stderr}");
         assert!(stderr.contains(text), "{flags:?}: {stderr}");
     }
-    assert_eq!(fs::read_dir(&cluster.folder).expect("a folder").count(), 0, "files were made");
+    assert_eq!(fs::read_dir(scratch.path()).expect("a folder").count(), 0, "files were made");
 }
