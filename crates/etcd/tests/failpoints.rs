@@ -3,8 +3,9 @@
 #[test]
 fn only_a_build_for_tests_has_failpoints() {
     let program = std::fs::read(env!("CARGO_BIN_EXE_etcd")).expect("the binary");
-    let has = |text: &str| program.windows(text.len()).any(|part| part == text.as_bytes());
+    // These functions of std are optimised even in a debug build.
+    let program = String::from_utf8_lossy(&program);
     for text in ["GOFAIL_HTTP", "raftBeforeSave", "compactBeforeCommitBatch", "failpoint panic"] {
-        assert_eq!(has(text), cfg!(feature = "failpoints"), "{text}");
+        assert_eq!(program.contains(text), cfg!(feature = "failpoints"), "{text}");
     }
 }

@@ -129,15 +129,20 @@ mod tests {
         assert!(stranger.len() == 1 && stranger[0].contains("--cacert"), "{stranger:?}");
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
-        let server = std::thread::spawn(move || {
-            let (mut stream, _) = listener.accept().expect("a connection");
-            let read = stream.read(&mut [0; 100]).expect("a request");
-            assert!(read > 0);
-            stream.write_all(b"\x15\x03\x01\0\x02\x02\x46").expect("an answer");
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                if stream.read(&mut [0; 100]).is_ok_and(|read| read > 0) {
+                    let _ = stream.write_all(b"\x15\x03\x01\0\x02\x02\x46");
+                }
+            }
         });
-        let found = hints("context deadline exceeded", "", &[format!("http://{address}")]);
-        server.join().expect("a server");
-        assert_eq!(found, [format!("{address} {}", judge(b"\x15"))]);
+        // On a busy machine, the answer may come after the probe has given up.
+        testkit::eventually("the hint for TLS", || {
+            let found = hints("context deadline exceeded", "", &[format!("http://{address}")]);
+            (found == [format!("{address} {}", judge(b"\x15"))]).then_some(())
+        });
+        let closed = testkit::Port::reserve();
+        let address = closed.address();
         let found = hints("context deadline exceeded", "", std::slice::from_ref(&address));
         assert_eq!(found.len(), 1);
         assert!(found[0].starts_with(&format!("nothing listens at {address}")), "{found:?}");

@@ -2,9 +2,10 @@
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,16 +13,27 @@ use std::time::{Duration, Instant};
 use crate::process::{KillOnDrop, exit_code, last_lines, signal};
 use crate::wait_for;
 
-/// A free port of the loopback address. It is below the ephemeral range, so that no outgoing connection takes
-/// it before the server binds it. Processes that run at the same time mostly search in different blocks.
-pub fn free_port() -> u16 {
+/// The number of ports in the block of a process.
+const BLOCK_PORTS: u16 = 300;
+
+/// The first port of a block that no other process of this harness uses, and a socket that holds the block until this
+/// process ends. That socket is one of UDP, so it is in no server's way.
+static BLOCK: LazyLock<(u16, UdpSocket)> = LazyLock::new(|| {
     const FIRST: u16 = 20_000;
-    const BLOCK: u16 = 300;
-    const BLOCKS: u32 = 40;
+    const BLOCKS: u16 = 40;
+    // The search begins at different blocks, so that a process seldom gets the ports of one that has just ended.
+    let start = (std::process::id() % u32::from(BLOCKS)) as u16;
+    let mut firsts = (start..start + BLOCKS).map(|block| FIRST + block % BLOCKS * BLOCK_PORTS);
+    let take = |first: u16| Some((first, UdpSocket::bind(("127.0.0.1", first)).ok()?));
+    firsts.find_map(take).expect("fewer than 40 test programs run at the same time")
+});
+
+/// A free port of the loopback address. Nothing else takes it before the server binds it: it is below the ports that
+/// the system chooses, and in this process's own block.
+pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    let block = FIRST + (std::process::id() % BLOCKS) as u16 * BLOCK;
     loop {
-        let port = block + NEXT.fetch_add(1, Ordering::Relaxed) % BLOCK;
+        let port = BLOCK.0 + NEXT.fetch_add(1, Ordering::Relaxed) % BLOCK_PORTS;
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;
         }

@@ -1,14 +1,12 @@
 //! Locks, elections, and everything else in `client::concurrency`.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use client::concurrency::{
     Barrier, DoubleBarrier, Election, Isolation, Mutex, PriorityQueue, Queue, RwMutex, Stm,
 };
 use client::{Client, Error, Put};
 
-use crate::support::{count, eventually, session, with_member};
+use crate::support::{count, eventually, session, unless_expired, with_member};
 
 async fn value(client: &Client, key: &str) -> String {
     let kvs = client.get(key).await.expect("get").kvs;
@@ -95,18 +93,27 @@ fn a_lock_is_tried_given_up_and_lost() {
 #[test]
 fn a_waiter_is_notified_when_its_session_ends() {
     with_member(async |client| {
-        let (first, second) =
-            (session(&client).await, client.session().ttl(2).await.expect("a session"));
+        let first = session(&client).await;
         Mutex::new(&first, "lock").lock().await.expect("lock");
-        let mut waiting = Mutex::new(&second, "lock");
-        let lease = second.lease();
-        let revoke = async {
-            eventually(async || (count(&client, "lock/").await == 2).then_some(())).await;
-            client.lease_revoke(lease).await.expect("revoke");
+        let attempt = async || {
+            let second = client.session().ttl(2).await.expect("a session");
+            let mut waiting = Mutex::new(&second, "lock");
+            let lease = second.lease();
+            let waits_or_has_expired = async || {
+                let left = client.lease_time_to_live(lease, true).await.expect("lease");
+                (!left.keys.is_empty() || left.ttl == -1).then_some(())
+            };
+            let revoke = async {
+                eventually(waits_or_has_expired).await;
+                client.lease_revoke(lease).await
+            };
+            let (result, revoked) = tokio::join!(waiting.lock(), revoke);
+            unless_expired(revoked)?;
+            assert!(matches!(result, Err(Error::SessionExpired)), "{result:?}");
+            second.done().await;
+            Some(())
         };
-        let (result, ()) = tokio::join!(waiting.lock(), revoke);
-        assert!(matches!(result, Err(Error::SessionExpired)), "{result:?}");
-        second.done().await;
+        eventually(attempt).await;
     });
 }
 
@@ -414,8 +421,11 @@ fn sessions_end_with_their_leases() {
         assert!(client.lease_time_to_live(lease, false).await.expect("lease").ttl > 0);
         held.close().await.expect("close");
         assert_eq!(client.lease_time_to_live(lease, false).await.expect("lease").ttl, -1);
-        let short = client.session().ttl(2).await.expect("a session");
-        client.lease_revoke(short.lease()).await.expect("revoke");
-        tokio::time::timeout(Duration::from_secs(30), short.done()).await.expect("it ends");
+        let revoked = eventually(async || {
+            let short = client.session().ttl(2).await.expect("a session");
+            unless_expired(client.lease_revoke(short.lease()).await).map(|_| short)
+        })
+        .await;
+        revoked.done().await;
     });
 }

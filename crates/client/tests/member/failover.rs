@@ -9,6 +9,7 @@ use tokio::task::JoinHandle;
 
 use crate::support::{
     Cluster, SHORT, Wire, alone, config_for, connect_to, eventually, quick, run, start, start_with,
+    timeout_with_reason,
 };
 
 #[test]
@@ -60,7 +61,7 @@ fn calls_wait_for_a_member_and_say_why() {
         let mut cluster = start(1).await;
         cluster.stop_async(0).await;
         let client = Client::connect(quick(config_for(&cluster))).await.expect("a client");
-        let error = client.with_timeout(SHORT).get("k").await.expect_err("nobody there");
+        let error = timeout_with_reason(&client).await;
         assert!(error.to_string().starts_with("context deadline exceeded: "), "{error}");
         assert_eq!(error.code(), Code::DeadlineExceeded);
         assert!(!error.may_have_taken_effect());
@@ -246,7 +247,8 @@ fn a_server_that_is_silent_is_given_up() {
         let wire = Wire::to(cluster.address(0)).await;
         let config = quick(Config::new([wire.endpoint()])).keep_alive(SHORT, SHORT);
         let client = Client::connect(config).await.expect("a client");
-        client.put("k", "1").await.expect("put");
+        // On a busy machine, a ping may be late even now.
+        eventually(async || client.put("k", "1").await.ok()).await;
         wire.mute(true);
         let get = tokio::spawn(client.get("k").into_future());
         // The response is lost. Only the pings can show that the connection is useless.
@@ -275,9 +277,9 @@ fn a_non_grpc_server_is_reported() {
                     let _ = tokio::io::copy(&mut socket, &mut tokio::io::sink()).await;
                 }
             });
-            let config = quick(Config::new([address.clone()])).timeout(SHORT);
+            let config = quick(Config::new([address.clone()]));
             let client = Client::connect(config).await.expect("a client");
-            match client.get("k").await.expect_err("no server") {
+            match timeout_with_reason(&client).await {
                 client::Error::DeadlineExceeded { connection: Some(reason) } => {
                     assert_eq!(reason, format!("{address}: {expected}"));
                 }

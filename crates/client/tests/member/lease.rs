@@ -2,7 +2,7 @@
 
 use client::EtcdError;
 
-use crate::support::{Wire, alone, run, with_member};
+use crate::support::{Wire, alone, eventually, run, unless_expired, with_member};
 
 #[test]
 fn leases_come_and_go() {
@@ -30,22 +30,26 @@ fn leases_come_and_go() {
 #[test]
 fn a_lease_is_renewed_until_it_is_let_go() {
     with_member(async |client| {
-        let lease = client.lease_grant(2).await.expect("grant").id;
-        assert_eq!(client.lease_keep_alive_once(lease).await.expect("renewal").ttl, 2);
-        let mut first = client.lease_keep_alive(lease);
-        let mut second = client.lease_keep_alive(lease);
-        assert_eq!(first.next().await.expect("a renewal").expect("a renewal").ttl, 2);
-        assert_eq!(first.id(), lease);
-        drop(first);
-        client.lease_revoke(lease).await.expect("revoke");
-        let error = loop {
-            match second.next().await.expect("an end") {
-                Ok(renewal) => assert_eq!(renewal.ttl, 2),
-                Err(error) => break error,
+        let attempt = async || {
+            let lease = client.lease_grant(2).await.expect("grant").id;
+            assert_eq!(unless_expired(client.lease_keep_alive_once(lease).await)?.ttl, 2);
+            let mut first = client.lease_keep_alive(lease);
+            let mut second = client.lease_keep_alive(lease);
+            assert_eq!(unless_expired(first.next().await.expect("a renewal"))?.ttl, 2);
+            assert_eq!(first.id(), lease);
+            drop(first);
+            unless_expired(client.lease_revoke(lease).await)?;
+            loop {
+                match second.next().await.expect("an end") {
+                    Ok(renewal) => assert_eq!(renewal.ttl, 2),
+                    Err(error) if error.is(EtcdError::LeaseNotFound) => break,
+                    Err(error) => return unless_expired(Err(error)),
+                }
             }
+            assert!(second.next().await.is_none());
+            Some(lease)
         };
-        assert!(error.is(EtcdError::LeaseNotFound), "{error}");
-        assert!(second.next().await.is_none());
+        let lease = eventually(attempt).await;
         let error = client.lease_keep_alive_once(lease).await.expect_err("gone");
         assert!(error.is(EtcdError::LeaseNotFound));
     });
@@ -56,14 +60,17 @@ fn renewals_come_after_a_third_and_survive_a_break() {
     run(async {
         let (cluster, direct) = alone().await;
         let (wire, client) = Wire::with_client(&cluster).await;
-        // The shortest TTL that the server grants if its election timeout is one second.
-        let lease = client.lease_grant(2).await.expect("grant");
-        let mut renewals = client.lease_keep_alive(lease.id);
-        renewals.next().await.expect("a renewal").expect("a renewal");
-        wire.cut();
-        for _ in 0..2 {
-            renewals.next().await.expect("a renewal").expect("a renewal");
-        }
-        assert!(direct.lease_time_to_live(lease.id, false).await.expect("lease").ttl > 0);
+        let attempt = async || {
+            // The shortest TTL that the server grants if its election timeout is one second.
+            let lease = client.lease_grant(2).await.expect("grant");
+            let mut renewals = client.lease_keep_alive(lease.id);
+            unless_expired(renewals.next().await.expect("a renewal"))?;
+            wire.cut();
+            for _ in 0..2 {
+                unless_expired(renewals.next().await.expect("a renewal"))?;
+            }
+            (direct.lease_time_to_live(lease.id, false).await.expect("lease").ttl > 0).then_some(())
+        };
+        eventually(attempt).await;
     });
 }

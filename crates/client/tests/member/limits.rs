@@ -5,22 +5,17 @@ use std::time::Duration;
 use client::concurrency::{Election, Mutex, Observer};
 use client::naming::{Endpoint, Manager, Update};
 use client::{Client, Code, Config, Error, EtcdError, Get, OpResponse, Put};
-use tokio::net::TcpListener;
+use testkit::Port;
 
 use crate::support::{
-    SHORT, Wire, alone, connect_to, eventually, quick, run, start_with, with_member,
+    SHORT, Wire, alone, connect_to, eventually, quick, run, skip, start_with, with_member,
 };
-
-/// An address at which nothing listens.
-async fn nowhere() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    listener.local_addr().expect("an address").to_string()
-}
 
 #[test]
 fn every_call_respects_its_timeout() {
-    run(async {
-        let client = Client::connect(quick(Config::new([nowhere().await])).timeout(SHORT)).await;
+    run_with_paused_clock(async {
+        let closed = Port::reserve();
+        let client = Client::connect(quick(Config::new([closed.address()])).timeout(SHORT)).await;
         let client = client.expect("a client");
         let errors = [
             client.get("k").await.map(drop),
@@ -48,10 +43,13 @@ fn a_write_without_an_answer_may_have_happened() {
         let (wire, client) = Wire::with_client(&cluster).await;
         client.get("k").await.expect("get");
         wire.mute(true);
-        let error = client.with_timeout(SHORT).put("k", "v").await.expect_err("no answer");
+        let timeout = Duration::from_secs(30);
+        let put = tokio::spawn(client.with_timeout(timeout).put("k", "v").into_future());
+        eventually(async || (direct.get("k").await.expect("get").count == 1).then_some(())).await;
+        skip(timeout).await;
+        let error = put.await.expect("a task").expect_err("no answer");
         assert!(error.may_have_taken_effect(), "{error}");
         assert_eq!(error.to_string(), "context deadline exceeded");
-        assert_eq!(direct.get("k").await.expect("get").count, 1);
     });
 }
 
@@ -83,7 +81,8 @@ fn run_with_paused_clock(test: impl Future<Output = ()>) {
 #[test]
 fn by_default_each_kind_of_call_waits_for_the_first_server() {
     run_with_paused_clock(async {
-        let config = Config::new([nowhere().await]);
+        let closed = Port::reserve();
+        let config = Config::new([closed.address()]);
         let client = Client::connect(config.clone()).await.expect("a client");
         tokio::select! {
             _ = client.put("k", "v") => panic!("the put gave up"),
@@ -99,7 +98,8 @@ fn by_default_each_kind_of_call_waits_for_the_first_server() {
 #[test]
 fn a_client_that_never_found_a_server_says_what_to_do() {
     run_with_paused_clock(async {
-        let address = nowhere().await;
+        let closed = Port::reserve();
+        let address = closed.address();
         let config =
             Config::new([address.clone()]).first_connection_timeout(Duration::from_secs(10));
         let client = Client::connect(config).await.expect("a client");

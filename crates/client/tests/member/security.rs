@@ -14,7 +14,7 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::task::JoinHandle;
 
-use crate::support::{SHORT, alone, eventually, quick, run, start};
+use crate::support::{SHORT, alone, eventually, quick, run, start, timeout_with_reason};
 
 /// Makes a certificate for these names. Returns the files with the certificate and its key.
 fn sign(scratch: &Scratch, authority: &Authority, names: &[&str]) -> (PathBuf, PathBuf) {
@@ -91,13 +91,9 @@ async fn refusal(endpoint: &str, tls: Option<Tls>) -> String {
 
 /// Does the same for a reason that could be temporary, which does not end a call before its timeout.
 async fn misunderstanding(endpoint: &str, tls: Option<Tls>) -> String {
-    let config = quick(Config::new([endpoint])).timeout(SHORT);
+    let config = quick(Config::new([endpoint]));
     let client = Client::connect(config.tls(tls.unwrap_or_default())).await.expect("a client");
-    eventually(async || {
-        let error = client.get("k").await.expect_err("they do not go together").to_string();
-        (!error.contains("no connection yet")).then_some(error)
-    })
-    .await
+    timeout_with_reason(&client).await.to_string()
 }
 
 #[test]

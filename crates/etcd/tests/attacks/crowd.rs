@@ -4,13 +4,12 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::thread;
 use std::time::Duration;
 
 use rustix::net::sockopt::set_socket_linger;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use testkit::etcd::{Authority, Launch, THREADS_VARIABLE, with};
-use testkit::{KillOnDrop, Scratch, http};
+use testkit::{KillOnDrop, Port, Scratch, http};
 
 use crate::frames::{PREFACE, settings};
 use crate::measure::{be_honest, usage, wait_until};
@@ -222,11 +221,8 @@ fn a_low_descriptor_limit_is_reported() {
 #[test]
 fn exhausting_peer_connections_does_not_stop_the_member() {
     let scratch = Scratch::new("probes");
-    let port = {
-        let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-        free.local_addr().expect("an address").port()
-    };
-    let peer = format!("127.0.0.1:{port}");
+    let port = Port::reserve();
+    let peer = port.address();
     let server = short_of_descriptors(&scratch)
         .flags(&["--listen-peer-urls", &format!("http://{peer}"), "--snapshot-count", "10"])
         .start();
@@ -238,9 +234,6 @@ fn exhausting_peer_connections_does_not_stop_the_member() {
         client.put(b"key", format!("{turn}").as_bytes()).expect("a put");
     }
     drop(probes);
-    wait_until("the peer port is dead", || {
-        thread::sleep(Duration::from_millis(10));
-        http(&peer, "GET /version").0 == 200
-    });
+    wait_until("the peer port is dead", || http(&peer, "GET /version").0 == 200);
     server.terminate();
 }

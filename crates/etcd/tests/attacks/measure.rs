@@ -1,13 +1,10 @@
 //! What a server uses, and an honest client that needs answers meanwhile.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use testkit::etcd::{Client, Server};
-
-/// The time within which an honest call must be answered, however slow the machine is.
-const PATIENCE: Duration = Duration::from_secs(120);
+use testkit::eventually;
 
 /// What a process uses.
 pub(crate) struct Usage {
@@ -36,11 +33,7 @@ pub(crate) fn usage(pid: u32) -> Usage {
 
 /// Waits until a condition holds.
 pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "{what}");
-        thread::sleep(Duration::from_millis(20));
-    }
+    eventually(what, || is_so().then_some(()));
 }
 
 /// The number of calls that the server has started, and that it has ended.

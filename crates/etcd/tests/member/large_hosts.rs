@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::thread;
 
 use testkit::etcd::{Cluster, Failure, Launch, Server, THREADS_VARIABLE};
-use testkit::{Scratch, eventually};
+use testkit::{Port, Scratch, eventually};
 
 use crate::auth::{add_users, enable, login};
 
@@ -86,7 +86,8 @@ fn under_a_memory_limit_a_burst_is_refused_in_part() {
 fn full_ports_leave_descriptors_for_files() {
     const LIMIT: usize = 300;
     let scratch = Scratch::new("full-ports");
-    let peer = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port");
+    let port = Port::reserve();
+    let peer = port.address();
     let mut server = launch(&scratch, "32")
         .under(&["prlimit", &format!("--nofile={LIMIT}")])
         .flags(&["--listen-peer-urls", &format!("http://{peer}"), "--snapshot-count=5"])
@@ -94,7 +95,7 @@ fn full_ports_leave_descriptors_for_files() {
     let client = server.client();
     client.put(b"key", b"before").expect("a put");
     let mut held = Vec::new();
-    for address in [server.address.clone(), peer.to_string()] {
+    for address in [server.address.clone(), peer] {
         held.extend((0..110).map(|_| TcpStream::connect(&address).expect("connect")));
         server.wait_for("connection limit reached; new connections wait until one is closed");
     }

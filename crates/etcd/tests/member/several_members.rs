@@ -1,12 +1,11 @@
 //! Tests with several servers in one cluster: calls through any member, failures, and changes of the members.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use testkit::etcd::{Client, Cluster, Failure, Launch, Outcome, refused};
-use testkit::{Scratch, eventually, http};
+use testkit::{Scratch, eventually, eventually_within, http};
 
 #[test]
 fn a_cluster_of_three_survives_the_loss_of_any_member() {
@@ -40,31 +39,70 @@ fn a_cluster_of_three_survives_the_loss_of_any_member() {
     assert_eq!(cluster.agree(), 9);
 }
 
+/// The flags of a member that waits as long as possible before an election.
+const NO_ELECTIONS: [&str; 2] =
+    ["--election-timeout=50000", "--initial-election-tick-advance=false"];
+/// A cluster that has no leader after this time is waiting for that timeout.
+const BEFORE_ELECTIONS: Duration = Duration::from_secs(45);
+
+fn restart_without_elections(cluster: &mut Cluster, number: usize) {
+    cluster.insert(number, cluster.launch(number, 3, "existing").flags(&NO_ELECTIONS).start());
+}
+
+/// Starts three members with [`NO_ELECTIONS`]. They elect their first leader with the usual timeout, and then restart.
+fn start_without_elections(name: &str) -> Cluster {
+    let mut cluster = Cluster::start(name, 3, &[]);
+    let first = cluster.follower();
+    cluster.stop(first);
+    restart_without_elections(&mut cluster, first);
+    // A leader with the usual timeout could step down on a busy machine, and the others would not replace it.
+    let request = pb::MoveLeaderRequest { target_id: cluster.id(first) };
+    eventually("the restarted member leads", || {
+        let leader = cluster.leader();
+        if leader != first {
+            let client = cluster.server(leader).client();
+            let _ = client.call::<pb::MoveLeaderResponse>("Maintenance/MoveLeader", &request);
+        }
+        (leader == first).then_some(())
+    });
+    for number in (0..3).filter(|number| *number != first) {
+        cluster.stop(number);
+        restart_without_elections(&mut cluster, number);
+    }
+    cluster
+}
+
 #[test]
 fn a_leader_that_stops_hands_over() {
-    let mut cluster = Cluster::start("hand-over", 3, &["--election-timeout=10000"]);
+    let mut cluster = start_without_elections("hand-over");
     let leader = cluster.leader();
+    let id = cluster.id(leader);
     let term = cluster.server(leader).client().status().raft_term;
-    let begun = Instant::now();
     let end = cluster.take(leader).terminate();
     assert_eq!(end.signal(), Some(15), "{}", end.log());
     let next = cluster.leader();
     cluster.put(next, "k");
-    assert!(begun.elapsed() < Duration::from_secs(9), "nobody waited for an election");
     assert_eq!(cluster.server(next).client().status().raft_term, term + 1);
+    let log = cluster.take(next).kill().log();
+    assert!(log.contains(&format!("[term {term}] received MsgTimeoutNow from {id:x}")), "{log}");
 }
 
 #[test]
 fn members_do_not_wait_for_a_leader_that_is_gone() {
-    let mut cluster = Cluster::start("gone", 3, &["--election-timeout=10000"]);
+    let mut cluster = start_without_elections("gone");
     for round in 0..2 {
         let leader = cluster.leader();
-        let begun = Instant::now();
+        let id = cluster.id(leader);
         drop(cluster.take(leader).kill());
+        let other = cluster.running()[0];
+        eventually_within(BEFORE_ELECTIONS, "another leader", || {
+            let found = cluster.server(other).client().status().leader;
+            (found != 0 && found != id).then_some(())
+        });
         let next = cluster.leader();
+        cluster.server_mut(next).wait_for_text(&format!("forgetting leader {id:x}"));
         cluster.put(next, &format!("k{round}"));
-        assert!(begun.elapsed() < Duration::from_secs(5), "an election timeout is longer");
-        cluster.run(leader, 3);
+        restart_without_elections(&mut cluster, leader);
     }
     assert_eq!(cluster.agree(), 2);
 }
@@ -173,46 +211,53 @@ fn a_member_with_another_url_is_found() {
     assert_eq!(cluster.agree(), 1);
 }
 
+/// Grants a lease, and attaches a key to it. This fails if the lease expires in between.
+fn put_with_lease(client: &Client, key: &'static str, ttl: i64) -> Result<i64, Failure> {
+    let grant = pb::LeaseGrantRequest { ttl, id: 0 };
+    let lease = client.call::<pb::LeaseGrantResponse>("Lease/LeaseGrant", &grant)?.id;
+    let put = pb::PutRequest { key: key.into(), lease, ..Default::default() };
+    client.call::<pb::PutResponse>("KV/Put", &put).map(|_| lease)
+}
+
 #[test]
 fn leases_work_through_any_member() {
+    const TTL: i64 = 600;
     let cluster = Cluster::start("leases", 3, &[]);
-    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let leader = cluster.leader();
+    let follower = cluster.follower();
     let client = cluster.server(follower).client();
-    let grant = pb::LeaseGrantRequest { ttl: 3, id: 7 };
-    let _: pb::LeaseGrantResponse = client.call("Lease/LeaseGrant", &grant).expect("a lease");
-    let put = pb::PutRequest {
-        key: Bytes::from_static(b"k"),
-        value: Bytes::from_static(b"v"),
-        lease: 7,
-        ..Default::default()
+    let time_to_live = |number: usize, id: i64| -> pb::LeaseTimeToLiveResponse {
+        let request = pb::LeaseTimeToLiveRequest { id, keys: true };
+        cluster.server(number).client().call("Lease/LeaseTimeToLive", &request).expect("an answer")
     };
-    let _: pb::PutResponse = client.call("KV/Put", &put).expect("a write");
+    let renew = |id: i64| -> pb::LeaseKeepAliveResponse {
+        let mut stream = client.stream("Lease/LeaseKeepAlive", &pb::LeaseKeepAliveRequest { id });
+        stream.next().expect("an answer")
+    };
+    let long = put_with_lease(&client, "long", TTL).expect("a lease");
     for number in [leader, follower] {
-        let client = cluster.server(number).client();
-        let request = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
-        let lease: pb::LeaseTimeToLiveResponse =
-            client.call("Lease/LeaseTimeToLive", &request).expect("the lease");
-        assert!(lease.ttl >= 0 && lease.granted_ttl == 3, "{lease:?}");
-        assert_eq!(lease.keys, [Bytes::from_static(b"k")]);
-        let none = pb::LeaseTimeToLiveRequest { id: 8, keys: true };
-        let none: pb::LeaseTimeToLiveResponse =
-            client.call("Lease/LeaseTimeToLive", &none).expect("an answer");
-        assert_eq!(none.ttl, -1);
+        let lease = time_to_live(number, long);
+        assert!(lease.ttl >= 0 && lease.granted_ttl == TTL, "{lease:?}");
+        assert_eq!(lease.keys, [Bytes::from_static(b"long")]);
+        assert_eq!(time_to_live(number, 8).ttl, -1);
     }
-    // The lease is renewed through the follower for longer than its time to live, then left alone.
-    let begun = Instant::now();
-    while begun.elapsed() < Duration::from_secs(5) {
-        let mut stream =
-            client.stream("Lease/LeaseKeepAlive", &pb::LeaseKeepAliveRequest { id: 7 });
-        let renewed: pb::LeaseKeepAliveResponse = stream.next().expect("a renewal");
-        assert_eq!((renewed.id, renewed.ttl), (7, 3));
-        assert!(client.get(b"k").expect("a read").is_some());
-        thread::sleep(PAUSE);
-    }
-    eventually("end of the lease", || client.get(b"k").expect("a read").is_none().then_some(()));
-    let mut stream = client.stream("Lease/LeaseKeepAlive", &pb::LeaseKeepAliveRequest { id: 7 });
-    let renewed: pb::LeaseKeepAliveResponse = stream.next().expect("an answer");
-    assert_eq!(renewed.ttl, 0);
+
+    let short = eventually("a short lease", || put_with_lease(&client, "short", 2).ok());
+    eventually("the end of the lease", || {
+        client.get(b"short").expect("a read").is_none().then_some(())
+    });
+    assert_eq!(renew(short).ttl, 0);
+
+    // The other lease has aged meanwhile. Renewing it through the follower gives it more time at the leader.
+    let aged = eventually("an older lease", || {
+        Some(time_to_live(leader, long).ttl).filter(|ttl| *ttl < TTL - 1)
+    });
+    eventually("a renewal", || {
+        let renewed = renew(long);
+        assert_eq!((renewed.id, renewed.ttl), (long, TTL));
+        (time_to_live(leader, long).ttl > aged).then_some(())
+    });
+    assert!(client.get(b"long").expect("a read").is_some());
 }
 
 #[test]

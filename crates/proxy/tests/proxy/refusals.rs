@@ -5,6 +5,7 @@ use bytes::Bytes;
 use client::relay::{Relay, Retry};
 use client::{Client, EtcdError};
 use server::{Config, Member, Url};
+use testkit::Port;
 use tokio::task::spawn_blocking;
 
 use crate::security::{add_users, with_token};
@@ -84,16 +85,15 @@ fn leasing_passes_on_that_a_session_is_refused() {
     });
 }
 
-/// Gives a member a free port for its peers, and adds it to its initial cluster.
-fn listen_for_peers(config: &mut Config) {
-    let address = std::net::TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
-    let url = format!("http://{}", address.expect("a free port"));
+/// Gives a member a port for its peers, and adds it to its initial cluster.
+fn listen_for_peers(config: &mut Config, port: &Port) {
+    let url = format!("http://{}", port.address());
     config.listen_peer_urls = vec![Url::parse(&url).expect("a URL")];
     config.advertise_peer_urls.clone_from(&config.listen_peer_urls);
     config.initial_cluster = format!("{}={url}", config.name);
 }
 
-async fn start_learner(setup: &Setup) -> Result<Member> {
+async fn start_learner(setup: &Setup, port: &Port) -> Result<Member> {
     let mut config = Config {
         name: "learner".into(),
         data_dir: setup.folder.join("learner"),
@@ -103,7 +103,7 @@ async fn start_learner(setup: &Setup) -> Result<Member> {
         front_door_threads: 1,
         ..Config::default()
     };
-    listen_for_peers(&mut config);
+    listen_for_peers(&mut config, port);
     let url = config.advertise_peer_urls[0].to_string();
     let members = setup.direct.member_add_as_learner([url]).await?.members;
     let voter = members.iter().find(|it| !it.is_learner).ok_or("a voter")?;
@@ -113,8 +113,11 @@ async fn start_learner(setup: &Setup) -> Result<Member> {
 
 #[test]
 fn streams_wait_for_a_voter_unless_a_learner_is_the_only_endpoint() {
-    run_with(listen_for_peers, async |setup| {
-        let running = start_learner(setup).await?;
+    let voter_port = Port::reserve();
+    let learner_port = Port::reserve();
+    let with_peers = |config: &mut Config| listen_for_peers(config, &voter_port);
+    run_with(with_peers, async |setup| {
+        let running = start_learner(setup, &learner_port).await?;
         let member = running.client_addresses()[0].clone();
         let learner =
             Setup { direct: connect(&member).await, member, folder: setup.folder.clone() };

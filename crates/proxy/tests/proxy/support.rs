@@ -34,7 +34,10 @@ pub(crate) fn run(test: impl AsyncFnOnce(&Setup) -> Result) {
     run_with(|_| {}, test);
 }
 
-pub(crate) fn run_with(change: fn(&mut server::Config), test: impl AsyncFnOnce(&Setup) -> Result) {
+pub(crate) fn run_with(
+    change: impl FnOnce(&mut server::Config),
+    test: impl AsyncFnOnce(&Setup) -> Result,
+) {
     static COUNT: AtomicUsize = AtomicUsize::new(0);
     let name = format!("proxy-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);

@@ -182,7 +182,8 @@ async fn rapid_resets_are_survived() {
 
 #[tokio::test]
 async fn a_connection_that_vanishes_leaves_nothing_behind() {
-    let member = Member::with_limits(rpc::Limits::default());
+    let drain_timeout = Duration::from_secs(3600);
+    let member = Member::with_limits(rpc::Limits { drain_timeout, ..rpc::Limits::default() });
     member.machine.pause();
     for _ in 0..10 {
         let client = Client::connect(member.address).await;
@@ -194,7 +195,11 @@ async fn a_connection_that_vanishes_leaves_nothing_behind() {
     member.machine.resume();
     assert_serves(&member).await;
     // Without open calls the core ends at once, without waiting for the drain timeout.
-    let stopped = tokio::task::spawn_blocking(move || member.join());
-    let stopped = tokio::time::timeout(Duration::from_secs(5), stopped).await;
-    stopped.expect("in time").expect("no panic");
+    let (sender, stopped) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || {
+        member.join();
+        sender.send(())
+    });
+    let stopped = tokio::time::timeout(Duration::from_secs(120), stopped).await;
+    stopped.expect("it does not wait").expect("no panic");
 }

@@ -7,6 +7,7 @@ mod slow;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
@@ -165,6 +166,7 @@ fn what_was_sent_before_a_removal_arrives() {
 fn a_member_whose_process_ends_is_gone() {
     let (one, two) = pair();
     let mut two = two;
+    let _port = Arc::clone(&two.port);
     two.is_stopped.store(true, Ordering::Relaxed);
     let _ = TcpStream::connect(&two.address);
     let acceptor = two.acceptor.take().expect("an acceptor");

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use platform::{Disk, File, MemDisk, Open};
 use raft::{Message, MessageType, Snapshot, SnapshotMetadata, SnapshotStatus};
+use testkit::Port;
 use transport::{
     Config, DEFAULT_IO_TIMEOUT, Event, HashKv, LeaseRefusal, LeaseTtl, Metrics, MinThroughput,
     OutSnapshot, Owner, Refusal, Request, Socket, Transport, Versions,
@@ -77,6 +78,8 @@ impl Owner for Recorder {
 pub(crate) struct Node {
     pub(crate) id: u64,
     pub(crate) address: String,
+    /// A clone keeps the address from other tests after the node has ended.
+    pub(crate) port: Arc<Port>,
     pub(crate) transport: Arc<Transport>,
     pub(crate) owner: Arc<Recorder>,
     pub(crate) events: Receiver<Event>,
@@ -101,8 +104,9 @@ impl Node {
         read_timeout: Duration,
         pace: MinThroughput,
     ) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let address = listener.local_addr().expect("an address").to_string();
+        let port = Arc::new(Port::reserve());
+        let address = port.address();
+        let listener = TcpListener::bind(&address).expect("a reserved port");
         let (sender, events) = channel();
         let owner = Arc::new(Recorder { events: sender, is_full: AtomicBool::new(false) });
         let disk = MemDisk::new();
@@ -139,7 +143,7 @@ impl Node {
             })
         };
         let acceptor = Some(acceptor);
-        Self { id, address, transport, owner, events, disk, metrics, is_stopped, acceptor }
+        Self { id, address, port, transport, owner, events, disk, metrics, is_stopped, acceptor }
     }
 
     pub(crate) fn urls(&self) -> Vec<String> {
