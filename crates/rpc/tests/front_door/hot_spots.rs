@@ -78,6 +78,28 @@ async fn a_request_counts_once_with_its_key_however_its_call_ends() {
     assert_counted(&member, 4, "cancelled").await;
 }
 
+/// A core checks the deadlines of proposals ten times a second, and those of all calls once a second. The deadlines here
+/// are so close together that some pass in the turn that makes both checks.
+#[tokio::test]
+async fn a_write_that_times_out_counts_with_its_key_whichever_check_ends_it() {
+    const CALLS: u64 = 60;
+    let (member, client) = Member::start_with_client().await;
+    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+    member.machine.pause();
+    let mut calls = Vec::new();
+    for number in 1..=CALLS {
+        let mut call = client.open(PUT, &[("grpc-timeout", &format!("{}m", 25 * number))]).await;
+        call.send_bytes(frame(&put), true);
+        calls.push(call);
+    }
+    for call in calls {
+        assert_ne!(call.answer().await.code, 0);
+    }
+    member.machine.resume();
+    settle(&member).await;
+    assert_eq!(counted(&member, "k"), Some(CALLS));
+}
+
 #[tokio::test]
 async fn a_range_that_another_thread_reads_counts_once_with_its_key() {
     let (member, client) = Member::start_with_client().await;
