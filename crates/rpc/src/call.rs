@@ -1,11 +1,14 @@
 //! A call: what identifies it, what it waits for, and the streams that it can become.
 
+pub(crate) mod users;
+
 use api::service::{Kind, Rpc};
 use api::{Code, Status};
 use http2::StreamId;
 use tokio::time::Instant;
 
-use crate::core_state::{CoreState, CredentialsId};
+use crate::call::users::CredentialsId;
+use crate::core_state::CoreState;
 use crate::grpc::Head;
 #[cfg(feature = "interop")]
 use crate::service::interop;

@@ -1,9 +1,13 @@
 //! One core of the front door: a thread with its connections.
 
-mod connections;
+mod call_owner;
+mod connection;
+mod connection_table;
 mod handshake;
+mod internal_calls;
 mod messages;
 mod ready;
+mod response_writer;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,16 +20,17 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep};
 
 use crate::call::ConnectionKey;
-use crate::connection::{Connection, NextAction};
 use crate::core_state::CoreState;
-use crate::internal_calls::InternalCalls;
-use crate::ledger::Reporter;
-use crate::pages::Pages;
+use crate::http::pages::Pages;
+use crate::member::ledger::Reporter;
 use crate::service;
 use crate::task::TaskMessage;
 use crate::transport::Transport;
 use crate::{ConnectionPermit, CoreMessage, Handshake, Inbox, Link, Port, RequestIds, Socket};
-use connections::Connections;
+pub use connection::FIELDS_TARGET;
+use connection::{Connection, NextAction};
+use connection_table::Connections;
+use internal_calls::InternalCalls;
 use ready::ReadyList;
 
 /// How often deadlines are checked while calls wait for other parts of the member.

@@ -10,7 +10,6 @@ mod load;
 mod proposals;
 mod reads;
 pub(crate) mod slow_requests;
-mod users;
 mod versions;
 mod watch_requests;
 
@@ -28,15 +27,16 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 pub(crate) use self::activity::RequestPlace;
-use crate::activity::{KeptMessage, Recorder};
+use crate::call::users::Users;
 use crate::call::{CallInfo, CallKey, Next};
 use crate::grpc::Head;
-use crate::internal_calls::InternalClient;
-use crate::login::Client;
+use crate::member::login::Client;
 use crate::message::Frame;
 use crate::metrics::CallCounters;
+use crate::observe::activity::{KeptMessage, Recorder};
+use crate::observe::trace::Traces;
+use crate::task::internal_client::InternalClient;
 use crate::task::{self, LeasedKeysSender, TaskMessage};
-use crate::trace::Traces;
 use crate::{Link, RequestIds, Token};
 pub(crate) use commands::PendingCommand;
 pub(crate) use durations::{Durations, RequestType};
@@ -45,9 +45,6 @@ use leaderless::LeaderlessProposals;
 use load::Load;
 pub(crate) use proposals::PendingProposal;
 pub(crate) use reads::{PendingRead, ReadBatch, ReadOp};
-pub(crate) use users::{
-    ConnectionCredentials, Credentials, CredentialsId, UnknownUser, Users, without_scheme,
-};
 use versions::Versions;
 
 /// A call that ends with an error, and its request if that has left its [`RequestPlace`].

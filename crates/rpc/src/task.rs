@@ -1,5 +1,8 @@
 //! Calls whose responses are computed by a task or on a worker thread.
 
+pub(crate) mod claim;
+pub(crate) mod internal_client;
+
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::Future;
@@ -15,12 +18,13 @@ use tokio::time::Instant;
 
 use crate::Port;
 use crate::call::{CallInfo, CallKey, CallStream, ConnectionKey, Next, StreamProgress};
-use crate::connection::{ClaimReport, PagePart};
 use crate::core_state::CoreState;
-use crate::internal_calls::{InternalCallCommand, InternalClient};
+use crate::http::page_streams::PagePart;
 use crate::message::Frame;
 use crate::service::maintenance::SnapshotCursor;
 use crate::service::{self, unary_too_large};
+use crate::task::claim::ClaimReport;
+use crate::task::internal_client::{InternalCallCommand, InternalClient};
 use crate::transport::Transport;
 
 /// The most responses of a stream that a task may produce before the connection takes them.
@@ -311,7 +315,7 @@ mod tests {
     use tokio::runtime::Builder;
 
     use super::*;
-    use crate::core_state::CredentialsId;
+    use crate::call::users::CredentialsId;
     use crate::grpc::Head;
 
     /// Runs a test on a runtime with one worker thread.

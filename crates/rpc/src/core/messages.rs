@@ -6,13 +6,14 @@ use api::service::Rpc;
 use api::{Error, Status};
 
 use super::EventLoop;
-use crate::activity::KeptMessage;
+use super::call_owner::{CallEvent, CallOwner as _};
+use super::connection::Connection;
 use crate::call::{CallInfo, CallKey, Next};
-use crate::call_owner::{CallEvent, CallOwner as _};
-use crate::connection::Connection;
 use crate::core_state::{PendingCommand, ReadBatch};
+use crate::observe::activity::KeptMessage;
+use crate::task::internal_client::is_internal;
 use crate::task::{TaskMessage, WorkerResult};
-use crate::{CoreMessage, LeaderAnswer, internal_calls, service};
+use crate::{CoreMessage, LeaderAnswer, service};
 
 impl EventLoop {
     /// Handles a message of another thread.
@@ -87,7 +88,7 @@ impl EventLoop {
 
     /// Whether a call has not ended yet.
     fn is_open(&mut self, call: CallKey) -> bool {
-        if internal_calls::is_internal(call) {
+        if is_internal(call) {
             return self.internal_calls.call(call).is_some();
         }
         let http2 = self.connections.get(call.connection).and_then(|it| it.http2());
@@ -251,7 +252,7 @@ impl EventLoop {
 
     /// Passes an event to the owner of a call: its connection, or the internal calls.
     fn continue_call(&mut self, call: CallKey, event: CallEvent<'_>) {
-        if internal_calls::is_internal(call) {
+        if is_internal(call) {
             return self.internal_calls.on_event(call, event, &mut self.core);
         }
         let Some(connection) = self.connections.get(call.connection) else { return };

@@ -1,4 +1,4 @@
-//! Tells the core's [`Recorder`](crate::activity::Recorder) about calls, with their users and their responses.
+//! Tells the core's [`Recorder`](crate::observe::activity::Recorder) about calls, with their users and their responses.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,9 +7,10 @@ use api::service::Rpc;
 use api::{Error, Status};
 use apply::{Outcome, SideEffect, TxnOutcome};
 
-use super::{CoreState, Users};
-use crate::activity::{Applied, KeptMessage, KeptRequest};
+use super::CoreState;
+use crate::call::users::Users;
 use crate::call::{CallInfo, CallKey, Next};
+use crate::observe::activity::{Applied, KeptMessage, KeptRequest};
 use crate::transport::Remote;
 
 /// Where the core has a request while it waits for consensus. The hot spots look at few requests, so a copy of each would
@@ -214,7 +215,7 @@ impl CoreState {
         remote: &Remote,
         request: &[u8],
     ) {
-        if crate::activity::is_recorded_on_stream(call.rpc, request)
+        if crate::observe::activity::is_recorded_on_stream(call.rpc, request)
             && let Some(request) = self.recorder.classify(call.rpc, request, &self.link.limits)
         {
             let call = CallInfo { begun: self.now, ..*call };

@@ -7,7 +7,7 @@ use api::Error;
 
 use super::CoreState;
 use crate::call::CallKey;
-use crate::pool::Reservation;
+use crate::member::pool::Reservation;
 
 /// The most proposals of one kind that wait in a core. More are refused.
 const PROPOSALS_MAX: usize = 4096;
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn the_bytes_of_proposals_are_limited_without_a_leader() {
-        let pool = crate::pool::Pool::default();
+        let pool = crate::member::pool::Pool::default();
         let reserve = |bytes, has_leader| pool.reserve(bytes, bytes_max(usize::MAX, has_leader));
         let first = reserve(BYTES_MAX / 2, false).expect("room");
         let _second = reserve(BYTES_MAX / 2, false).expect("room");

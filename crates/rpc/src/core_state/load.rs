@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::CallKey;
 use crate::Limits;
-use crate::ledger::{Others, Reporter, Usage};
+use crate::member::ledger::{Others, Reporter, Usage};
 
 /// Totals over the connections of a core. Each connection may always use its even share, so that clients that stay within
 /// theirs are served whatever others do.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::CoreState;
 use crate::call::{CallInfo, CallKey, Next};
-use crate::pool::Reservation;
+use crate::member::pool::Reservation;
 use crate::service;
 
 /// Committed entries that may wait to be applied before proposals are refused, as in etcd.

@@ -9,8 +9,8 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::CoreState;
-use crate::activity::KeptMessage;
 use crate::call::{CallInfo, Next};
+use crate::observe::activity::KeptMessage;
 use crate::service;
 
 /// What to do once a linearizable read may be served.

@@ -3,8 +3,9 @@
 use api::service::Rpc;
 
 use super::{Result, refuse_learner};
+use crate::call::users::UnknownUser;
 use crate::call::{CallInfo, Next};
-use crate::core_state::{CoreState, ReadOp, UnknownUser};
+use crate::core_state::{CoreState, ReadOp};
 
 /// What a method requires of its caller before its handler begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 use super::{Result, answer, decode, decode_for_voter, refuse_learner};
 use crate::call::{CallInfo, Next};
 use crate::core_state::{CoreState, PendingProposal, ReadOp};
-use crate::login::random;
+use crate::member::login::random;
 use crate::task::{CancelFlag, TaskMessage};
 
 /// The longest password in bytes. bcrypt ignores anything beyond this length.

@@ -16,7 +16,7 @@ use pb::watch_request::RequestUnion;
 use prost::Message;
 
 use super::Result;
-use crate::internal_calls::{InternalClient, Origin, Responses};
+use crate::task::internal_client::{InternalClient, Origin, Responses};
 
 /// TTL in seconds of the session lease that is created if a request for a lock or an election names none.
 const SESSION_TTL: i64 = 60;

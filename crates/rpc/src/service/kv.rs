@@ -19,8 +19,8 @@ use crate::call::{CallInfo, Next};
 use crate::core_state::slow_requests::RangeCounts;
 use crate::core_state::{CoreState, ReadOp, RequestType};
 use crate::message::Frame;
+use crate::observe::trace::operation;
 use crate::task::{Demand, cancelled};
-use crate::trace::operation;
 
 /// `Range`: served at once if it is serializable, which means that this member's own state is good enough.
 pub(crate) fn range(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {

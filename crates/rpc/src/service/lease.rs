@@ -12,7 +12,7 @@ use super::{Result, answer, decode_for_voter, kv, stream_failed, unary_too_large
 use crate::LeaderRequest;
 use crate::call::{CallInfo, Next};
 use crate::core_state::{CoreState, ReadOp};
-use crate::trace::operation;
+use crate::observe::trace::operation;
 
 /// `LeaseGrant`: this member chooses the id if the client has not. A time to live that is too long is refused only
 /// when the entry is applied, as in etcd, so that the raft index grows in the same way.

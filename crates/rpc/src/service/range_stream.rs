@@ -12,11 +12,12 @@ use tokio::sync::oneshot;
 
 use super::kv::{check_range, undecodable};
 use super::{Result, refuse_learner, store_error};
+use crate::call::users::CredentialsId;
 use crate::call::{CallInfo, CallKey, CallStream, Next, StreamProgress};
-use crate::core_state::{CoreState, CredentialsId, ReadOp};
+use crate::core_state::{CoreState, ReadOp};
 use crate::message::Frame;
+use crate::observe::trace::operation;
 use crate::task::TaskMessage;
-use crate::trace::operation;
 
 /// The state of a `RangeStream`. Its chunks all have the same revision, and are sent as fast as the client reads.
 #[derive(Debug)]

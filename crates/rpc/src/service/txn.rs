@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::{Result, kv, refuse_learner, unary_too_large};
 use crate::call::{CallInfo, Next};
 use crate::core_state::{CoreState, ReadOp, RequestType, slow_requests};
-use crate::trace::operation;
+use crate::observe::trace::operation;
 
 /// `Txn`: a transaction that only reads is not proposed to consensus.
 pub(crate) fn txn(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {

@@ -16,9 +16,10 @@ use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 
 use super::{Result, decode, stream_failed};
+use crate::call::users::UnknownUser;
 use crate::call::{CallInfo, Next};
-use crate::core_state::{CoreState, ReadOp, UnknownUser};
-use crate::trace::operation;
+use crate::core_state::{CoreState, ReadOp};
+use crate::observe::trace::operation;
 
 /// The state of a watch stream.
 #[derive(Debug)]

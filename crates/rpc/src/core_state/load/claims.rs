@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 use super::{Holder, Load};
 use crate::Limits;
-use crate::connection::{ClaimEnd, ClaimReport, Purpose};
+use crate::task::claim::{ClaimEnd, ClaimReport, Purpose};
 
 /// A claim that is not empty.
 #[derive(Debug)]

@@ -1,0 +1,317 @@
+//! The users on whose behalf the calls of a core are made, and their permissions.
+//!
+//! A call has a [`CredentialsId`], which refers to the credentials that its client has sent. The user is looked up when
+//! it is needed, as in etcd: a watch that is created an hour after its stream was opened is made for the user whom the
+//! token identifies by then. The result is cached with the id for a short time, and calls with the same token share an
+//! id, so that a check costs a few comparisons.
+//!
+//! While authentication is off, nothing is checked. The credentials are kept all the same, because a call may still
+//! be open when authentication is enabled.
+
+mod credentials;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use api::Error;
+use api::etcdserverpb::TxnRequest;
+use auth::Identity;
+use tokio::time::Instant;
+
+use crate::State;
+use crate::member::login::TokenOwner;
+use crate::member::pool::Reservation;
+pub(crate) use credentials::{ConnectionCredentials, Credentials, CredentialsId, without_scheme};
+
+/// How long the user of a id is cached. Simple tokens must be looked up while they are used, because they
+/// expire otherwise.
+const CACHE_TIME: Duration = Duration::from_millis(500);
+/// The most bytes of credentials that all open calls of the member may hold.
+const BYTES_MAX: usize = 64 << 20;
+
+/// Why the user of a call is not known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UnknownUser {
+    /// The user may be known when this member has applied more entries.
+    NotYetKnown,
+    /// The token is not valid.
+    InvalidToken,
+}
+
+/// Credentials that calls use, and the user whom they identify.
+#[derive(Debug)]
+struct Entry {
+    generation: u32,
+    /// The number of calls and connections that use them.
+    uses: usize,
+    credentials: Arc<Credentials>,
+    cached: Option<CachedIdentity>,
+    /// Counts the credentials while they are used.
+    memory: Option<Reservation>,
+}
+
+/// The result of a lookup.
+#[derive(Debug)]
+struct CachedIdentity {
+    identity: Result<Identity, UnknownUser>,
+    until: Instant,
+    /// The value of [`State::auth_version`] at the time of the lookup.
+    version: u64,
+}
+
+/// The credentials of all calls of a core, with the current users and roles.
+#[derive(Debug)]
+pub(crate) struct Users {
+    state: Arc<State>,
+    reader: auth::Reader,
+    version: u64,
+    now: Instant,
+    entries: Vec<Entry>,
+    free: Vec<u32>,
+}
+
+impl Users {
+    pub(crate) fn new(state: &Arc<State>, now: Instant) -> Self {
+        let version = state.auth_version.load(Ordering::Acquire);
+        Self {
+            reader: state.auth.read().clone(),
+            state: Arc::clone(state),
+            version,
+            now,
+            entries: Vec::new(),
+            free: Vec::new(),
+        }
+    }
+
+    /// Takes over changes of users and roles. Must be called when a turn begins.
+    pub(crate) fn refresh(&mut self, now: Instant) {
+        self.now = now;
+        let version = self.state.auth_version.load(Ordering::Acquire);
+        if version != self.version {
+            self.version = version;
+            self.reader = self.state.auth.read().clone();
+        }
+    }
+
+    /// Whether authentication is on.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.reader.is_enabled()
+    }
+
+    /// The revision of users and roles.
+    pub(crate) fn revision(&self) -> u64 {
+        self.reader.revision()
+    }
+
+    /// The hash of a user's password; see [`auth::Reader::password_hash`].
+    pub(crate) fn password_hash(&self, name: &str) -> Result<bytes::Bytes, Error> {
+        self.reader.password_hash(name)
+    }
+
+    /// Stores credentials and returns their id. [`Users::release`] takes it back.
+    pub(crate) fn add(&mut self, credentials: Arc<Credentials>) -> CredentialsId {
+        let memory = self.state.credentials_memory.reserve(credentials.len(), BYTES_MAX);
+        if memory.is_none() {
+            // There is no room for these credentials, so the call is treated as if its token were not valid.
+            return self.add(Arc::new(Credentials::Token(Box::default())));
+        }
+        let entry = |generation| Entry { generation, uses: 1, credentials, cached: None, memory };
+        if let Some(index) = self.free.pop()
+            && let Some(free) = self.entries.get_mut(index as usize)
+        {
+            let generation = free.generation.wrapping_add(1).max(1);
+            *free = entry(generation);
+            return CredentialsId { index, generation };
+        }
+        let index = u32::try_from(self.entries.len()).unwrap_or(u32::MAX);
+        self.entries.push(entry(1));
+        CredentialsId { index, generation: 1 }
+    }
+
+    fn entry(&mut self, id: CredentialsId) -> Option<&mut Entry> {
+        let entry = self.entries.get_mut(id.index as usize)?;
+        (entry.generation == id.generation && entry.uses > 0).then_some(entry)
+    }
+
+    /// Notes that another call uses these credentials.
+    pub(crate) fn share(&mut self, id: CredentialsId) -> CredentialsId {
+        if let Some(entry) = self.entry(id) {
+            entry.uses += 1;
+        }
+        id
+    }
+
+    /// Notes that a call with these credentials has ended.
+    pub(crate) fn release(&mut self, id: CredentialsId) {
+        if id == CredentialsId::NONE {
+            return;
+        }
+        let Some(entry) = self.entry(id) else { return };
+        entry.uses -= 1;
+        if entry.uses == 0 {
+            entry.credentials = Arc::new(Credentials::Token(Box::default()));
+            entry.cached = None;
+            entry.memory = None;
+            self.free.push(id.index);
+        }
+    }
+
+    /// The credentials with this id.
+    pub(crate) fn credentials(&self, id: CredentialsId) -> Option<Arc<Credentials>> {
+        let entry = self.entries.get(id.index as usize)?;
+        (entry.generation == id.generation).then(|| Arc::clone(&entry.credentials))
+    }
+
+    /// The token with this id, for a request to another member.
+    pub(crate) fn token(&self, id: CredentialsId) -> Option<auth::Token> {
+        match &*self.credentials(id)? {
+            Credentials::Token(token) => std::str::from_utf8(token).ok().map(auth::Token::new),
+            Credentials::CommonName(_) => None,
+        }
+    }
+
+    /// The user on whose behalf a call is made. It is empty if there are no credentials, or while authentication is
+    /// off.
+    pub(crate) fn identify(&mut self, id: CredentialsId) -> Result<&Identity, UnknownUser> {
+        static ANONYMOUS: std::sync::LazyLock<Identity> =
+            std::sync::LazyLock::new(Identity::default);
+        if id == CredentialsId::NONE || !self.reader.is_enabled() {
+            return Ok(&ANONYMOUS);
+        }
+        let (now, version) = (self.now, self.version);
+        let Self { state, reader, entries, .. } = self;
+        let entry = entries.get_mut(id.index as usize);
+        let entry = entry.filter(|entry| entry.generation == id.generation);
+        let entry = entry.ok_or(UnknownUser::InvalidToken)?;
+        let is_known = |known: &CachedIdentity| known.version == version && now < known.until;
+        if !entry.cached.as_ref().is_some_and(is_known) {
+            entry.cached = None;
+        }
+        let known = entry.cached.get_or_insert_with(|| {
+            let (identity, kept) = look_up(&entry.credentials, state, reader.revision());
+            CachedIdentity { identity, until: now + kept, version }
+        });
+        known.identity.as_ref().map_err(|unknown| *unknown)
+    }
+
+    fn user(&mut self, id: CredentialsId) -> Result<&Identity, Error> {
+        self.identify(id).map_err(|_| Error::InvalidAuthToken)
+    }
+
+    /// The user to name in the log entry of a proposal.
+    pub(crate) fn proposer(&mut self, id: CredentialsId) -> Result<Identity, Error> {
+        self.user(id).cloned()
+    }
+
+    /// Refuses a call without a user while authentication is on.
+    pub(crate) fn check_identified(&mut self, id: CredentialsId) -> Result<(), Error> {
+        if self.is_enabled() && self.user(id)?.is_nobody() {
+            return Err(Error::UserEmpty);
+        }
+        Ok(())
+    }
+
+    /// Refuses a call unless its user has the role root.
+    pub(crate) fn check_admin(&mut self, id: CredentialsId) -> Result<(), Error> {
+        if !self.is_enabled() {
+            return Ok(());
+        }
+        let user = self.proposer(id)?;
+        self.reader.check_admin(Some(&user))
+    }
+
+    /// Refuses a call whose user may not read these keys. What is read then must also pass [`Users::check_unchanged`].
+    #[inline]
+    pub(crate) fn check_range(
+        &mut self,
+        id: CredentialsId,
+        key: &[u8],
+        range_end: &[u8],
+    ) -> Result<(), Error> {
+        if !self.is_enabled() {
+            return Ok(());
+        }
+        self.check_with(id, |reader, user| reader.check_range(user, key, range_end))
+    }
+
+    /// Refuses a call whose user may not read everything that this read-only transaction reads.
+    pub(crate) fn check_txn(&mut self, id: CredentialsId, txn: &TxnRequest) -> Result<(), Error> {
+        if !self.is_enabled() {
+            return Ok(());
+        }
+        self.check_with(id, |reader, user| reader.check_txn(user, txn))
+    }
+
+    fn check_with(
+        &mut self,
+        id: CredentialsId,
+        check: impl FnOnce(&auth::Reader, &Identity) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        self.user(id)?;
+        // The call of `user` has cached the identity here.
+        let entry = self.entries.get(id.index as usize);
+        let known =
+            entry.filter(|_| id != CredentialsId::NONE).and_then(|entry| entry.cached.as_ref());
+        match known.map(|known| &known.identity) {
+            Some(Ok(user)) => check(&self.reader, user),
+            _ => check(&self.reader, &Identity::default()),
+        }
+    }
+
+    /// Refuses to return what was read while users or roles have changed: a key may have been written after the
+    /// permission to read it was revoked. Clients repeat the request.
+    #[inline]
+    pub(crate) fn check_unchanged(&mut self, id: CredentialsId) -> Result<(), Error> {
+        if !self.reader.is_latest() {
+            // This core has not taken over the latest change yet.
+            return self.check_changed();
+        }
+        if !self.is_enabled() {
+            return Ok(());
+        }
+        // A signed token names the revision of users and roles at which its user has logged in.
+        let (revision, user) = (self.revision(), self.user(id)?);
+        if user.revision != 0 && user.revision != revision {
+            return Err(Error::AuthOldRevision);
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn check_changed(&mut self) -> Result<(), Error> {
+        // While authentication is off, changes of users and roles have no effect on reads.
+        let is_off = |reader: &auth::Reader| reader.is_latest() && !reader.is_enabled();
+        if !self.is_enabled() && is_off(&self.state.auth.read()) {
+            return Ok(());
+        }
+        Err(Error::AuthOldRevision)
+    }
+}
+
+/// Looks up the user for these credentials. Returns also how long the result may be cached.
+fn look_up(
+    credentials: &Credentials,
+    state: &State,
+    revision: u64,
+) -> (Result<Identity, UnknownUser>, Duration) {
+    let token = match credentials {
+        Credentials::CommonName(name) => {
+            return (Ok(Identity::new(Arc::clone(name), revision)), CACHE_TIME);
+        }
+        Credentials::Token(token) => token,
+    };
+    match state.login.read(token, state.applied.load(Ordering::Acquire)) {
+        TokenOwner::User(name) => (Ok(Identity::new(name, revision)), CACHE_TIME),
+        TokenOwner::Signed { identity, remaining } => {
+            (Ok(identity), remaining.unwrap_or(Duration::MAX).min(Duration::from_secs(60)))
+        }
+        // This is not cached, because the next applied entry may change it.
+        TokenOwner::NotYetKnown => (Err(UnknownUser::NotYetKnown), Duration::ZERO),
+        TokenOwner::Invalid => {
+            let fingerprint = auth::Token::fingerprint(&String::from_utf8_lossy(token));
+            tracing::warn!("token-fingerprint" = fingerprint, "invalid auth token");
+            (Err(UnknownUser::InvalidToken), CACHE_TIME)
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Events of the HTTP/2 engine: heads and data of requests, resets, PINGs and free windows.
+
+use http2::{ErrorCode, Event, HeaderList, Name, StreamId};
+
+use super::Http2;
+use super::back_pressure::RESPONSES_MAX;
+use crate::call::{CANCELED, CallKey};
+use crate::core::call_owner::CallOwner as _;
+use crate::core_state::CoreState;
+use crate::grpc;
+use crate::http::page_streams::{PagePart, PageStreams};
+use crate::observe::trace::Context;
+#[cfg(feature = "interop")]
+use crate::service;
+
+/// The tracing target of log lines that show received header fields. They are only written with `GODEBUG=http2debug=2`.
+pub const FIELDS_TARGET: &str = "http2";
+
+impl Http2 {
+    /// Handles `input`, and events that have waited for output to be written.
+    pub(super) fn handle_events(&mut self, mut input: &[u8], core: &mut CoreState) {
+        let now_ms = core.now_ms();
+        loop {
+            let event = match self.engine.receive(now_ms, &mut input) {
+                Ok(Some(event)) => event,
+                Ok(None) => return,
+                Err(error) => {
+                    tracing::debug!(%error, "closing a client's connection");
+                    return;
+                }
+            };
+            match event {
+                Event::Headers { stream, head, end } => {
+                    log_fields(head);
+                    if self.pages.as_ref().is_some_and(|pages| pages.wants(head)) {
+                        let head = head.clone();
+                        self.open_page(stream, &head, end, core);
+                        continue;
+                    }
+                    let accepted = match grpc::accept(head, core.link.limits.enable_reflection) {
+                        Ok(accepted) => accepted,
+                        Err(refusal) => {
+                            self.refuse(stream, &refusal, core);
+                            continue;
+                        }
+                    };
+                    let key = CallKey { connection: self.key, stream };
+                    core.traces.begin_call(key, accepted.rpc, self.local, || trace_parent(head));
+                    let admitted = core.admit(&accepted, head.get(Name::ClientApiVersion));
+                    let credentials = self.credentials.of_call(head, &mut core.users);
+                    #[cfg(feature = "interop")]
+                    let echo = service::interop::Echo::of(head);
+                    self.open(stream, &accepted, credentials, admitted, end, core);
+                    #[cfg(feature = "interop")]
+                    if let Some(call) = self.calls.get_mut(&stream) {
+                        call.response.echo = echo;
+                    }
+                }
+                Event::Data { stream, data, end } => match self.page_of(stream) {
+                    Some(pages) => pages.data(stream, data, end),
+                    None => self.on_data(stream, data, end, core),
+                },
+                Event::Trailers { stream, .. } => match self.page_of(stream) {
+                    Some(pages) => pages.data(stream, &[], true),
+                    None => self.on_data(stream, &[], true, core),
+                },
+                Event::Reset { stream, .. } => {
+                    if self.pages.as_mut().is_some_and(|pages| pages.forget(stream)) {
+                        core.load.calls -= 1;
+                    }
+                    self.forget(stream, &CANCELED, core);
+                }
+                Event::Writable { stream } => {
+                    if let Some(pages) = &mut self.pages {
+                        pages.on_writable(&self.engine, stream);
+                    }
+                    if !self.mark_watch_ready(stream) {
+                        self.send_stream(stream, core);
+                    }
+                }
+                Event::Ping { .. } => self.on_ping(core),
+                Event::Drained | Event::PingAck { .. } | Event::GoAway { .. } => {}
+            }
+        }
+    }
+
+    fn on_ping(&mut self, core: &CoreState) {
+        self.pings_this_turn += 1;
+        let has_calls = self.engine.open_streams() > 0;
+        if self.keepalive.on_ping(core.now, has_calls, &core.link.limits) {
+            self.engine.go_away(ErrorCode::ENHANCE_YOUR_CALM, b"too_many_pings");
+        }
+    }
+
+    /// The page requests of this connection, if `stream` is one of them.
+    fn page_of(&mut self, stream: StreamId) -> Option<&mut PageStreams> {
+        self.pages.as_mut().filter(|pages| pages.has(stream))
+    }
+
+    /// Begins a request that is not a gRPC call.
+    fn open_page(&mut self, stream: StreamId, head: &HeaderList, end: bool, core: &mut CoreState) {
+        let Some(pages) = &mut self.pages else { return };
+        if !pages.open(&mut self.engine, stream, head, &core.local) {
+            self.keepalive.on_send();
+            return self.engine.send_headers(stream, 400, &[], true);
+        }
+        core.load.calls += 1;
+        if end {
+            pages.data(stream, &[], true);
+        }
+        self.engine.limit_streams(core.load.streams_max(&core.link.limits));
+    }
+
+    /// Handles progress of a task that answers a page request.
+    pub(crate) fn on_page_part(&mut self, part: PagePart, core: &mut CoreState) {
+        self.keepalive.on_send();
+        let max = core.load.unwritten_max(&core.link.limits, RESPONSES_MAX);
+        if self.pages.as_mut().is_some_and(|pages| pages.on_part(&mut self.engine, part, max)) {
+            core.load.calls -= 1;
+            self.resume_gateway_reads(core);
+        }
+    }
+}
+
+/// The client's span, to which a call belongs.
+fn trace_parent(head: &HeaderList) -> Option<Context> {
+    Context::from_metadata(|wanted| {
+        head.fields().find_map(|(_, name, value)| (name == wanted).then_some(value))
+    })
+}
+
+/// Logs header fields in the words of Go's HTTP/2 library, without secrets.
+fn log_fields(head: &HeaderList) {
+    if !tracing::enabled!(target: FIELDS_TARGET, tracing::Level::TRACE) {
+        return;
+    }
+    let pseudo = [
+        (":method", head.method()),
+        (":scheme", head.scheme()),
+        (":path", head.path()),
+        (":authority", head.authority()),
+    ];
+    let fields = head.fields().map(|(known, name, value)| match known {
+        Name::Token | Name::Authorization => (name, b"(secret)".as_slice()),
+        _ => (name, value),
+    });
+    for (name, value) in pseudo.into_iter().chain(fields) {
+        let value = String::from_utf8_lossy(value);
+        tracing::trace!(
+            target: FIELDS_TARGET,
+            "http2: decoded hpack field header field {name:?} = {value:?}"
+        );
+    }
+}

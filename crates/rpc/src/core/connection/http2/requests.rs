@@ -1,0 +1,164 @@
+//! The requests of a connection: opens calls, and passes their messages to the handlers.
+
+use api::service::Rpc;
+use api::{Code, Error, Status};
+use http2::{Account, Field, StreamId};
+
+use super::Http2;
+use super::back_pressure::{Room, begin_congested};
+use super::call::{Call, Kept, QueuedRequest};
+use crate::call::users::CredentialsId;
+use crate::call::{CallKey, CallState, Next};
+use crate::core::call_owner::CallOwner as _;
+use crate::core_state::CoreState;
+use crate::grpc::{self, Head, Refusal, StatusFields};
+use crate::message::MessageReader;
+use crate::service;
+
+/// A reflection stream with more unsent bytes than this is ended.
+const REFLECTION_UNSENT_MAX: usize = 4 << 20;
+
+impl Http2 {
+    /// Begins a call. It ends at once if it was not admitted.
+    pub(super) fn open(
+        &mut self,
+        stream: StreamId,
+        head: &Head,
+        credentials: CredentialsId,
+        admitted: Result<(), Error>,
+        end: bool,
+        core: &mut CoreState,
+    ) {
+        let key = CallKey { connection: self.key, stream };
+        let state = CallState::new(core, key, head.rpc);
+        if matches!(state, CallState::Stream(_)) {
+            self.engine.hold_window(stream);
+        }
+        match head.rpc {
+            Rpc::Watch => self.engine.set_account(stream, Account::Events),
+            Rpc::KvRangeStream => self.engine.set_account(stream, Account::Bulk),
+            _ => {}
+        }
+        core.counters.started(head.rpc);
+        core.load.calls += 1;
+        self.engine.limit_streams(core.load.streams_max(&core.link.limits));
+        self.calls.insert(stream, Call::new(key, (head, credentials), core.now, state));
+        if let Err(error) = admitted {
+            return self.finish(stream, error.into(), core);
+        }
+        if end {
+            self.on_data(stream, &[], true, core);
+        }
+    }
+
+    /// Answers a request that is not a valid call.
+    pub(super) fn refuse(&mut self, stream: StreamId, refusal: &Refusal, core: &CoreState) {
+        if let Some(rpc) = refusal.rpc {
+            core.counters.started(rpc);
+            core.counters.handled(rpc, refusal.status.code);
+        }
+        let content_type =
+            if refusal.in_words { grpc::PLAIN_TEXT } else { grpc::content_type(false) };
+        let status = StatusFields::new(&refusal.status);
+        let fields: Vec<Field<'_>> = std::iter::once(content_type).chain(status.fields()).collect();
+        self.keepalive.on_send();
+        self.engine.send_headers(stream, refusal.http_status, &fields, !refusal.in_words);
+        // DIFF(etcd): grpc-go's response has no body.
+        if refusal.in_words {
+            let text = format!("{}\n", refusal.status.message);
+            self.engine.send_data(stream, text.as_bytes(), true);
+        }
+    }
+
+    /// Handles a piece of a request's body; with `end`, the last one.
+    pub(super) fn on_data(
+        &mut self,
+        stream: StreamId,
+        mut data: &[u8],
+        end: bool,
+        core: &mut CoreState,
+    ) {
+        let max = core.link.limits.max_receive_bytes();
+        let Some(call) = self.calls.get_mut(&stream) else { return };
+        call.unreleased_window_bytes += data.len();
+        loop {
+            let room = self.room(core);
+            let Some(call) = self.calls.get_mut(&stream) else { return };
+            let message = match call.input.next(&mut data, max) {
+                Ok(Some(message)) => message,
+                Ok(None) => break,
+                Err(status) => {
+                    service::stream_failed(core, call.info.rpc, "receive", &status);
+                    return self.finish(stream, status, core);
+                }
+            };
+            core.count_received(call.info.rpc, message.len());
+            if !matches!(call.state, CallState::Request) {
+                core.record_stream_request(&call.info, &self.remote, message);
+            }
+            match &mut call.state {
+                CallState::Request => {
+                    match room {
+                        Room::All => {}
+                        Room::Small => begin_congested(&mut self.engine, &mut call.info),
+                        Room::Nothing => {
+                            call.kept = core.keep_request(&call.info, message).map(Kept::Request);
+                            let request = QueuedRequest::Request(message.to_vec());
+                            call.state = CallState::Waiting;
+                            return self.queue_call(stream, request, core);
+                        }
+                    }
+                    let result = service::dispatch(core, &call.info, message);
+                    match (&result, core.take_place(call.info.key)) {
+                        (Ok(Next::Wait), Some(place)) => {
+                            call.kept = Some(Kept::Place(place, message.len()))
+                        }
+                        (Ok(Next::Answer), _) if call.info.is_unary() => {
+                            core.record_immediate(&call.info, &self.remote, message)
+                        }
+                        _ => call.kept = core.keep_request(&call.info, message).map(Kept::Request),
+                    }
+                    self.has_pending_request |= matches!(result, Ok(Next::Wait));
+                    call.input = MessageReader::default();
+                    if call.incomplete_bytes > 0 {
+                        self.incomplete_bytes -= call.uncount(core);
+                    }
+                    return self.on_result(stream, result, core);
+                }
+                CallState::Stream(kind) => {
+                    let is_reflection = call.info.rpc == Rpc::ServerReflectionInfo;
+                    let Some(result) = kind.on_request(core, &call.info, message) else { return };
+                    self.on_result(stream, result, core);
+                    if is_reflection && self.engine.unsent(stream) > REFLECTION_UNSENT_MAX {
+                        let text = "too many unread responses";
+                        let status = Status::fixed(Code::ResourceExhausted, text);
+                        return self.finish(stream, status, core);
+                    }
+                }
+                CallState::Waiting | CallState::Task(_) | CallState::Work(_) => return,
+            }
+        }
+        self.count_incomplete(stream, core);
+        self.allow_requests(stream, core);
+        if end {
+            self.on_half_close(stream, core);
+        }
+    }
+
+    /// Handles the end of the client's messages on a stream.
+    fn on_half_close(&mut self, stream: StreamId, core: &mut CoreState) {
+        let Some(call) = self.calls.get_mut(&stream) else { return };
+        match &mut call.state {
+            CallState::Request => {
+                let text = if call.input.pending() == 0 { "EOF" } else { "unexpected EOF" };
+                self.finish(stream, Status::fixed(Code::Unknown, text), core);
+            }
+            CallState::Stream(kind) => {
+                if kind.on_half_close() {
+                    self.finish(stream, Status::OK, core);
+                }
+            }
+            CallState::Waiting | CallState::Task(_) | CallState::Work(_) => {}
+        }
+    }
+}

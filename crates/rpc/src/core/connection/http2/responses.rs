@@ -1,0 +1,251 @@
+//! The responses of a connection: sends what handlers and streams have written into the core's frame.
+
+use api::service::Rpc;
+use api::{Code, Status};
+use http2::{Account, Field, StreamId};
+use mvcc::watch::Response;
+
+use super::back_pressure::{RESPONSES_MAX, Room, begin_congested};
+use super::call::{Call, Kept, QueuedRequest};
+use super::{Http2, UNSENT_MAX};
+use crate::call::{CallInfo, CallState, CallStream, Next};
+use crate::core::call_owner::CallOwner;
+use crate::core_state::{CoreState, PendingRead};
+use crate::grpc::StatusFields;
+use crate::observe::activity::KeptRequest;
+use crate::service;
+use crate::task::Job;
+use crate::transport::Remote;
+
+/// With more unanswered renewals than this, a LeaseKeepAlive stream gets no more flow-control window.
+const RENEWALS_MAX: usize = 1024;
+
+impl CallOwner for Http2 {
+    type Id = StreamId;
+
+    fn call(&mut self, stream: StreamId) -> Option<(&CallInfo, &mut CallState)> {
+        let call = self.calls.get_mut(&stream)?;
+        Some((&call.info, &mut call.state))
+    }
+
+    fn remote(&self, _: StreamId) -> Option<&Remote> {
+        Some(&self.remote)
+    }
+
+    fn answer(&mut self, stream: StreamId, core: &mut CoreState) {
+        self.answer_request(stream, &[][..], core);
+    }
+
+    fn on_outcome(
+        &mut self,
+        stream: StreamId,
+        result: Result<Next, Status>,
+        request: impl AsRef<[u8]>,
+        core: &mut CoreState,
+    ) {
+        if matches!(result, Ok(Next::Answer)) {
+            return self.answer_request(stream, request, core);
+        }
+        self.replace_place(stream, request.as_ref(), core);
+        self.on_result(stream, result, core);
+    }
+
+    fn send(&mut self, stream: StreamId, core: &mut CoreState) {
+        let Some(call) = self.calls.get_mut(&stream) else { return };
+        core.count_sent(call.info.rpc);
+        if let Some(Kept::Request(request)) = &mut call.kept {
+            request.bytes += core.frame.message_len();
+        }
+        self.send_frame(stream, core);
+    }
+
+    fn finish(&mut self, stream: StreamId, status: Status, core: &mut CoreState) {
+        let Some(call) = self.forget(stream, &status, core) else { return };
+        self.keepalive.on_send();
+        if call.head_sent {
+            if status.code == Code::Ok {
+                return call.response.send_end(&mut self.engine, stream);
+            }
+            let status = StatusFields::new(&status);
+            let fields: Vec<Field<'_>> = status.fields().collect();
+            return self.engine.send_trailers(stream, &fields);
+        }
+        let status = StatusFields::new(&status);
+        let content_type = call.response.content_type();
+        let fields: Vec<Field<'_>> = std::iter::once(content_type).chain(status.fields()).collect();
+        self.engine.send_headers(stream, 200, &fields, true);
+    }
+
+    fn takes_responses(&self, stream: StreamId) -> bool {
+        self.engine.unsent(stream) <= UNSENT_MAX
+    }
+
+    fn allow_requests(&mut self, stream: StreamId, core: &mut CoreState) {
+        let Some(call) = self.calls.get(&stream) else { return };
+        let unsent = self.engine.unsent(stream);
+        match &call.state {
+            CallState::Stream(CallStream::Watch(_)) if !core.has_room_for_watches() => {
+                self.blocked_watch_streams.push(stream);
+            }
+            CallState::Stream(CallStream::LeaseKeepAlive(keep_alive))
+                if keep_alive.open > RENEWALS_MAX || unsent > UNSENT_MAX => {}
+            CallState::Stream(CallStream::Reflection(_)) if unsent > UNSENT_MAX => {}
+            #[cfg(feature = "interop")]
+            CallState::Stream(CallStream::Interop(duplex)) if duplex.is_behind() => {}
+            CallState::Stream(_) => self.release_window(stream),
+            CallState::Request | CallState::Waiting | CallState::Task(_) | CallState::Work(_) => {}
+        }
+    }
+
+    fn on_read_ready(
+        &mut self,
+        stream: StreamId,
+        mut read: PendingRead,
+        arena: &[u8],
+        core: &mut CoreState,
+    ) {
+        if !self.calls.contains_key(&stream) {
+            return;
+        }
+        let request = read.range_request(arena);
+        match self.room(core) {
+            Room::All => {}
+            Room::Small => begin_congested(&mut self.engine, &mut read.call),
+            Room::Nothing => {
+                self.replace_place(stream, request.unwrap_or_default(), core);
+                let (read, request) = read.detach(arena);
+                return self.queue_call(stream, QueuedRequest::Read(read, request), core);
+            }
+        }
+        let result = service::read_ready(core, read, arena);
+        match request {
+            Some(request) => self.on_outcome(stream, result, request, core),
+            None => self.on_result(stream, result, core),
+        }
+    }
+
+    fn start_job(&mut self, stream: StreamId, job: Job, core: &mut CoreState) {
+        self.start_or_queue_job(stream, job, core);
+    }
+
+    fn on_stream_paused(&mut self, stream: StreamId, core: &mut CoreState) {
+        self.queue_paused_stream(stream, core);
+    }
+
+    fn on_watch_responses(
+        &mut self,
+        stream: StreamId,
+        responses: &[Response],
+        core: &mut CoreState,
+    ) {
+        self.send_or_keep_events(stream, responses, core);
+    }
+}
+
+impl Http2 {
+    /// Sends the core's frame as the response of a unary call. `request` is only used if the call has kept just its place.
+    fn answer_request(
+        &mut self,
+        stream: StreamId,
+        request: impl AsRef<[u8]>,
+        core: &mut CoreState,
+    ) {
+        let Some(call) = self.calls.remove(&stream) else { return };
+        match call.kept {
+            Some(Kept::Request(request)) => core.record_answer(&call.info, &self.remote, request),
+            Some(Kept::Place(_, bytes)) => {
+                core.record_answer(&call.info, &self.remote, KeptRequest::counted(request, bytes));
+            }
+            None => {}
+        }
+        core.load.calls -= 1;
+        core.users.release(call.info.credentials);
+        core.count_sent(call.info.rpc);
+        core.count_handled(&call.info, Code::Ok);
+        core.traces.end_call(call.info.key, &Status::OK);
+        core.log_call(&call.info, &self.remote);
+        self.keepalive.on_send();
+        if core.frame.message_len() > Account::SMALL_BYTES_MAX {
+            self.on_large_response(stream, call.info.rpc, core.frame.message_len());
+        }
+        call.response.send_head(&mut self.engine, stream);
+        if core.frame.is_borrowed() {
+            self.borrowed_responses.push(stream);
+        }
+        call.response.send_message(&mut self.engine, stream, &mut core.frame);
+        call.response.send_end(&mut self.engine, stream);
+        if self.engine.unsent_total() > 0 {
+            self.count_unwritten(core);
+        }
+    }
+
+    /// Chooses the account of a large response. Only ranges can be put off when they prove large, so the responses of
+    /// other calls must hold up those calls.
+    fn on_large_response(&mut self, stream: StreamId, rpc: Rpc, bytes: usize) {
+        let is_oversized = bytes > RESPONSES_MAX
+            && self.oversized_response.is_none_or(|earlier| self.engine.unsent(earlier) == 0);
+        if is_oversized {
+            self.oversized_response = Some(stream);
+        }
+        if is_oversized || rpc == Rpc::KvRange {
+            self.engine.set_account(stream, Account::Bulk);
+        }
+    }
+
+    /// Keeps a call's request if the call has kept only its place, which the request has left now.
+    fn replace_place(&mut self, stream: StreamId, request: &[u8], core: &mut CoreState) {
+        if let Some(call) = self.calls.get_mut(&stream)
+            && matches!(call.kept, Some(Kept::Place(..)))
+        {
+            call.kept = core.keep_request(&call.info, request).map(Kept::Request);
+        }
+    }
+
+    /// Sends the core's frame on a stream, after the response's head if that was not sent yet.
+    pub(super) fn send_frame(&mut self, stream: StreamId, core: &mut CoreState) {
+        let Some(call) = self.calls.get_mut(&stream) else { return };
+        self.keepalive.on_send();
+        if !std::mem::replace(&mut call.head_sent, true) {
+            call.response.send_head(&mut self.engine, stream);
+        }
+        if core.frame.is_borrowed() {
+            self.borrowed_responses.push(stream);
+        }
+        call.response.send_message(&mut self.engine, stream, &mut core.frame);
+    }
+
+    /// Drops a call that has ended with this status, or that the client has cancelled.
+    pub(super) fn forget(
+        &mut self,
+        stream: StreamId,
+        status: &Status,
+        core: &mut CoreState,
+    ) -> Option<Call> {
+        let mut call = self.calls.remove(&stream)?;
+        self.incomplete_bytes -= call.uncount(core);
+        if let Some(kept) = call.kept.take() {
+            let request = match kept {
+                Kept::Request(request) => request,
+                Kept::Place(place, bytes) => core.keep_from(place, bytes),
+            };
+            core.record_end((&call.info, &self.remote), request, status);
+        }
+        core.load.calls -= 1;
+        core.users.release(call.info.credentials);
+        core.count_handled(&call.info, status.code);
+        core.traces.end_call(call.info.key, status);
+        match &call.state {
+            CallState::Stream(CallStream::Watch(watch)) => {
+                core.close_watch_stream(watch.hub_stream)
+            }
+            CallState::Waiting | CallState::Work(_) => {
+                self.unqueue_job(stream);
+                core.withdraw(call.info.key);
+                core.log_call(&call.info, &self.remote);
+            }
+            // A call whose request never arrived is not logged: a client that opens many of them must not fill the log.
+            CallState::Request | CallState::Task(_) | CallState::Stream(_) => {}
+        }
+        Some(call)
+    }
+}

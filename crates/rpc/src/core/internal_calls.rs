@@ -1,0 +1,364 @@
+//! Internal calls, which tasks of this core make for requests of the JSON gateway and for the steps of locks and
+//! elections. They go to the same handlers as the calls of connections.
+
+use api::service::Rpc;
+use api::{Code, Error, Status};
+use bytes::Bytes;
+use mvcc::watch::Response;
+use rustc_hash::FxHashMap;
+use tokio::sync::{mpsc, oneshot};
+
+use super::call_owner::CallOwner;
+use crate::call::users::CredentialsId;
+use crate::call::{CANCELED, CallInfo, CallKey, CallState, CallStream};
+use crate::core_state::{CoreState, PendingRead};
+use crate::grpc::Head;
+use crate::observe::activity::KeptRequest;
+use crate::service::{self, watch};
+use crate::task::internal_client::{InternalCallCommand, Origin};
+use crate::transport::Remote;
+
+/// While a task has more response bytes than this to take, its call produces no new responses.
+const UNTAKEN_MAX: usize = 64 << 10;
+/// With more unanswered renewals than this on a LeaseKeepAlive stream, the task must wait before it sends another.
+const RENEWALS_MAX: usize = 1024;
+
+/// The internal calls of one core.
+#[derive(Debug, Default)]
+pub(crate) struct InternalCalls {
+    calls: FxHashMap<CallKey, InternalCall>,
+    /// Watch streams with responses that were not acknowledged to the watch hub yet.
+    unacked: Vec<CallKey>,
+}
+
+#[derive(Debug)]
+struct InternalCall {
+    info: CallInfo,
+    state: CallState,
+    responses: mpsc::UnboundedSender<Result<Bytes, Status>>,
+    remote: Remote,
+    /// Whether this is a client's call, which counts in the metrics and is logged if it is slow.
+    is_counted: bool,
+    /// The method of the client's call of which this is a step, if the access log is on.
+    step_of: Option<Rpc>,
+    /// What is recorded when the call ends; `None` until the one request has arrived.
+    kept: Option<KeptRequest>,
+    /// Bytes of responses that the task has not taken.
+    untaken: usize,
+    /// Tells the task that there is room for another request.
+    room: Option<oneshot::Sender<()>>,
+}
+
+impl InternalCalls {
+    /// Carries out what a task asks for.
+    pub(crate) fn on_command(&mut self, command: InternalCallCommand, core: &mut CoreState) {
+        match command {
+            InternalCallCommand::Open {
+                call,
+                origin,
+                credentials,
+                step_of,
+                request,
+                responses,
+            } => {
+                if let Some(parent) = step_of {
+                    core.traces.begin_step(call, parent);
+                }
+                let credentials =
+                    credentials.map_or(CredentialsId::NONE, |shown| core.users.add(shown));
+                let task = step_of.and_then(|parent| core.logged_task(parent));
+                self.open(call, (*origin, task), credentials, responses, core);
+                if let Some(request) = request {
+                    self.on_request(call, &request, core);
+                }
+            }
+            InternalCallCommand::Request { call: key, request, room } => {
+                let Some(call) = self.calls.get_mut(&key) else { return };
+                call.room = Some(room);
+                self.on_request(key, &request, core);
+                self.allow_requests(key, core);
+            }
+            InternalCallCommand::HalfClose { call } => self.on_half_close(call, core),
+            InternalCallCommand::Fail { call, status } => self.finish(call, status, core),
+            InternalCallCommand::Taken { call: key, bytes } => {
+                let Some(call) = self.calls.get_mut(&key) else { return };
+                call.untaken = call.untaken.saturating_sub(bytes);
+                self.send_waiting_events(key, core);
+                self.send_stream(key, core);
+                self.allow_requests(key, core);
+            }
+            InternalCallCommand::Close { call } => self.forget(call, &CANCELED, core),
+        }
+    }
+
+    fn open(
+        &mut self,
+        key: CallKey,
+        (origin, task): (Origin, Option<(Rpc, Remote)>),
+        credentials: CredentialsId,
+        responses: mpsc::UnboundedSender<Result<Bytes, Status>>,
+        core: &mut CoreState,
+    ) {
+        let is_counted = matches!(origin, Origin::Client { .. });
+        let (step_of, client) = task.unzip();
+        let (head, remote, admitted) = match origin {
+            Origin::Client { head, api_version, remote, trace_parent, .. } => {
+                core.traces.begin_call(key, head.rpc, None, || trace_parent);
+                let admitted = core.admit(&head, api_version.as_deref());
+                (head, remote, admitted)
+            }
+            Origin::Internal(rpc) => (Head::new(rpc), client.unwrap_or_default(), Ok(())),
+        };
+        if is_counted {
+            core.counters.started(head.rpc);
+        }
+        let call = InternalCall {
+            info: CallInfo::new(key, &head, credentials, core.now),
+            state: CallState::new(core, key, head.rpc),
+            responses,
+            remote,
+            is_counted,
+            step_of,
+            kept: None,
+            untaken: 0,
+            room: None,
+        };
+        self.calls.insert(key, call);
+        if let Err(error) = admitted {
+            self.finish(key, error.into(), core);
+        }
+    }
+
+    fn on_request(&mut self, key: CallKey, request: &[u8], core: &mut CoreState) {
+        let max = core.link.limits.max_receive_bytes();
+        let Some(call) = self.calls.get_mut(&key) else { return };
+        if request.len() > max {
+            let (len, max) = (request.len() as u64, max as u64);
+            let status = api::error::transport::received_message_larger_than_max(len, max);
+            return self.finish(key, status, core);
+        }
+        if call.is_counted {
+            core.count_received(call.info.rpc, request.len());
+            match call.state {
+                CallState::Request => call.kept = core.keep_request(&call.info, request),
+                _ => core.record_stream_request(&call.info, &call.remote, request),
+            }
+        } else if let Some(of) = call.step_of {
+            call.kept = core.keep_step(&call.info, request, of);
+        }
+        let result = match &mut call.state {
+            CallState::Request => Some(service::dispatch(core, &call.info, request)),
+            CallState::Stream(stream) => stream.on_request(core, &call.info, request),
+            CallState::Waiting | CallState::Task(_) | CallState::Work(_) => None,
+        };
+        if let Some(result) = result {
+            self.on_result(key, result, core);
+        }
+    }
+
+    fn on_half_close(&mut self, key: CallKey, core: &mut CoreState) {
+        if let Some((_, CallState::Stream(stream))) = self.call(key)
+            && stream.on_half_close()
+        {
+            self.finish(key, Status::OK, core);
+        }
+    }
+
+    fn forget(&mut self, key: CallKey, status: &Status, core: &mut CoreState) {
+        let Some(call) = self.calls.remove(&key) else { return };
+        if let Some(request) = call.kept {
+            core.record_end((&call.info, &call.remote), request, status);
+        }
+        if call.is_counted {
+            core.count_handled(&call.info, status.code);
+        }
+        core.traces.end_call(key, status);
+        core.withdraw(key);
+        core.users.release(call.info.credentials);
+        match &call.state {
+            CallState::Stream(CallStream::Watch(watch)) => {
+                core.close_watch_stream(watch.hub_stream)
+            }
+            CallState::Request | CallState::Waiting | CallState::Work(_) if call.is_counted => {
+                core.log_call(&call.info, &call.remote);
+            }
+            _ => {}
+        }
+    }
+
+    fn watch(&mut self, key: CallKey) -> Option<&mut watch::WatchStream> {
+        match &mut self.calls.get_mut(&key)?.state {
+            CallState::Stream(CallStream::Watch(watch)) => Some(watch),
+            _ => None,
+        }
+    }
+
+    /// Encodes the responses of the watch hub that have waited, as far as the task has room. Until then all watchers
+    /// share their events, so a client that does not read costs little memory.
+    fn send_waiting_events(&mut self, key: CallKey, core: &mut CoreState) {
+        while self.takes_responses(key)
+            && let Some(response) = self.watch(key).and_then(|watch| watch.waiting.pop_front())
+        {
+            self.send_event(key, &response, core);
+        }
+    }
+
+    fn send_event(&mut self, key: CallKey, response: &Response, core: &mut CoreState) {
+        let Some(watch) = self.watch(key) else { return };
+        watch.unacked += 1;
+        if !std::mem::replace(&mut watch.is_listed, true) {
+            self.unacked.push(key);
+        }
+        core.frame.clear();
+        if let Err(status) = watch::respond(core, response, |core| self.send(key, core)) {
+            self.finish(key, status, core);
+        }
+    }
+
+    /// Acknowledges responses to the watch hub, for streams whose task keeps up.
+    pub(crate) fn acknowledge(&mut self, core: &mut CoreState) {
+        let calls = &mut self.calls;
+        self.unacked.retain(|key| {
+            let Some(call) = calls.get_mut(key) else { return false };
+            let CallState::Stream(CallStream::Watch(watch)) = &mut call.state else { return false };
+            if call.untaken > UNTAKEN_MAX {
+                return true;
+            }
+            watch.acknowledge(core);
+            watch.is_listed = false;
+            false
+        });
+    }
+
+    /// Checks deadlines and whether the leader is lost. Called about once a second.
+    pub(crate) fn tick(&mut self, core: &mut CoreState) {
+        let ended =
+            |(key, call): (&CallKey, &InternalCall)| Some((*key, core.reason_to_end(&call.info)?));
+        let ended: Vec<(CallKey, Error)> = self.calls.iter().filter_map(ended).collect();
+        for (key, error) in ended {
+            self.finish(key, error.into(), core);
+        }
+        let keys: Vec<CallKey> = self.calls.keys().copied().collect();
+        for key in keys {
+            self.allow_requests(key, core);
+        }
+    }
+
+    /// Ends streams, which would never end by themselves.
+    pub(crate) fn drain(&mut self, core: &mut CoreState) {
+        let endless = |call: &&InternalCall| !call.info.is_unary();
+        let keys: Vec<CallKey> =
+            self.calls.values().filter(endless).map(|call| call.info.key).collect();
+        for key in keys {
+            self.finish(key, Error::Stopped.into(), core);
+        }
+    }
+
+    /// Drops all calls, because the core ends.
+    pub(crate) fn abandon(&mut self, core: &mut CoreState) {
+        for key in self.calls.keys().copied().collect::<Vec<_>>() {
+            self.forget(key, &CANCELED, core);
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.calls.is_empty()
+    }
+}
+
+impl CallOwner for InternalCalls {
+    type Id = CallKey;
+
+    fn call(&mut self, key: CallKey) -> Option<(&CallInfo, &mut CallState)> {
+        let call = self.calls.get_mut(&key)?;
+        Some((&call.info, &mut call.state))
+    }
+
+    fn remote(&self, key: CallKey) -> Option<&Remote> {
+        self.calls.get(&key).map(|call| &call.remote)
+    }
+
+    fn answer(&mut self, key: CallKey, core: &mut CoreState) {
+        if let Some(call) = self.calls.get_mut(&key)
+            && let Some(request) = call.kept.take()
+        {
+            core.record_answer(&call.info, &call.remote, request);
+        }
+        self.send(key, core);
+        self.finish(key, Status::OK, core);
+    }
+
+    fn send(&mut self, key: CallKey, core: &mut CoreState) {
+        let Some(call) = self.calls.get_mut(&key) else { return };
+        if call.is_counted {
+            core.count_sent(call.info.rpc);
+        }
+        let len = core.frame.message_len();
+        call.untaken += len;
+        if let Some(request) = &mut call.kept {
+            request.bytes += len;
+        }
+        if call.is_counted && call.info.rpc == Rpc::KvRange {
+            // See `InternalClient::range`.
+            for piece in core.frame.take_message_pieces() {
+                let _ = call.responses.send(Ok(piece));
+            }
+        } else {
+            let _ = call.responses.send(Ok(core.frame.take_message()));
+        }
+    }
+
+    fn finish(&mut self, key: CallKey, status: Status, core: &mut CoreState) {
+        let Some(call) = self.calls.get(&key) else { return };
+        if status.code != Code::Ok {
+            let _ = call.responses.send(Err(status.clone()));
+        }
+        self.forget(key, &status, core);
+    }
+
+    fn takes_responses(&self, key: CallKey) -> bool {
+        self.calls.get(&key).is_some_and(|call| call.untaken <= UNTAKEN_MAX)
+    }
+
+    fn allow_requests(&mut self, key: CallKey, core: &mut CoreState) {
+        let Some(call) = self.calls.get_mut(&key) else { return };
+        let has_room = match &call.state {
+            CallState::Stream(CallStream::Watch(_)) => core.has_room_for_watches(),
+            CallState::Stream(CallStream::LeaseKeepAlive(keep_alive)) => {
+                keep_alive.open <= RENEWALS_MAX
+            }
+            _ => true,
+        };
+        if has_room
+            && call.untaken <= UNTAKEN_MAX
+            && let Some(room) = call.room.take()
+        {
+            let _ = room.send(());
+        }
+    }
+
+    fn on_read_ready(
+        &mut self,
+        key: CallKey,
+        read: PendingRead,
+        arena: &[u8],
+        core: &mut CoreState,
+    ) {
+        if self.calls.contains_key(&key) {
+            let result = service::read_ready(core, read, arena);
+            self.on_result(key, result, core);
+        }
+    }
+
+    fn on_watch_responses(&mut self, key: CallKey, responses: &[Response], core: &mut CoreState) {
+        for response in responses {
+            let has_room = self.takes_responses(key);
+            let Some(watch) = self.watch(key) else { return };
+            if has_room && watch.waiting.is_empty() {
+                self.send_event(key, response, core);
+            } else {
+                watch.waiting.push_back(response.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! The JSON gateway: turns requests under `/v3/` into calls, and answers like etcd's grpc-gateway.
+
+mod body;
+mod head;
+mod reader;
+
+use std::sync::Arc;
+
+use api::json;
+use api::schema::{self, Message, Route};
+use api::service::{Kind, Rpc};
+use api::{Code, Status};
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, HeaderName, HeaderValue, WWW_AUTHENTICATE};
+use http::{HeaderMap, Method, Response, StatusCode};
+
+use crate::Limits;
+use crate::task::claim::TOO_MANY_INCOMPLETE;
+use crate::task::internal_client::{InternalClient, Origin, Requests, Responses};
+use crate::transport::Remote;
+use body::Lines;
+pub(crate) use body::{AbortOnDrop, Body, error_line};
+use reader::Reader;
+pub(crate) use reader::Source;
+
+/// The prefix of all paths of the gateway.
+pub(crate) const PREFIX: &str = "/v3/";
+/// How many times longer than the largest message a JSON value may be, because JSON takes more room.
+const JSON_FACTOR: usize = 4;
+
+/// A long list is converted in parts of this size, as fast as its client reads.
+const PART_BYTES: usize = 128 << 10;
+
+const JSON: HeaderValue = HeaderValue::from_static("application/json");
+const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+/// The header field that repeats the `content-type` of the gRPC call.
+const CALL_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
+
+/// Turns HTTP requests into internal calls.
+#[derive(Clone, Debug)]
+pub(crate) struct Gateway {
+    pub(crate) caller: InternalClient,
+    pub(crate) limits: Arc<Limits>,
+}
+
+/// The parts of an HTTP request that the gateway needs.
+pub(crate) struct Request<B> {
+    pub(crate) method: Method,
+    /// The path, percent-decoded.
+    pub(crate) path: String,
+    pub(crate) headers: HeaderMap,
+    pub(crate) remote: Remote,
+    pub(crate) body: B,
+}
+
+impl Gateway {
+    /// Answers a request under [`PREFIX`].
+    pub(crate) async fn serve(&self, request: Request<impl Source>) -> Response<Body> {
+        let method = head::method(&request.method, &request.headers);
+        let Some(route) = schema::route(&request.path) else {
+            return failure(&Status::fixed(Code::NotFound, "Not Found"));
+        };
+        if method != "POST" {
+            return failure(&Status::fixed(Code::Unimplemented, "Method Not Allowed"));
+        }
+        let origin = match head::origin(route.rpc, &request.headers, request.remote) {
+            Ok(origin) => origin,
+            Err(status) => return failure(&status),
+        };
+        let body = Reader::new(route, request.body, self.body_max());
+        match route.rpc.method().kind {
+            Kind::Unary => {
+                self.unary(route, origin, body).await.unwrap_or_else(|status| failure(&status))
+            }
+            Kind::ServerStream | Kind::ClientStream => {
+                match body.only(self.limits.max_txn_ops).await {
+                    Ok(message) => {
+                        let responses = self.caller.server_stream(origin, message);
+                        stream(route.output, responses, None).await
+                    }
+                    Err(status) => failure(&status),
+                }
+            }
+            Kind::Bidi => self.bidi(route, origin, body).await,
+        }
+    }
+
+    async fn unary(
+        &self,
+        route: &Route,
+        origin: Origin,
+        body: Reader<impl Source>,
+    ) -> Result<Response<Body>, Status> {
+        let request = body.only(self.limits.max_txn_ops).await?;
+        let response = match route.rpc {
+            Rpc::KvRange => self.caller.range(origin, request).await?,
+            _ => [self.caller.unary(origin, request).await?].into(),
+        };
+        let body = if response.len() > 1 {
+            Body::Parts(Box::new(json::Parts::new(route.output, response, PART_BYTES)), false)
+        } else {
+            let mut text = String::new();
+            json::encode(route.output, &response[0], false, &mut text)
+                .map_err(|error| Status::new(Code::Internal, error.to_string()))?;
+            Body::from(text)
+        };
+        let mut answer = Response::new(body);
+        answer.headers_mut().insert(CONTENT_TYPE, JSON);
+        answer.headers_mut().insert(CALL_CONTENT_TYPE, GRPC);
+        Ok(answer)
+    }
+
+    /// The length in bytes that a JSON value may have.
+    pub(crate) fn body_max(&self) -> usize {
+        self.limits.max_receive_bytes().saturating_mul(JSON_FACTOR)
+    }
+
+    /// Serves a call with many requests and many responses.
+    async fn bidi(
+        &self,
+        route: &'static Route,
+        origin: Origin,
+        body: Reader<impl Source>,
+    ) -> Response<Body> {
+        let (requests, mut responses) = self.caller.bidi(origin);
+        let (refused, refusal) = tokio::sync::oneshot::channel();
+        let sender = AbortOnDrop(tokio::spawn(async move {
+            if let Err(status) = send_requests(body, &requests).await {
+                let _ = refused.send(status);
+            }
+        }));
+        if route.rpc != Rpc::Watch {
+            return stream(route.output, responses, Some(sender)).await;
+        }
+        // DIFF(etcd): etcd does not answer at all if the first request of a watch is malformed.
+        tokio::select! {
+            biased;
+            first = responses.next() => respond(route.output, first, responses, Some(sender)),
+            Ok(status) = refusal => failure(&status),
+        }
+    }
+}
+
+/// Sends each JSON value of a body as a request. A malformed value ends the requests, but not the call, unless
+/// it is the first.
+async fn send_requests(mut body: Reader<impl Source>, requests: &Requests) -> Result<(), Status> {
+    let mut is_first = true;
+    while !body.claim().is_ended() {
+        match body.next().await {
+            Ok(Some(request)) => {
+                body.claim().unless_ended(requests.send(request)).await;
+            }
+            Err(_) if body.claim().is_ended() => {}
+            Err(status) if is_first => {
+                let text = format!("Failed to decode request: {}", status.message);
+                return Err(Status::new(status.code, text));
+            }
+            Ok(None) | Err(_) => return Ok(()),
+        }
+        is_first = false;
+    }
+    requests.fail(TOO_MANY_INCOMPLETE);
+    Ok(())
+}
+
+/// Answers with a stream of responses. The first one decides whether the HTTP status is that of an error.
+async fn stream(
+    output: &'static Message,
+    mut responses: Responses,
+    requests: Option<AbortOnDrop>,
+) -> Response<Body> {
+    let first = responses.next().await;
+    respond(output, first, responses, requests)
+}
+
+fn respond(
+    output: &'static Message,
+    first: Option<Result<Bytes, Status>>,
+    responses: Responses,
+    requests: Option<AbortOnDrop>,
+) -> Response<Body> {
+    match first {
+        Some(Ok(first)) => {
+            let lines = Lines::new(output, first, responses, requests);
+            let mut answer = Response::new(Body::Lines(Box::new(lines)));
+            answer.headers_mut().insert(CONTENT_TYPE, JSON);
+            answer.headers_mut().insert(CALL_CONTENT_TYPE, GRPC);
+            answer
+        }
+        Some(Err(status)) => {
+            let mut answer = Response::new(Body::from(error_line(&status)));
+            *answer.status_mut() = http_status(&status);
+            answer.headers_mut().insert(CONTENT_TYPE, JSON);
+            answer
+        }
+        None => Response::new(Body::Lines(Box::new(Lines::empty(output, responses)))),
+    }
+}
+
+fn failure(status: &Status) -> Response<Body> {
+    let mut text = String::new();
+    json::encode_status(status, false, &mut text);
+    let mut answer = Response::new(Body::from(text));
+    *answer.status_mut() = http_status(status);
+    answer.headers_mut().insert(CONTENT_TYPE, JSON);
+    if status.code == Code::Unauthenticated
+        && let Ok(message) = HeaderValue::from_str(&status.message)
+    {
+        answer.headers_mut().insert(WWW_AUTHENTICATE, message);
+    }
+    answer
+}
+
+fn http_status(status: &Status) -> StatusCode {
+    StatusCode::from_u16(status.code.http_status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+}

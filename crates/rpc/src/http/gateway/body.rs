@@ -1,0 +1,227 @@
+//! Bodies of HTTP responses: complete texts, long texts in parts, and streams of lines.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use api::json;
+use api::schema::Message;
+use api::wire::DecodeError;
+use api::{Code, Status};
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::{Body as HttpBody, Frame, SizeHint};
+
+use crate::task::internal_client::Responses;
+
+/// The body of an HTTP response.
+#[derive(Debug)]
+pub(crate) enum Body {
+    /// The body is complete.
+    Full(Full<Bytes>),
+    /// The body is produced line by line.
+    Lines(Box<Lines>),
+    /// The body is one long text that is produced in parts. The flag says that a part was produced in this turn.
+    Parts(Box<json::Parts>, bool),
+}
+
+impl Default for Body {
+    fn default() -> Self {
+        Self::Full(Full::default())
+    }
+}
+
+impl Body {
+    /// The memory that a long text holds for its further parts.
+    pub(crate) fn unconverted_bytes(&self) -> usize {
+        match self {
+            Self::Parts(parts, _) => parts.unconverted_bytes(),
+            Self::Full(_) | Self::Lines(_) => 0,
+        }
+    }
+
+    /// Joins the parts of a long text, for a receiver that needs it in one piece.
+    pub(crate) fn joined(self) -> Self {
+        match self {
+            Self::Parts(parts, _) => {
+                parts.collect::<Result<String, _>>().unwrap_or_else(damage_line).into()
+            }
+            other => other,
+        }
+    }
+}
+
+impl<B: Into<Bytes>> From<B> for Body {
+    fn from(bytes: B) -> Self {
+        Self::Full(Full::new(bytes.into()))
+    }
+}
+
+impl HttpBody for Body {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        match self.get_mut() {
+            Self::Full(full) => Pin::new(full).poll_frame(cx),
+            Self::Lines(lines) => lines.poll_line(cx).map(|line| Some(Ok(Frame::data(line?)))),
+            Self::Parts(parts, has_produced) => {
+                // The other connections of the core have a turn between two parts.
+                if std::mem::take(has_produced) {
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+                *has_produced = true;
+                // Only a damaged row is an error. The status has been sent, so the unfinished text is followed by the cause.
+                let part = parts
+                    .next()
+                    .map(|part| part.unwrap_or_else(|error| format!("\n{}", damage_line(error))));
+                Poll::Ready(part.map(|part| Ok(Frame::data(part.into()))))
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Full(full) => full.is_end_stream(),
+            Self::Lines(_) | Self::Parts(..) => false,
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Full(full) => full.size_hint(),
+            Self::Lines(_) | Self::Parts(..) => SizeHint::default(),
+        }
+    }
+}
+
+/// A stream of responses as lines of JSON. Dropping it cancels the call.
+#[derive(Debug)]
+pub(crate) struct Lines {
+    output: &'static Message,
+    first: Option<Bytes>,
+    responses: Responses,
+    is_over: bool,
+    /// The task that sends the requests at the same time.
+    #[expect(dead_code, reason = "dropping it cancels the task")]
+    requests: Option<AbortOnDrop>,
+}
+
+impl Lines {
+    pub(super) fn new(
+        output: &'static Message,
+        first: Bytes,
+        responses: Responses,
+        requests: Option<AbortOnDrop>,
+    ) -> Self {
+        Self { output, first: Some(first), responses, is_over: false, requests }
+    }
+
+    /// The body for a call that has ended without a response.
+    pub(super) fn empty(output: &'static Message, responses: Responses) -> Self {
+        Self { output, first: None, responses, is_over: true, requests: None }
+    }
+
+    pub(super) fn poll_line(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        if self.is_over {
+            return Poll::Ready(None);
+        }
+        let response = match self.first.take() {
+            Some(first) => Some(Ok(first)),
+            None => std::task::ready!(self.responses.poll_next(cx)),
+        };
+        Poll::Ready(match response {
+            Some(Ok(response)) => Some(self.line(&response)),
+            Some(Err(status)) => {
+                self.is_over = true;
+                Some(error_line(&status).into())
+            }
+            None => {
+                self.is_over = true;
+                None
+            }
+        })
+    }
+
+    fn line(&mut self, response: &[u8]) -> Bytes {
+        let mut line = String::from("{\"result\":");
+        match json::encode(self.output, response, true, &mut line) {
+            Ok(()) => {
+                line.push_str("}\n");
+                line.into()
+            }
+            Err(error) => {
+                self.is_over = true;
+                damage_line(error).into()
+            }
+        }
+    }
+}
+
+/// The last line of a stream that ends with an error.
+pub(crate) fn error_line(status: &Status) -> String {
+    let mut line = String::from("{\"error\":");
+    json::encode_status(status, true, &mut line);
+    line.push_str("}\n");
+    line
+}
+
+/// The last line of a body whose message cannot be converted.
+fn damage_line(error: DecodeError) -> String {
+    error_line(&Status::new(Code::Internal, error.to_string()))
+}
+
+/// Aborts the task when this is dropped.
+#[derive(Debug)]
+pub(crate) struct AbortOnDrop(pub(crate) tokio::task::JoinHandle<()>);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt as _;
+
+    use super::*;
+
+    /// A list with the key `a`, and then the row `last`, in two pieces.
+    fn list(last: &'static [u8]) -> Body {
+        let output = api::schema::route("/v3/kv/range").expect("a route").output;
+        let pieces = [Bytes::from_static(b"\x12\x03\x0a\x01a"), Bytes::from_static(last)];
+        Body::Parts(Box::new(json::Parts::new(output, pieces.into(), 1)), false)
+    }
+
+    async fn frames(mut body: Body) -> Vec<String> {
+        let mut frames = Vec::new();
+        while let Some(Ok(frame)) = body.frame().await {
+            frames.push(String::from_utf8_lossy(&frame.into_data().expect("data")).into_owned());
+        }
+        frames
+    }
+
+    #[tokio::test]
+    async fn a_joined_list_is_one_frame() {
+        let (row, whole) = (b"\x12\x03\x0a\x01b", r#"{"kvs":[{"key":"YQ=="},{"key":"Yg=="}]}"#);
+        let parts = frames(list(row)).await;
+        assert!(parts.len() > 1, "{parts:?}");
+        assert_eq!(parts.concat(), whole);
+        assert_eq!(frames(list(row).joined()).await, [whole]);
+    }
+
+    #[tokio::test]
+    async fn a_damaged_row_ends_a_list_with_an_error() {
+        let row = b"\x12\x03\x0a\x09b";
+        let text = frames(list(row)).await.concat();
+        let (begun, error) = text.split_once('\n').expect("two lines");
+        assert_eq!(begun, r#"{"kvs":[{"key":"YQ=="}"#);
+        assert!(error.starts_with(r#"{"error":{"code":13,"#), "{error}");
+        assert_eq!(frames(list(row).joined()).await, [error]);
+    }
+}

@@ -1,0 +1,375 @@
+//! Pages and the gateway over HTTP/2: each stream is a request, which a task answers.
+//!
+//! The task receives the body in pieces, and the client gets flow-control window back as the task takes them. The task
+//! sends the response to the core in parts. It produces the next part when the client has read enough of the earlier
+//! ones.
+//!
+//! What a task holds of a request or a response counts in the core's load (`claim`).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::{
+    CONNECTION, CONTENT_LENGTH, DATE, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING,
+};
+use http::{HeaderMap, Method, Request, Response, Uri, Version, response};
+use http_body_util::BodyExt as _;
+use http2::{ErrorCode, Field, HeaderList, Name, Server, StreamId};
+use hyper::body::Body as _;
+use jiff::Timestamp;
+use rustc_hash::FxHashMap;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+
+use crate::Port;
+use crate::call::ConnectionKey;
+use crate::http::gateway::{AbortOnDrop, Body};
+use crate::http::pages::{Pages, RequestBody, ResponseBody};
+use crate::task::TaskMessage;
+use crate::task::claim::{Claim, Purpose};
+use crate::transport::Remote;
+
+/// With more unsent bytes of a response than this, its task produces no more of it.
+const UNSENT_MAX: usize = 64 << 10;
+/// Parts of an answer that may be on their way to the core.
+const PARTS_MAX: usize = 2;
+/// The most ranges and transactions of a connection that are in progress, or whose responses had no room. Further ones
+/// wait, so that a client that does not read cannot exhaust memory. Serializable reads have as many turns of their own,
+/// because the others may all be waiting for a quorum.
+const TURNS_MAX: usize = 32;
+/// The part of a head that does not count as an incomplete request. The limit on calls bounds it.
+const HEAD_FREE_BYTES: usize = 4 << 10;
+/// The memory of a header field besides its name and value.
+const FIELD_BYTES: usize = 128;
+
+/// A message from a task to the connection.
+#[derive(Debug)]
+pub(crate) struct PagePart {
+    stream: StreamId,
+    content: PartContent,
+}
+
+#[derive(Debug)]
+enum PartContent {
+    /// The task has taken this many bytes of the request's body.
+    Taken(usize),
+    /// The task has got one of the connection's turns.
+    Turn(OwnedSemaphorePermit),
+    /// The response's head, whether the response ends with it, and the bytes that the task holds for its body.
+    Head {
+        head: Box<response::Parts>,
+        end: bool,
+        held_bytes: usize,
+    },
+    Data(Bytes),
+    End,
+    /// The task has given up the response, because the client does not read it and memory is short.
+    Reset,
+}
+
+/// The requests of a connection that are not gRPC calls.
+#[derive(Debug)]
+pub(crate) struct PageStreams {
+    pages: Pages,
+    port: Port,
+    key: ConnectionKey,
+    remote: Remote,
+    open: FxHashMap<StreamId, PageStream>,
+    turns: Turns,
+    /// The sum of `held_bytes` of the open streams.
+    held_bytes: usize,
+    /// The turns of requests that are answered. They are returned when there is room for more responses.
+    used_turns: Vec<OwnedSemaphorePermit>,
+}
+
+#[derive(Clone, Debug)]
+struct Turns {
+    serializable: Arc<Semaphore>,
+    other: Arc<Semaphore>,
+}
+
+#[derive(Debug)]
+struct PageStream {
+    /// Passes the request's body to the task; `None` once the body is complete.
+    body: Option<mpsc::UnboundedSender<Bytes>>,
+    /// Counts the request's body.
+    claim: Claim,
+    turn: Option<OwnedSemaphorePermit>,
+    /// The size of the response, if its turn was returned before its end.
+    held_bytes: usize,
+    /// The task needs one permit for each part of the response's body.
+    permits: Arc<Semaphore>,
+    /// Permits that the task gets back when there is room for more output.
+    withheld_permits: usize,
+    #[expect(dead_code, reason = "dropping it cancels the task")]
+    task: AbortOnDrop,
+}
+
+/// The body of a request, as it arrives.
+#[derive(Debug)]
+pub(crate) struct Pieces {
+    pieces: mpsc::UnboundedReceiver<Bytes>,
+    sender: PartSender,
+    turns: Turns,
+}
+
+#[derive(Clone, Debug)]
+struct PartSender {
+    to_core: mpsc::UnboundedSender<TaskMessage>,
+    key: ConnectionKey,
+    stream: StreamId,
+}
+
+impl PartSender {
+    fn send(&self, content: PartContent) {
+        // If the core is gone, so is the connection.
+        let _ = self
+            .to_core
+            .send(TaskMessage::PagePart(self.key, PagePart { stream: self.stream, content }));
+    }
+}
+
+impl Pieces {
+    /// The next piece; `None` at the end.
+    pub(crate) async fn next(&mut self) -> Option<Bytes> {
+        let piece = self.pieces.recv().await?;
+        self.sender.send(PartContent::Taken(piece.len()));
+        Some(piece)
+    }
+
+    /// Waits until the connection has room for another response that can be large.
+    pub(crate) async fn wait_for_turn(&self, is_serializable: bool) {
+        let turns = if is_serializable { &self.turns.serializable } else { &self.turns.other };
+        // This cannot fail, because the semaphore is never closed.
+        if let Ok(turn) = Arc::clone(turns).acquire_owned().await {
+            self.sender.send(PartContent::Turn(turn));
+        }
+    }
+}
+
+impl PageStreams {
+    pub(crate) fn new(pages: Pages, port: Port, key: ConnectionKey, remote: Remote) -> Self {
+        let [serializable, other] = [TURNS_MAX; 2].map(Semaphore::new).map(Arc::new);
+        let (open, turns) = (FxHashMap::default(), Turns { serializable, other });
+        Self { pages, port, key, remote, open, turns, held_bytes: 0, used_turns: Vec::new() }
+    }
+
+    /// Whether a request is for a page or the gateway. etcd decides it in the same way.
+    pub(crate) fn wants(&self, head: &HeaderList) -> bool {
+        const GRPC: &[u8] = b"application/grpc";
+        let kind = head.get(Name::ContentType).unwrap_or_default();
+        !self.port.has_grpc() || !kind.windows(GRPC.len()).any(|part| part == GRPC)
+    }
+
+    pub(crate) fn has(&self, stream: StreamId) -> bool {
+        self.open.contains_key(&stream)
+    }
+
+    /// Starts a task that answers a request. Returns `false` if the head does not make a valid HTTP request.
+    pub(crate) fn open(
+        &mut self,
+        engine: &mut Server,
+        stream: StreamId,
+        head: &HeaderList,
+        to_core: &mpsc::UnboundedSender<TaskMessage>,
+    ) -> bool {
+        let Some(mut request) = request(head) else { return false };
+        request.extensions_mut().insert(self.remote.clone());
+        let sender = PartSender { to_core: to_core.clone(), key: self.key, stream };
+        let (body, pieces) = mpsc::unbounded_channel();
+        let pieces = Pieces { pieces, sender: sender.clone(), turns: self.turns.clone() };
+        let claim = Claim::new(Purpose::Request, 0, to_core);
+        claim.add(head_bytes(head).saturating_sub(HEAD_FREE_BYTES));
+        let request = request.map(|()| RequestBody::http2(pieces, claim.clone()));
+        let permits = Arc::new(Semaphore::new(PARTS_MAX));
+        let (pages, port, granted) = (self.pages.clone(), self.port, Arc::clone(&permits));
+        let task = AbortOnDrop(tokio::spawn(async move {
+            let is_head = request.method() == Method::HEAD;
+            let answer = pages.answer(request, port).await;
+            let claim = Claim::new(Purpose::Response, UNSENT_MAX, &sender.to_core);
+            let responding = respond(answer, is_head, &sender, &granted, &claim);
+            if claim.unless_ended(responding).await.is_none() {
+                sender.send(PartContent::Reset);
+            }
+        }));
+        engine.hold_window(stream);
+        let opened = PageStream {
+            body: Some(body),
+            claim,
+            turn: None,
+            held_bytes: 0,
+            permits,
+            withheld_permits: 0,
+            task,
+        };
+        self.open.insert(stream, opened);
+        true
+    }
+
+    /// Passes a piece of a request's body to its task; with `end`, the last one.
+    pub(crate) fn data(&mut self, stream: StreamId, data: &[u8], end: bool) {
+        let Some(page) = self.open.get_mut(&stream) else { return };
+        if let Some(body) = &page.body
+            && !data.is_empty()
+            // This fails if the task has answered without reading the whole body.
+            && body.send(Bytes::copy_from_slice(data)).is_ok()
+        {
+            page.claim.add(data.len());
+        }
+        if end {
+            page.body = None;
+        }
+    }
+
+    /// Sends what a task has produced. Returns whether its stream has ended.
+    ///
+    /// A response returns its turn with its head if the connection's unread responses stay within `unread_max`, because
+    /// a client may wait for all heads before it reads a body. Otherwise it keeps the turn until its end.
+    pub(crate) fn on_part(
+        &mut self,
+        engine: &mut Server,
+        part: PagePart,
+        unread_max: usize,
+    ) -> bool {
+        let PagePart { stream, content } = part;
+        let Some(page) = self.open.get_mut(&stream) else { return false };
+        let is_over = match content {
+            PartContent::Taken(bytes) => {
+                engine.release(stream, bytes);
+                false
+            }
+            PartContent::Turn(turn) => {
+                page.turn = Some(turn);
+                false
+            }
+            PartContent::Reset => {
+                engine.reset(stream, ErrorCode::ENHANCE_YOUR_CALM);
+                true
+            }
+            PartContent::Head { head, end, held_bytes } => {
+                let has_room = engine.unsent_total() + self.held_bytes + held_bytes <= unread_max;
+                if page.turn.take_if(|_| has_room).is_some() {
+                    page.held_bytes = held_bytes;
+                    self.held_bytes += held_bytes;
+                }
+                send_head(engine, stream, &head, end);
+                end
+            }
+            PartContent::Data(data) => {
+                engine.send_data(stream, &data, false);
+                page.withheld_permits += 1;
+                false
+            }
+            PartContent::End => {
+                engine.send_data(stream, &[], true);
+                true
+            }
+        };
+        if is_over {
+            self.used_turns.extend(page.turn.take());
+            self.forget(stream);
+        } else {
+            self.on_writable(engine, stream);
+        }
+        is_over
+    }
+
+    /// Lets the task continue its response if there is room for more output.
+    pub(crate) fn on_writable(&mut self, engine: &Server, stream: StreamId) {
+        if let Some(page) = self.open.get_mut(&stream)
+            && engine.unsent(stream) <= UNSENT_MAX
+        {
+            page.permits.add_permits(std::mem::take(&mut page.withheld_permits));
+        }
+    }
+
+    pub(crate) fn has_used_turns(&self) -> bool {
+        !self.used_turns.is_empty()
+    }
+
+    /// Gives the turns of answered requests to those that wait.
+    pub(crate) fn return_turns(&mut self) {
+        self.used_turns.clear();
+    }
+
+    /// Drops a request that has ended, or that the client has cancelled. Returns whether there was one.
+    pub(crate) fn forget(&mut self, stream: StreamId) -> bool {
+        self.open.remove(&stream).inspect(|page| self.held_bytes -= page.held_bytes).is_some()
+    }
+
+    /// Drops all requests, because the connection is gone. Returns how many there were.
+    pub(crate) fn abandon(&mut self) -> usize {
+        self.held_bytes = 0;
+        self.open.drain().count()
+    }
+}
+
+/// The memory that the head of a request takes.
+fn head_bytes(head: &HeaderList) -> usize {
+    let fields = head.fields().map(|(_, name, value)| name.len() + value.len() + FIELD_BYTES);
+    head.path().len() + head.authority().len() + fields.sum::<usize>()
+}
+
+/// Converts the head of a request into what hyper would return for it.
+fn request(head: &HeaderList) -> Option<Request<()>> {
+    let mut request = Request::new(());
+    *request.method_mut() = Method::from_bytes(head.method()).ok()?;
+    *request.version_mut() = Version::HTTP_2;
+    let path = if request.method() == Method::CONNECT { head.authority() } else { head.path() };
+    *request.uri_mut() = Uri::try_from(path).ok()?;
+    let headers = request.headers_mut();
+    for (_, name, value) in head.fields() {
+        let name = HeaderName::from_bytes(name.as_bytes()).ok()?;
+        headers.append(name, HeaderValue::from_bytes(value).ok()?);
+    }
+    if head.has_authority() {
+        headers.insert(HOST, HeaderValue::from_bytes(head.authority()).ok()?);
+    }
+    Some(request)
+}
+
+async fn respond(
+    answer: Response<Body>,
+    is_head: bool,
+    sender: &PartSender,
+    permits: &Semaphore,
+    claim: &Claim,
+) {
+    let unconverted_bytes = answer.body().unconverted_bytes();
+    let (mut head, mut body) = answer.map(|body| ResponseBody::new(body, claim)).into_parts();
+    let len = body.size_hint().exact();
+    if let Some(len) = len {
+        head.headers.insert(CONTENT_LENGTH, len.into());
+    }
+    let date = Timestamp::now().strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
+    if let Ok(date) = HeaderValue::from_str(&date) {
+        head.headers.insert(DATE, date);
+    }
+    let is_all = is_head || len == Some(0);
+    let held_bytes = len.and_then(|len| len.try_into().ok()).unwrap_or(unconverted_bytes);
+    sender.send(PartContent::Head { head: Box::new(head), end: is_all, held_bytes });
+    if is_all {
+        return;
+    }
+    while let Some(Ok(frame)) = body.frame().await {
+        let Ok(data) = frame.into_data() else { continue };
+        // This cannot fail, because the semaphore is never closed.
+        if let Ok(permit) = permits.acquire().await {
+            permit.forget();
+        }
+        // From here on the connection counts these bytes.
+        claim.release(data.len());
+        sender.send(PartContent::Data(data));
+    }
+    sender.send(PartContent::End);
+}
+
+fn send_head(engine: &mut Server, stream: StreamId, head: &response::Parts, end: bool) {
+    let is_of_connection = |name: &HeaderName| *name == CONNECTION || *name == TRANSFER_ENCODING;
+    let headers: &HeaderMap = &head.headers;
+    let fields: Vec<Field<'_>> = headers
+        .iter()
+        .filter(|(name, _)| !is_of_connection(name))
+        .map(|(name, value)| Field::literal(name.as_str(), value.as_bytes()))
+        .collect();
+    engine.send_headers(stream, head.status.as_u16(), &fields, end);
+}

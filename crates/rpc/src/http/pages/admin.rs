@@ -1,0 +1,114 @@
+//! Guards the pages that show keys or change the member. They are served only to a caller who could use the whole KV API
+//! on the same port, and never to a web page.
+
+mod browser;
+
+use std::sync::Arc;
+
+use api::Error;
+use auth::Identity;
+use http::header::{AUTHORIZATION, CACHE_CONTROL, HeaderValue, X_FRAME_OPTIONS};
+use http::request::Parts;
+use http::{StatusCode, Uri};
+
+use super::{IsSecure, Page, Shared, error};
+use crate::Port;
+use crate::call::users::without_scheme;
+use crate::transport::Remote;
+
+/// The user of a request if there is one, and whether the request is allowed. An allowed request has a user only if
+/// authentication is on, and that user has the role root.
+pub(super) struct Verdict {
+    pub(super) user: Option<Arc<str>>,
+    pub(super) result: Result<(), Error>,
+}
+
+/// Refuses a request whatever its user is: if its port does not have the pages, or if a web page has caused it.
+pub(super) fn refuse_request(shared: &Shared, head: &Parts, remote: &Remote) -> Option<Page> {
+    let port = head.extensions.get::<Port>().copied();
+    let has_keys = port.is_some_and(|port| port.has_kv_api(shared.limits.enable_gateway));
+    if !has_keys || shared.state.debug_pages.is_disabled {
+        return Some(error(StatusCode::NOT_FOUND, "404 page not found"));
+    }
+    // With TLS the browser has verified that the name is this member's.
+    let is_secure = head.extensions.get().is_some_and(|IsSecure(is_secure)| *is_secure);
+    if let Err(why) = browser::check(head, |name| is_secure || is_own_name(shared, name)) {
+        return Some(error(StatusCode::FORBIDDEN, why));
+    }
+    // The gateway refuses such a certificate even with a token, and a port for HTTP alone has no other way to the keys.
+    let is_refused_by_gateway = port == Some(Port::Http)
+        && user_name(shared, remote).is_some()
+        && shared.state.auth.read().is_enabled();
+    is_refused_by_gateway.then(|| {
+        let text = "a port for HTTP alone does not accept a certificate with a common name while authentication is on; send root's token with a certificate that has none";
+        error(StatusCode::FORBIDDEN, text)
+    })
+}
+
+/// Whether `--host-whitelist` or `--advertise-client-urls` has this host name.
+fn is_own_name(shared: &Shared, name: &str) -> bool {
+    let is_name = |own: &str| own != "*" && own.eq_ignore_ascii_case(name);
+    let has_name =
+        |url: &String| url.parse::<Uri>().is_ok_and(|url| url.host().is_some_and(is_name));
+    let cluster = shared.state.cluster();
+    let member = cluster.member(shared.state.member_id);
+    shared.limits.host_whitelist.iter().any(|listed| is_name(listed))
+        || member.is_some_and(|member| member.client_urls.iter().any(has_name))
+}
+
+/// The user that the client's certificate names.
+fn user_name<'a>(shared: &Shared, remote: &'a Remote) -> Option<&'a str> {
+    remote.common_name().filter(|name| !name.is_empty() && shared.state.login.takes_names)
+}
+
+/// Checks the token of a request, or else the name in the client's certificate.
+pub(super) async fn check(shared: &Shared, headers: &http::HeaderMap, remote: &Remote) -> Verdict {
+    let verdict = check_now(shared, headers, remote);
+    // Another member may have given out the token a moment ago.
+    let may_be_new =
+        matches!(verdict.result, Err(Error::InvalidAuthToken | Error::AuthOldRevision));
+    if may_be_new && shared.linearizable_read().await.is_ok() {
+        return check_now(shared, headers, remote);
+    }
+    verdict
+}
+
+fn check_now(shared: &Shared, headers: &http::HeaderMap, remote: &Remote) -> Verdict {
+    let users = shared.state.auth.read().clone();
+    if !users.is_enabled() {
+        return Verdict { user: None, result: Ok(()) };
+    }
+    let token = headers.get(AUTHORIZATION).map(|value| without_scheme(value.as_bytes()));
+    let identity = match (token, user_name(shared, remote)) {
+        (Some(token), _) => shared.state.identify(token),
+        (None, Some(name)) => Ok(Identity::new(name, users.revision())),
+        (None, None) => Err(Error::UserEmpty),
+    };
+    let result = identity.clone().and_then(|identity| {
+        users.check_admin(Some(&identity))?;
+        // The check of the role accepts a signed token from before the last change of users or roles. The KV API does not.
+        if identity.revision == users.revision() { Ok(()) } else { Err(Error::AuthOldRevision) }
+    });
+    Verdict { user: identity.ok().map(|identity| identity.name), result }
+}
+
+/// The answer to a request that [`check`] has refused.
+pub(super) fn refusal(why: Error) -> Page {
+    let status = match why {
+        Error::PermissionDenied => StatusCode::FORBIDDEN,
+        _ => StatusCode::UNAUTHORIZED,
+    };
+    let advice = "this page needs the token or the certificate of a user with the role root";
+    error(status, &format!("{why}; {advice}"))
+}
+
+/// The answer to a request that was allowed. It tells browsers not to cache or embed it, so that a web page cannot get at
+/// an answer to the user's own request.
+pub(super) fn json_page(value: &impl serde::Serialize) -> Page {
+    let mut page = super::json_page(value);
+    let headers = page.headers_mut();
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
+    headers.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
+    page
+}

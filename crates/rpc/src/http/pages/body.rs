@@ -1,0 +1,141 @@
+//! The bodies of a request and of its response, over HTTP/1 or HTTP/2. Both count in the core's load.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
+
+use super::io::Buffers;
+use crate::http::gateway::{Body, Source};
+use crate::http::page_streams::Pieces;
+use crate::task::claim::Claim;
+
+/// The largest piece of a response that is passed on at once. hyper copies each piece, and keeps the memory for that as
+/// long as the connection lasts.
+const PIECE_BYTES_MAX: usize = 256 << 10;
+
+/// What a client sends after the head. It counts as an incomplete request until it is released or this is dropped.
+#[derive(Debug)]
+pub(crate) struct RequestBody {
+    input: Input,
+    claim: Claim,
+}
+
+#[derive(Debug)]
+enum Input {
+    Http1(Incoming, Buffers),
+    Http2(Pieces),
+}
+
+impl RequestBody {
+    /// The body of a request whose head hyper has just read.
+    pub(super) fn http1(body: Incoming, buffers: &Buffers) -> Self {
+        buffers.on_taken(1);
+        Self { claim: buffers.body_claim(), input: Input::Http1(body, buffers.clone()) }
+    }
+
+    /// The connection adds each piece to `claim` when it arrives.
+    pub(crate) fn http2(pieces: Pieces, claim: Claim) -> Self {
+        Self { input: Input::Http2(pieces), claim }
+    }
+
+    /// The buffers of the connection, if it is one of HTTP/1.
+    pub(super) fn buffers(&self) -> Option<&Buffers> {
+        match &self.input {
+            Input::Http1(_, buffers) => Some(buffers),
+            Input::Http2(_) => None,
+        }
+    }
+}
+
+impl Source for RequestBody {
+    async fn next(&mut self) -> Option<Bytes> {
+        match &mut self.input {
+            Input::Http1(body, buffers) => loop {
+                // A body that breaks off is treated as if it were complete.
+                let frame = self.claim.unless_ended(body.frame()).await??.ok()?;
+                buffers.on_taken(1);
+                if let Ok(piece) = frame.into_data() {
+                    self.claim.add(piece.len());
+                    return Some(piece);
+                }
+            },
+            Input::Http2(pieces) => self.claim.unless_ended(pieces.next()).await?,
+        }
+    }
+
+    fn claim(&self) -> &Claim {
+        &self.claim
+    }
+
+    async fn wait_for_turn(&self, is_serializable: impl FnOnce() -> bool + Send) {
+        if let Input::Http2(pieces) = &self.input {
+            pieces.wait_for_turn(is_serializable()).await;
+        }
+    }
+}
+
+impl Drop for RequestBody {
+    fn drop(&mut self) {
+        self.claim.update(|_| 0);
+    }
+}
+
+/// The body of a response. It adds what it produces to a claim, which the connection releases as the client reads.
+#[derive(Debug)]
+pub(crate) struct ResponseBody {
+    body: Body,
+    /// What `body` has produced, and was not passed on yet.
+    rest: Bytes,
+    /// The memory that `body` holds for what it will produce.
+    held_bytes: usize,
+    claim: Claim,
+}
+
+impl ResponseBody {
+    pub(crate) fn new(body: Body, claim: &Claim) -> Self {
+        let held_bytes = body.unconverted_bytes();
+        claim.add(held_bytes);
+        Self { body, rest: Bytes::new(), held_bytes, claim: claim.clone() }
+    }
+}
+
+impl HttpBody for ResponseBody {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        if self.rest.is_empty() {
+            let Some(Ok(frame)) = ready!(Pin::new(&mut self.body).poll_frame(cx)) else {
+                return Poll::Ready(None);
+            };
+            self.rest = frame.into_data().unwrap_or_default();
+            self.claim.add(self.rest.len());
+        }
+        let len = self.rest.len().min(PIECE_BYTES_MAX);
+        Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(len)))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.rest.is_empty() && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let exact = self.body.size_hint().exact();
+        exact.map_or_else(SizeHint::default, |len| {
+            SizeHint::with_exact(len + self.rest.len() as u64)
+        })
+    }
+}
+
+impl Drop for ResponseBody {
+    fn drop(&mut self) {
+        self.claim.release(self.held_bytes + self.rest.len());
+    }
+}

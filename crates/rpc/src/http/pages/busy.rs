@@ -1,0 +1,183 @@
+//! `/debug/busy`: the hot spots and the slowest requests of this member, and its watchers and leases by prefix.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use api::Error;
+use bytes::Bytes;
+use hotspots::{Load, Measure, Sketch, Slowest, Summary, Window};
+use http::{Method, Request, StatusCode};
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use super::{Page, RequestBody, Shared, admin, error, method_not_allowed};
+use crate::observe::activity::name_text;
+use crate::task::TaskMessage;
+use crate::transport::Remote;
+use crate::{Activity, WatchInput};
+
+/// The most prefixes that are counted separately, and the most that the page shows.
+const PREFIXES_MAX: usize = 10_000;
+const SHOWN_PREFIXES_MAX: usize = 100;
+/// The row of all other prefixes. No prefix looks like this, because each is empty or ends with a slash.
+const OTHERS: &str = "(others)";
+
+pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote: Remote) -> Page {
+    let (head, _) = request.into_parts();
+    if let Some(refusal) = admin::refuse_request(shared, &head, &remote) {
+        return refusal;
+    }
+    if head.method != Method::GET {
+        return method_not_allowed();
+    }
+    if let Err(why) = admin::check(shared, &head.headers, &remote).await.result {
+        return admin::refusal(why);
+    }
+    match timeout(shared.limits.request_timeout(), report(shared)).await {
+        Ok(Ok(report)) => admin::json_page(&report),
+        Ok(Err(why)) => error(StatusCode::SERVICE_UNAVAILABLE, &why.to_string()),
+        Err(_) => error(StatusCode::SERVICE_UNAVAILABLE, &Error::Timeout.to_string()),
+    }
+}
+
+async fn report(shared: &Shared) -> Result<Value, Error> {
+    // One report at a time, so that many requests for it don't multiply the work of other threads.
+    let _turn = shared.busy_turn.lock().await;
+    let activity = Arc::clone(&shared.activity);
+    let hot_spots = tokio::task::spawn_blocking(move || hot_spots(&activity));
+    let (watchers, leases) = (count_watchers(shared).await?, count_leases(shared).await?);
+    let mut report = hot_spots.await.map_err(|_| Error::Stopped)?;
+    report["member_id"] = cluster::hex(shared.state.member_id).into();
+    report["watchers"] =
+        watchers.rows(|prefix, it| json!({"prefix": prefix, "watchers": it.owners}));
+    report["leases"] =
+        leases.rows(|prefix, it| json!({"prefix": prefix, "leases": it.owners, "keys": it.keys}));
+    Ok(report)
+}
+
+fn hot_spots(activity: &Activity) -> Value {
+    let ((windows, slowest), now) = (activity.hot_spots(), activity.time(Instant::now()));
+    let summary = Summary::of(&windows, now);
+    let slowest = Slowest::ranking(&slowest, now).into_iter().map(|(took, request)| {
+        let mut row = json!(**request);
+        row["seconds"] = took.as_secs_f64().into();
+        row
+    });
+    json!({
+        "window_seconds": Window::length(now).as_secs_f64(),
+        "total": load(summary.total),
+        "keys": rankings(&summary.keys),
+        "prefixes": rankings(&summary.prefixes),
+        "clients": rankings(&summary.clients),
+        "slowest": slowest.collect::<Value>(),
+    })
+}
+
+fn load(Load { requests, bytes, nanos }: Load) -> Value {
+    json!({"requests": requests, "bytes": bytes, "seconds": nanos as f64 / 1e9})
+}
+
+fn rankings(sketch: &Sketch) -> Value {
+    let row = |(name, sum): (&[u8], Load)| {
+        let mut row = load(sum);
+        row["name"] = name_text(name).into();
+        row
+    };
+    let by = |measure| sketch.ranking(measure).into_iter().map(row).collect::<Value>();
+    json!({
+        "by_requests": by(Measure::Requests),
+        "by_bytes": by(Measure::Bytes),
+        "by_time": by(Measure::Time),
+    })
+}
+
+/// Asks the watch thread for the keys of all watchers, in steps that hold up no events.
+async fn count_watchers(shared: &Shared) -> Result<PrefixCounts, Error> {
+    let (mut counts, mut next, mut number) = (PrefixCounts::default(), Some(0), 0);
+    while let Some(from) = next {
+        let (answer, answered) = oneshot::channel();
+        let key_bytes_max = hotspots::NAME_BYTES_MAX + 1;
+        let asked = shared.watch.try_send(WatchInput::WatchedKeys { from, key_bytes_max, answer });
+        asked.map_err(|_| Error::TooManyRequests)?;
+        let keys;
+        (keys, next) = answered.await.map_err(|_| Error::Stopped)?;
+        for key in keys {
+            number += 1;
+            counts.add(number, &key);
+        }
+    }
+    Ok(counts)
+}
+
+/// Asks the apply thread for all keys with a lease, in steps that hold up no writes.
+async fn count_leases(shared: &Shared) -> Result<PrefixCounts, Error> {
+    let (mut counts, mut after) = (PrefixCounts::default(), None::<(i64, Bytes)>);
+    loop {
+        let (answer, answered) = oneshot::channel();
+        let asked = shared.core.send(TaskMessage::LeasedKeys(after, answer));
+        asked.map_err(|_| Error::Stopped)?;
+        let mut keys = answered.await.map_err(|_| Error::Stopped)?;
+        keys.iter().for_each(|(lease, key)| counts.add(*lease, key));
+        after = keys.pop();
+        if after.is_none() {
+            return Ok(counts);
+        }
+    }
+}
+
+/// Counts keys by prefix, and their owners: the watchers or the leases. The keys of one owner must come together.
+#[derive(Default)]
+struct PrefixCounts {
+    by_prefix: BTreeMap<Box<[u8]>, Count>,
+    others: Count,
+}
+
+#[derive(Default)]
+struct Count {
+    owners: u64,
+    keys: u64,
+    last_owner: Option<i64>,
+}
+
+impl PrefixCounts {
+    fn add(&mut self, owner: i64, key: &[u8]) {
+        let prefix = hotspots::prefix(key);
+        if self.by_prefix.len() < PREFIXES_MAX && !self.by_prefix.contains_key(prefix) {
+            self.by_prefix.insert(prefix.into(), Count::default());
+        }
+        let count = self.by_prefix.get_mut(prefix).unwrap_or(&mut self.others);
+        count.keys += 1;
+        count.owners += u64::from(count.last_owner.replace(owner) != Some(owner));
+    }
+
+    /// The prefixes with the most keys, and then one row for the rest.
+    fn rows(self, row: impl Fn(&str, &Count) -> Value) -> Value {
+        let Self { by_prefix, mut others } = self;
+        let mut counts: Vec<_> = by_prefix.into_iter().collect();
+        counts.sort_by_key(|(_, count)| std::cmp::Reverse(count.keys));
+        for (_, count) in counts.drain(counts.len().min(SHOWN_PREFIXES_MAX)..) {
+            (others.owners, others.keys) = (others.owners + count.owners, others.keys + count.keys);
+        }
+        let rows = counts.iter().map(|(prefix, count)| row(&name_text(prefix), count));
+        rows.chain((others.keys > 0).then(|| row(OTHERS, &others))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_number_of_prefixes_makes_a_short_list_that_adds_up() {
+        let mut counts = PrefixCounts::default();
+        for key in ["/a/b", "/a/c/d", "/a/e"] {
+            counts.add(0, key.as_bytes());
+        }
+        (1..30_000).for_each(|lease| counts.add(lease, format!("{lease}/x").as_bytes()));
+        assert_eq!(counts.by_prefix.len(), PREFIXES_MAX);
+        let rows = counts.rows(|prefix, count| json!([prefix, count.owners, count.keys]));
+        assert_eq!((&rows[0], &rows[1]), (&json!(["/a/", 1, 2]), &json!(["/a/c/", 1, 1])));
+        assert_eq!(rows[SHOWN_PREFIXES_MAX], json!([OTHERS, 29_901, 29_901]));
+    }
+}

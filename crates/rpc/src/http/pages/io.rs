@@ -1,0 +1,132 @@
+//! Adapts a client's socket to hyper, and counts what hyper and the WebSocket library keep in their buffers.
+
+use std::io::IoSlice;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use hyper::rt::ReadBufCursor;
+use tokio::sync::mpsc;
+
+use crate::task::TaskMessage;
+use crate::task::claim::{Claim, Purpose};
+use crate::transport::Transport;
+
+/// The most bytes that are read at once.
+const READ_BYTES: usize = 8 << 10;
+/// Buffers up to this size are part of what every connection costs, and do not count in the core's load.
+const FREE_BYTES: usize = 32 << 10;
+
+/// The memory in the buffers of an HTTP/1 connection or a WebSocket.
+#[derive(Clone, Debug)]
+pub(super) struct Buffers {
+    /// What was read of a head or a message that is incomplete.
+    input: Claim,
+    /// The size of the largest head or message so far. The libraries never shrink their buffers.
+    kept: Claim,
+    /// The responses, as far as the socket has not accepted them.
+    pub(super) output: Claim,
+    to_core: mpsc::UnboundedSender<TaskMessage>,
+}
+
+impl Buffers {
+    pub(super) fn new(to_core: &mpsc::UnboundedSender<TaskMessage>) -> Self {
+        Self {
+            input: Claim::new(Purpose::Request, FREE_BYTES, to_core),
+            kept: Claim::new(Purpose::Buffer, FREE_BYTES, to_core),
+            output: Claim::new(Purpose::Response, FREE_BYTES, to_core),
+            to_core: to_core.clone(),
+        }
+    }
+
+    /// Makes the claim for the body of a request.
+    pub(super) fn body_claim(&self) -> Claim {
+        Claim::new(Purpose::Request, FREE_BYTES, &self.to_core)
+    }
+
+    /// Notes that the library has passed on what was read. `copies` is the number of buffers that may hold as much.
+    pub(super) fn on_taken(&self, copies: usize) {
+        let mut taken = 0;
+        self.input.update(|bytes| {
+            taken = bytes;
+            0
+        });
+        self.kept.update(|kept| kept.max(taken.saturating_mul(copies)));
+    }
+
+    /// Notes that the library has dropped bytes that were not part of a message.
+    pub(super) fn on_dropped(&self, bytes: usize) {
+        self.input.release(bytes);
+    }
+
+    /// Waits until the connection must be closed because incomplete requests hold too much memory.
+    pub(super) async fn input_ended(&self) {
+        self.kept.unless_ended(self.input.ended()).await;
+    }
+
+    /// Runs `serving` until it ends, or until the core ends the connection because memory is short.
+    pub(super) async fn unless_ended<T>(&self, serving: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            result = serving => Some(result),
+            () = self.input_ended() => None,
+            () = self.output.ended() => None,
+        }
+    }
+}
+
+/// A socket whose first bytes were read already.
+#[derive(Debug)]
+pub(super) struct Stream {
+    transport: Transport,
+    prefix: Vec<u8>,
+    buffers: Buffers,
+}
+
+impl Stream {
+    pub(super) fn new(transport: Transport, prefix: Vec<u8>, buffers: &Buffers) -> Self {
+        Self { transport, prefix, buffers: buffers.clone() }
+    }
+}
+
+impl hyper::rt::Read for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        mut buffer: ReadBufCursor<'_>,
+    ) -> Poll<std::io::Result<()>> {
+        let room = READ_BYTES.min(buffer.remaining());
+        let read = if self.prefix.is_empty() {
+            let mut chunk = [0; READ_BYTES];
+            let read = ready!(self.transport.poll_read(cx, &mut chunk[..room]))?;
+            buffer.put_slice(&chunk[..read]);
+            read
+        } else {
+            let read = self.prefix.len().min(room);
+            buffer.put_slice(&self.prefix[..read]);
+            self.prefix = self.prefix.split_off(read);
+            read
+        };
+        self.buffers.input.add(read);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl hyper::rt::Write for Stream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<std::io::Result<usize>> {
+        let written = ready!(self.transport.poll_write(cx, &[IoSlice::new(bytes)]))?;
+        self.buffers.output.release(written);
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        self.transport.poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        self.transport.poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,142 @@
+//! `/debug/settings`: lists and changes the settings of this member.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::SyncSender;
+
+use http::header::{ALLOW, HeaderValue};
+use http::{Method, Request, StatusCode};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::{Page, RequestBody, Shared, admin, error, method_not_allowed};
+use crate::http::gateway::Source as _;
+use crate::transport::Remote;
+use crate::{
+    Requester, SettingsAction, SettingsCall, SettingsRefusal, SettingsReply, SettingsRequest,
+    SettingsRights,
+};
+
+const BODY_BYTES_MAX: usize = 64 << 10;
+const USAGE: &str = r#"send {"set": {"NAME": "VALUE"}} or {"reload": true}"#;
+
+/// The body of a POST.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Change {
+    set: Option<BTreeMap<String, Value>>,
+    #[serde(default)]
+    reload: bool,
+    #[serde(default)]
+    force: bool,
+}
+
+pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote: Remote) -> Page {
+    let (head, body) = request.into_parts();
+    if let Some(refusal) = admin::refuse_request(shared, &head, &remote) {
+        return refusal;
+    }
+    if !matches!(head.method, Method::GET | Method::POST) {
+        let mut page = method_not_allowed();
+        page.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, POST"));
+        return page;
+    }
+    let mut verdict = admin::check(shared, &head.headers, &remote).await;
+    let mut asked = Ok((SettingsAction::List, false));
+    if head.method == Method::POST && verdict.result.is_ok() {
+        let body = timeout(shared.limits.request_timeout(), read_body(body)).await;
+        let body = body.unwrap_or_else(|_| Err("the body has not arrived in time".to_owned()));
+        asked = body.and_then(|body| parse(&body));
+        // The client may have lost its rights while it held the body back.
+        verdict = admin::check(shared, &head.headers, &remote).await;
+    }
+    let is_root = verdict.user.is_some();
+    let requester = Requester::client(remote, verdict.user);
+    if let Err(why) = verdict.result {
+        if let Some(log) = shared.activity.access_log().filter(|_| head.method == Method::POST) {
+            log.record_settings(&requester, &[], &why.into());
+        }
+        return admin::refusal(why);
+    }
+    let (action, force) = match asked {
+        Ok(asked) => asked,
+        Err(why) => return error(StatusCode::BAD_REQUEST, &format!("{why}; {USAGE}")),
+    };
+    let rights = SettingsRights {
+        may_change_tls_paths: is_root || shared.state.debug_pages.allows_tls_path_changes,
+        may_lower_quota: is_root || !shared.state.is_learner.load(Ordering::Relaxed),
+    };
+    ask(shared, SettingsCall { action, requester, force, rights, answer: None }).await
+}
+
+/// The owner's answer; `None` if it has dropped the request, or if its queue is full.
+type Answer = Option<Result<SettingsReply, SettingsRefusal>>;
+
+async fn ask(shared: &Shared, call: SettingsCall) -> Page {
+    let answer = match (&shared.state.debug_pages.settings, &shared.settings) {
+        (Some(queue), _) => send_call(queue, call).await,
+        (None, Some(queue)) => send_request(queue, call).await,
+        (None, None) => {
+            let text =
+                "this member is part of another program, which takes no changes of its settings";
+            return error(StatusCode::NOT_IMPLEMENTED, text);
+        }
+    };
+    match answer {
+        Some(Ok(reply)) => admin::json_page(&reply),
+        Some(Err(SettingsRefusal::Invalid(why))) => error(StatusCode::BAD_REQUEST, &why),
+        Some(Err(SettingsRefusal::Forbidden(why))) => error(StatusCode::FORBIDDEN, &why),
+        None => error(StatusCode::SERVICE_UNAVAILABLE, "the member is busy or stops; try again"),
+    }
+}
+
+async fn send_call(queue: &SyncSender<SettingsCall>, call: SettingsCall) -> Answer {
+    let (answer, answered) = oneshot::channel();
+    // A request that the queue refuses is dropped, and that ends the wait for its answer.
+    drop(queue.try_send(SettingsCall { answer: Some(answer), ..call }));
+    answered.await.ok()
+}
+
+/// Asks an owner that is not told the client's rights, so the paths of TLS files are guarded here.
+async fn send_request(queue: &SyncSender<SettingsRequest>, call: SettingsCall) -> Answer {
+    let SettingsCall { action, requester, rights, .. } = call;
+    if let SettingsAction::Set(values) = &action
+        && let Err(refusal) = values.keys().try_for_each(|name| rights.check_change(name))
+    {
+        return Some(Err(refusal));
+    }
+    let (answer, answered) = oneshot::channel();
+    drop(queue.try_send(SettingsRequest { action, requester, answer: Some(answer) }));
+    Some(answered.await.ok()?.map(SettingsReply::from).map_err(SettingsRefusal::Invalid))
+}
+
+async fn read_body(mut body: RequestBody) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    while let Some(piece) = body.next().await {
+        if bytes.len() + piece.len() > BODY_BYTES_MAX {
+            return Err(format!("the request has more than {BODY_BYTES_MAX} bytes"));
+        }
+        bytes.extend_from_slice(&piece);
+    }
+    Ok(bytes)
+}
+
+/// Returns what the body asks for, and whether it is forced.
+fn parse(body: &[u8]) -> Result<(SettingsAction, bool), String> {
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let change = serde_json::from_slice(body);
+    let text = |(name, value): (String, Value)| match value {
+        Value::String(text) => Ok((name, text)),
+        Value::Number(_) | Value::Bool(_) => Ok((name, value.to_string())),
+        _ => Err(format!("the value of {name:?} is not a text, a number or a boolean")),
+    };
+    match change.map_err(|error| error.to_string().escape_debug().to_string())? {
+        Change { set: Some(set), reload: false, force } => {
+            Ok((SettingsAction::Set(set.into_iter().map(text).collect::<Result<_, _>>()?), force))
+        }
+        Change { set: None, reload: true, force } => Ok((SettingsAction::Reload, force)),
+        _ => Err("the request must do one thing".to_owned()),
+    }
+}

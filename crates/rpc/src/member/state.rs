@@ -1,0 +1,187 @@
+//! The state of the member that its threads publish and requests read.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::Instant;
+
+use cluster::Cluster;
+use parking_lot::RwLock;
+use replica::heal;
+
+use crate::member::ledger::Ledger;
+use crate::member::login::TokenOwner;
+use crate::member::pool::Pool;
+use crate::{DebugPages, Login};
+
+/// The member's state as its front door sees it. Single values are atomics that are read without any order between
+/// them; the lists are small and change rarely.
+#[derive(Debug)]
+pub struct State {
+    /// The cluster's id.
+    pub cluster_id: u64,
+    /// This member's id.
+    pub member_id: u64,
+    /// The version that clients are told, such as `3.7.4`.
+    pub version: &'static str,
+    /// Raft's current term.
+    pub term: AtomicU64,
+    /// The leader's member id; 0: none known.
+    pub leader: AtomicU64,
+    /// Whether this member is a learner.
+    pub is_learner: AtomicBool,
+    /// The last committed index.
+    pub committed: AtomicU64,
+    /// The last applied index.
+    pub applied: AtomicU64,
+    /// The backend's size as bbolt counts it, in bytes: pages up to the high-water mark.
+    pub db_size: AtomicI64,
+    /// The part of it that is in use, in bytes.
+    pub db_size_in_use: AtomicI64,
+    /// The raised alarms of all members.
+    pub alarms: RwLock<Vec<apply::Alarm>>,
+    /// The cluster's members, as of the last applied change.
+    pub cluster: RwLock<Arc<Cluster>>,
+    /// When the connection to each other member was established. Members without a connection are not listed.
+    pub active_since: RwLock<BTreeMap<u64, Instant>>,
+    /// The cluster version, such as `3.7.0`, once it is decided.
+    pub cluster_version: RwLock<Option<String>>,
+    /// The storage version in the backend, such as `3.7.0`, once it is written.
+    pub storage_version: RwLock<Option<String>>,
+    /// Whether the backend file is being rewritten.
+    pub defragmenting: AtomicBool,
+    /// Users and roles, as of the last applied change.
+    pub auth: RwLock<auth::Reader>,
+    /// Incremented when [`State::auth`] has changed, or when tokens have become invalid.
+    pub(crate) auth_version: AtomicU64,
+    /// How clients log in.
+    pub login: Login,
+    /// The options of `/debug/busy` and `/debug/settings`.
+    pub debug_pages: DebugPages,
+    self_heal: RwLock<Option<heal::Status>>,
+    /// What the clients of each core use.
+    pub(crate) ledger: Arc<Ledger>,
+    /// The memory of the credentials of open calls.
+    pub(crate) credentials_memory: Pool,
+    /// The memory of proposals whose calls wait.
+    pub(crate) proposals_memory: Pool,
+}
+
+impl State {
+    /// The state of a member that has not published anything yet.
+    #[must_use]
+    pub fn new(cluster_id: u64, member_id: u64, version: &'static str) -> Self {
+        Self {
+            cluster_id,
+            member_id,
+            version,
+            term: AtomicU64::new(0),
+            leader: AtomicU64::new(0),
+            is_learner: AtomicBool::new(false),
+            committed: AtomicU64::new(0),
+            applied: AtomicU64::new(0),
+            db_size: AtomicI64::new(0),
+            db_size_in_use: AtomicI64::new(0),
+            alarms: RwLock::default(),
+            cluster: RwLock::default(),
+            active_since: RwLock::default(),
+            cluster_version: RwLock::default(),
+            storage_version: RwLock::default(),
+            defragmenting: AtomicBool::new(false),
+            auth: RwLock::default(),
+            auth_version: AtomicU64::new(0),
+            login: Login::default(),
+            debug_pages: DebugPages::default(),
+            self_heal: RwLock::default(),
+            ledger: Arc::default(),
+            credentials_memory: Pool::default(),
+            proposals_memory: Pool::default(),
+        }
+    }
+
+    /// The state of self-healing; `None` if it is off.
+    #[must_use]
+    pub fn self_heal(&self) -> Option<heal::Status> {
+        self.self_heal.read().clone()
+    }
+
+    /// Publishes the state of self-healing.
+    pub fn set_self_heal(&self, status: heal::Status) {
+        *self.self_heal.write() = Some(status);
+    }
+
+    /// Publishes a change of users and roles, or that authentication was enabled or disabled. This must happen before
+    /// any client can learn of the log entry that caused it.
+    pub fn set_auth(&self, reader: auth::Reader) {
+        *self.auth.write() = reader;
+        self.auth_version.fetch_add(1, Ordering::Release);
+    }
+
+    /// Publishes that tokens were given out or revoked. This must happen before any client can learn of the log entry
+    /// that caused it.
+    pub fn change_tokens(&self, changes: Vec<auth::TokenChange>) {
+        let is_new =
+            |change: &auth::TokenChange| matches!(change, auth::TokenChange::Assigned { .. });
+        let are_new = changes.iter().all(is_new);
+        self.login.change_tokens(changes);
+        if !are_new {
+            self.auth_version.fetch_add(1, Ordering::Release);
+        }
+    }
+
+    /// Checks that a request that another member forwards with this token was made by a user with the role root, if
+    /// authentication is on.
+    ///
+    /// # Errors
+    /// etcd's errors: the token is missing or invalid, or its user does not have the role.
+    pub fn check_admin(&self, token: Option<&str>) -> Result<(), api::Error> {
+        let users = self.auth.read().clone();
+        if !users.is_enabled() {
+            return Ok(());
+        }
+        let identity = self.identify(token.ok_or(api::Error::UserEmpty)?.as_bytes())?;
+        users.check_admin(Some(&identity))
+    }
+
+    /// The user of a token, as far as this member knows.
+    pub(crate) fn identify(&self, token: &[u8]) -> Result<auth::Identity, api::Error> {
+        match self.login.read(token, self.applied.load(Ordering::Acquire)) {
+            TokenOwner::User(name) => Ok(auth::Identity::new(name, self.auth.read().revision())),
+            TokenOwner::Signed { identity, .. } => Ok(identity),
+            TokenOwner::NotYetKnown | TokenOwner::Invalid => Err(api::Error::InvalidAuthToken),
+        }
+    }
+
+    /// The cluster's members, as of the last applied change.
+    #[must_use]
+    pub fn cluster(&self) -> Arc<Cluster> {
+        Arc::clone(&self.cluster.read())
+    }
+
+    /// Whether this member leads, as far as it knows.
+    #[must_use]
+    pub fn is_leader(&self) -> bool {
+        self.leader.load(Ordering::Relaxed) == self.member_id
+    }
+
+    /// Whether a leader is known.
+    #[must_use]
+    pub fn has_leader(&self) -> bool {
+        self.leader.load(Ordering::Relaxed) != 0
+    }
+
+    /// The last committed and the last applied index. Two threads publish them, and the one that applies entries may be
+    /// the first. What is applied is committed, so the first index is never below the second.
+    #[must_use]
+    pub fn progress(&self) -> (u64, u64) {
+        let applied = self.applied.load(Ordering::Relaxed);
+        (self.committed.load(Ordering::Relaxed).max(applied), applied)
+    }
+
+    /// How many entries are committed and not yet applied.
+    #[must_use]
+    pub fn backlog(&self) -> u64 {
+        let (committed, applied) = self.progress();
+        committed - applied
+    }
+}

@@ -1,0 +1,4 @@
+//! Records what calls do.
+
+pub(crate) mod activity;
+pub(crate) mod trace;

@@ -1,0 +1,179 @@
+//! The part of a line that says what a request has done to keys. A transaction is read with the decoder that apply uses,
+//! and apply's outcome says which of its operations have run.
+
+use api::service::Rpc;
+use api::txn::{CommittedOp, CommittedTxn, decode_committed};
+use apply::{OpOutcome, Outcome, SideEffect, TxnOutcome};
+use bytes::Bytes;
+
+use super::{Line, text};
+
+/// How many bytes of a line the reads of a transaction may take, and its deletions that found no key. Further ones are
+/// only counted. Operations that have changed a key are always listed.
+const READS_BYTES_MAX: usize = 16 << 10;
+const EMPTY_DELETIONS_BYTES_MAX: usize = 64 << 10;
+/// In a line that is this long, further keys are cut earlier.
+const LONG_LINE_BYTES: usize = 256 << 10;
+const LONG_LINE_TEXT_BYTES_MAX: usize = 256;
+
+/// What a request has done, as apply reports it.
+#[derive(Debug)]
+pub(crate) struct Applied {
+    outcome: Outcome,
+    /// The keys that were deleted with a lease.
+    deleted_keys: Vec<Bytes>,
+}
+
+impl Applied {
+    /// From the parts of an [`apply::Reply`]. `None` if the request was refused.
+    pub(crate) fn new(outcome: Option<Outcome>, side_effect: Option<SideEffect>) -> Option<Self> {
+        let (outcome, deleted_keys) = match side_effect {
+            Some(SideEffect::OverQuota(outcome)) => (outcome, Vec::new()),
+            Some(SideEffect::DeletedKeys(keys)) => (outcome?, keys),
+            None => (outcome?, Vec::new()),
+        };
+        Some(Self { outcome, deleted_keys })
+    }
+}
+
+impl Line<'_> {
+    /// Adds what a request is about, and what it has done.
+    pub(in crate::observe::activity) fn applied(
+        &mut self,
+        rpc: Rpc,
+        request: &[u8],
+        applied: &Applied,
+    ) {
+        self.request(rpc, request);
+        let revision = match &applied.outcome {
+            Outcome::Put(put) => put.revision,
+            Outcome::DeleteRange(delete) => {
+                self.number("deleted", delete.deleted.cast_unsigned());
+                delete.revision
+            }
+            Outcome::Txn(txn) => {
+                with_decoded(request, |txns| self.txn(txns, txn));
+                txn.revision
+            }
+            Outcome::LeaseGrant { revision, id, .. } => {
+                self.id("lease", id.cast_unsigned());
+                *revision
+            }
+            Outcome::LeaseRevoke { revision } => {
+                self.deleted_keys(&applied.deleted_keys);
+                *revision
+            }
+            Outcome::Compact { revision }
+            | Outcome::Alarm { revision, .. }
+            | Outcome::Auth { revision, .. }
+            | Outcome::Done { revision } => *revision,
+        };
+        self.number("revision", revision.cast_unsigned());
+    }
+
+    /// Adds the first writes of a transaction that is not known to have run, from all of its branches.
+    pub(in crate::observe::activity) fn requested(&mut self, txn: &[u8]) {
+        with_decoded(txn, |txns| {
+            // `txns` may also have transactions that a later request in the same operation has replaced.
+            let (mut open, mut writes) = (vec![0], Vec::new());
+            while let Some(txn) = open.pop().and_then(|at| txns.get(at)) {
+                for op in txn.success.iter().chain(&txn.failure) {
+                    match op {
+                        CommittedOp::Txn(at) => open.push(*at),
+                        CommittedOp::Put(_) | CommittedOp::DeleteRange(_) => writes.push(op),
+                        CommittedOp::Range(_) | CommittedOp::Empty => {}
+                    }
+                }
+            }
+            self.list("requested", writes.into_iter(), |line, op| line.operation(op, 0));
+        });
+    }
+
+    fn txn(&mut self, txns: &[CommittedTxn<'_>], outcome: &TxnOutcome) {
+        self.flag("succeeded", outcome.succeeded);
+        self.name("operations");
+        self.out.push('[');
+        let branch =
+            |at: usize, succeeded| txns.get(at).map_or(&[][..], |txn| txn.branch(succeeded)).iter();
+        let mut open = vec![branch(0, outcome.succeeded).zip(&outcome.responses)];
+        let (mut reads_room, mut deletions_room) = (READS_BYTES_MAX, EMPTY_DELETIONS_BYTES_MAX);
+        let mut more = 0;
+        while let Some(ops) = open.last_mut() {
+            let Some((op, done)) = ops.next() else {
+                open.pop();
+                continue;
+            };
+            let (room, deleted) = match (op, done) {
+                (CommittedOp::Txn(at), OpOutcome::Txn { succeeded, responses }) => {
+                    open.push(branch(*at, *succeeded).zip(responses));
+                    continue;
+                }
+                (CommittedOp::Empty | CommittedOp::Txn(_), _) => continue,
+                (_, OpOutcome::Range(_)) => (Some(&mut reads_room), 0),
+                (_, OpOutcome::DeleteRange(delete)) => {
+                    ((delete.deleted == 0).then_some(&mut deletions_room), delete.deleted)
+                }
+                _ => (None, 0),
+            };
+            if matches!(room, Some(0)) {
+                more += 1;
+                continue;
+            }
+            let before = self.out.len();
+            self.out.push_str(if self.out.ends_with('[') { "" } else { "," });
+            self.operation(op, deleted);
+            if let Some(room) = room {
+                *room = room.saturating_sub(self.out.len() - before);
+            }
+        }
+        self.out.push(']');
+        self.number("more_operations", more);
+    }
+
+    /// Lists the keys that were deleted with their lease.
+    fn deleted_keys(&mut self, keys: &[Bytes]) {
+        if !keys.is_empty() {
+            self.list("operations", keys.iter(), |line, key| {
+                line.begin_operation(Rpc::KvDeleteRange, key, b"");
+                line.number("deleted", 1);
+                line.out.push('}');
+            });
+        }
+    }
+
+    fn operation(&mut self, op: &CommittedOp<'_>, deleted: i64) {
+        match op {
+            CommittedOp::Range(range) => {
+                self.begin_operation(Rpc::KvRange, range.key, range.range_end);
+                self.number("at_revision", range.revision.cast_unsigned());
+            }
+            CommittedOp::Put(put) => {
+                self.begin_operation(Rpc::KvPut, put.key, b"");
+                self.id("lease", put.lease.cast_unsigned());
+            }
+            CommittedOp::DeleteRange(delete) => {
+                self.begin_operation(Rpc::KvDeleteRange, delete.key, delete.range_end);
+                self.number("deleted", deleted.cast_unsigned());
+            }
+            CommittedOp::Empty | CommittedOp::Txn(_) => self.out.push('{'),
+        }
+        self.out.push('}');
+    }
+
+    fn begin_operation(&mut self, rpc: Rpc, key: &[u8], range_end: &[u8]) {
+        if self.len() > LONG_LINE_BYTES {
+            self.text_bytes_max = LONG_LINE_TEXT_BYTES_MAX;
+        }
+        self.out.extend(["{\"method\":\"", text::method(rpc), "\""]);
+        self.text("key", key);
+        self.text("range_end", range_end);
+    }
+}
+
+/// Calls `then` with a transaction and those nested in it, unless it is malformed.
+fn with_decoded(txn: &[u8], then: impl FnOnce(&[CommittedTxn<'_>])) {
+    let source = Bytes::copy_from_slice(txn);
+    if let Ok(txns) = decode_committed(&source, &source) {
+        then(&txns);
+    }
+}

@@ -1,0 +1,216 @@
+//! The client with which tasks of a core make internal calls.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+
+use api::service::Rpc;
+use api::{Error, Status};
+use bytes::Bytes;
+use http2::StreamId;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::call::users::Credentials;
+use crate::call::{CallKey, ConnectionKey};
+use crate::grpc::Head;
+use crate::observe::trace;
+use crate::task::TaskMessage;
+use crate::transport::Remote;
+
+/// The connection index of internal calls, which no connection has.
+const INDEX: u32 = u32::MAX;
+
+/// Whether a call is an internal one.
+pub(crate) fn is_internal(call: CallKey) -> bool {
+    call.connection.index == INDEX
+}
+
+/// The key of the internal call with this number.
+fn key_of(number: u64) -> CallKey {
+    let generation = u32::try_from(number >> 32).unwrap_or(u32::MAX);
+    let stream = StreamId(u32::try_from(number & u64::from(u32::MAX)).unwrap_or(u32::MAX));
+    CallKey { connection: ConnectionKey { index: INDEX, generation }, stream }
+}
+
+/// On whose behalf a call is made.
+#[derive(Clone, Debug)]
+pub(crate) enum Origin {
+    /// A client's call that came through the gateway. It is checked and counted like any other.
+    Client {
+        head: Head,
+        /// The API version that the client has named.
+        api_version: Option<Vec<u8>>,
+        remote: Remote,
+        /// The client's span.
+        trace_parent: Option<trace::Context>,
+        /// The client's token. As in etcd, the certificate of the connection does not identify the user here.
+        credentials: Option<Arc<Credentials>>,
+    },
+    /// A call of the server's own, as a step of a client's call that was admitted already.
+    Internal(Rpc),
+}
+
+/// What a task asks of its core.
+#[derive(Debug)]
+pub(crate) enum InternalCallCommand {
+    Open {
+        call: CallKey,
+        origin: Box<Origin>,
+        /// The credentials with which the call is made.
+        credentials: Option<Arc<Credentials>>,
+        /// The client's call of which this one is a step.
+        step_of: Option<CallKey>,
+        /// The request, if the method has only one.
+        request: Option<Bytes>,
+        responses: mpsc::UnboundedSender<Result<Bytes, Status>>,
+    },
+    /// Send a further request. `room` is signalled when there is room for another.
+    Request { call: CallKey, request: Bytes, room: oneshot::Sender<()> },
+    /// There will be no more requests.
+    HalfClose { call: CallKey },
+    /// End the call with this error, because a request cannot be received.
+    Fail { call: CallKey, status: Status },
+    /// The task has taken a response of this many bytes.
+    Taken { call: CallKey, bytes: usize },
+    /// The task waits for no more responses.
+    Close { call: CallKey },
+}
+
+/// Makes internal calls. Every task has its own clone.
+#[derive(Clone, Debug)]
+pub(crate) struct InternalClient {
+    to_core: mpsc::UnboundedSender<TaskMessage>,
+    last: Arc<AtomicU64>,
+    /// The credentials with which the server's own calls are made.
+    credentials: Option<Arc<Credentials>>,
+    /// The client's call of which they are steps.
+    step_of: Option<CallKey>,
+}
+
+impl InternalClient {
+    pub(crate) fn new(to_core: mpsc::UnboundedSender<TaskMessage>) -> Self {
+        Self { to_core, last: Arc::default(), credentials: None, step_of: None }
+    }
+
+    /// Returns a client whose own calls are steps of `call`, and are made with these credentials.
+    pub(crate) fn of(&self, call: CallKey, credentials: Option<Arc<Credentials>>) -> Self {
+        Self { credentials, step_of: Some(call), ..self.clone() }
+    }
+
+    /// Makes a call with one request and one response, both without gRPC framing.
+    pub(crate) async fn unary(&self, origin: Origin, request: Bytes) -> Result<Bytes, Status> {
+        let mut responses = self.open(origin, Some(request));
+        responses.next().await.unwrap_or(Err(Error::Stopped.into()))
+    }
+
+    /// Makes a client's `Range`. Its response comes in pieces, because joining them would double the memory of a long list.
+    /// A transaction would gain nothing from pieces: its lists are nested in one field, which is converted as a whole.
+    pub(crate) async fn range(
+        &self,
+        origin: Origin,
+        request: Bytes,
+    ) -> Result<VecDeque<Bytes>, Status> {
+        let (mut responses, mut pieces) = (self.open(origin, Some(request)), VecDeque::new());
+        while let Some(piece) = responses.next().await {
+            pieces.push_back(piece?);
+        }
+        if pieces.is_empty() { Err(Error::Stopped.into()) } else { Ok(pieces) }
+    }
+
+    /// Makes a call with one request and many responses.
+    pub(crate) fn server_stream(&self, origin: Origin, request: Bytes) -> Responses {
+        self.open(origin, Some(request))
+    }
+
+    /// Makes a call with many requests and many responses.
+    pub(crate) fn bidi(&self, origin: Origin) -> (Requests, Responses) {
+        let responses = self.open(origin, None);
+        (Requests { call: responses.call, client: self.clone() }, responses)
+    }
+
+    fn open(&self, origin: Origin, request: Option<Bytes>) -> Responses {
+        let call = key_of(self.last.fetch_add(1, Ordering::Relaxed));
+        let (responses, messages) = mpsc::unbounded_channel();
+        let credentials = match &origin {
+            Origin::Client { credentials, .. } => credentials.clone(),
+            Origin::Internal(_) => self.credentials.clone(),
+        };
+        self.send(InternalCallCommand::Open {
+            call,
+            origin: Box::new(origin),
+            step_of: self.step_of,
+            credentials,
+            request,
+            responses,
+        });
+        Responses { call, client: self.clone(), messages }
+    }
+
+    /// Sends a command to the core. An error needs no handling: if the core is gone, the channel on which the task
+    /// waits is closed.
+    fn send(&self, command: InternalCallCommand) {
+        let _ = self.to_core.send(TaskMessage::InternalCall(command));
+    }
+}
+
+/// The sending side of a call with many requests.
+#[derive(Debug)]
+pub(crate) struct Requests {
+    call: CallKey,
+    client: InternalClient,
+}
+
+impl Requests {
+    /// Sends a request, and waits until there is room for another.
+    pub(crate) async fn send(&self, request: Bytes) {
+        let (room, has_room) = oneshot::channel();
+        self.client.send(InternalCallCommand::Request { call: self.call, request, room });
+        // An error means that the call is over, which its responses tell.
+        let _ = has_room.await;
+    }
+
+    /// Ends the call with an error, which is its last response.
+    pub(crate) fn fail(&self, status: Status) {
+        self.client.send(InternalCallCommand::Fail { call: self.call, status });
+    }
+}
+
+impl Drop for Requests {
+    fn drop(&mut self) {
+        self.client.send(InternalCallCommand::HalfClose { call: self.call });
+    }
+}
+
+/// The responses of a call. Dropping this cancels the call.
+#[derive(Debug)]
+pub(crate) struct Responses {
+    call: CallKey,
+    client: InternalClient,
+    messages: mpsc::UnboundedReceiver<Result<Bytes, Status>>,
+}
+
+impl Responses {
+    /// The next response. An error is the last one; `None` means that the call has succeeded.
+    pub(crate) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
+        std::future::poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// As [`Responses::next`], for callers that poll.
+    pub(crate) fn poll_next(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Status>>> {
+        let message = std::task::ready!(self.messages.poll_recv(cx));
+        if let Some(Ok(message)) = &message {
+            self.client.send(InternalCallCommand::Taken { call: self.call, bytes: message.len() });
+        }
+        Poll::Ready(message)
+    }
+}
+
+impl Drop for Responses {
+    fn drop(&mut self) {
+        self.client.send(InternalCallCommand::Close { call: self.call });
+    }
+}
