@@ -14,17 +14,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use api::Error;
 use platform::Yielder;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep};
 
 use crate::call::ConnectionKey;
-use crate::core_state::CoreState;
+use crate::core_state::{CoreState, Failure};
 use crate::http::pages::Pages;
 use crate::member::ledger::Reporter;
 use crate::service;
-use crate::task::TaskMessage;
+use crate::task::{TaskMessage, Tasks};
 use crate::transport::Transport;
 use crate::{ConnectionPermit, CoreMessage, Handshake, Inbox, Link, Port, RequestIds, Socket};
 pub use connection::FIELDS_TARGET;
@@ -117,10 +116,10 @@ struct EventLoop {
 impl EventLoop {
     fn new(Core { link, ids, inbox }: Core) -> Self {
         let now = Instant::now();
-        let (to_core, task_messages) = mpsc::unbounded_channel();
+        let (tasks, task_messages) = Tasks::new();
         let reporter = Reporter::open(&link.state.ledger, &inbox);
-        let core = CoreState::new(link, ids, to_core, now);
-        let pages = Pages::new(&core);
+        let pages = Pages::new(&link, &tasks);
+        let core = CoreState::new(link, ids, tasks, now);
         Self {
             inbox,
             core,
@@ -145,13 +144,13 @@ impl EventLoop {
 
     /// One turn: takes answers and requests, handles them, and sends what has come of it.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.core.now = Instant::now();
+        self.core.begin_turn(Instant::now());
         self.take_messages(cx);
         self.take_task_messages(cx);
         self.read_connections(cx);
         self.tick_if_due();
         self.end_turn();
-        if !self.ready_connections.is_empty() && self.core.is_waiting() {
+        if !self.ready_connections.is_empty() && self.core.pending.is_waiting() {
             // The next turn follows at once, and the threads for which calls wait may need this processor.
             self.yielder.yield_if_due();
         }
@@ -196,7 +195,7 @@ impl EventLoop {
         match (Transport::new(socket, permit), first) {
             (Ok(transport), None) => self.add(transport, port),
             (Ok(transport), Some(first)) => {
-                let done = self.core.local.clone();
+                let done = self.core.tasks.to_core.clone();
                 tokio::spawn(handshake::run(transport, first, move |transport| {
                     let _ = done.send(TaskMessage::Secured(transport, port));
                 }));
@@ -223,7 +222,7 @@ impl EventLoop {
         }
         self.core.is_draining = true;
         self.stop_at = Some(self.core.now + self.core.link.limits.drain_timeout);
-        self.core.refuse_leaderless(Error::Stopped);
+        self.core.pending.stop_leaderless(&self.core.link, &mut self.core.observer);
         self.internal_calls.drain(&mut self.core);
         self.for_all(Connection::drain);
     }
@@ -248,14 +247,14 @@ impl EventLoop {
         if self.core.now < self.timer.deadline() {
             return;
         }
-        self.core.tick();
-        for call in self.core.take_transferred() {
+        self.core.pending.tick(&self.core.link, self.core.now, &mut self.core.observer);
+        for call in self.core.pending.leader.take_transferred() {
             let result = service::maintenance::on_leader_moved(&mut self.core);
-            self.complete(call.key, result, None);
+            self.complete(call, result, None);
         }
         if self.core.now >= self.next_long_tick {
             self.next_long_tick = self.core.now + TICK_LONG;
-            self.core.tick_recorder();
+            self.core.observer.tick();
             self.internal_calls.tick(&mut self.core);
             self.for_all(Connection::tick);
             self.core.load.end_stalled_claims(&self.core.link.limits, self.core.now);
@@ -269,7 +268,7 @@ impl EventLoop {
     fn end_turn(&mut self) {
         self.end_incomplete();
         self.core.hand_over();
-        for (call, status, request) in self.core.take_failures() {
+        for Failure { call, status, request } in self.core.pending.take_failures() {
             self.complete(call, Err(status), request);
         }
         let mut dirty_next_turn = std::mem::take(&mut self.dirty_next_turn);
@@ -290,7 +289,9 @@ impl EventLoop {
         self.core.frame.give_back();
         // Writing can cause new requests, such as acknowledgements for the watch hub.
         self.core.hand_over();
-        self.core.forget_stats();
+        if !self.core.pending.has_failures() {
+            self.core.observer.forget_ended_requests();
+        }
         let load = &self.core.load;
         if self.reporter.is_report_due(load.calls, load.incomplete_bytes, load.unwritten_bytes) {
             self.reporter.report(load.usage());
@@ -332,12 +333,12 @@ impl EventLoop {
     /// Makes sure that there is a next turn if there is something left to do.
     fn arm_timer(&mut self, cx: &mut Context<'_>) {
         let is_unfinished = !self.ready_connections.is_empty() || !self.dirty.is_empty();
-        if is_unfinished || self.core.has_failures() {
+        if is_unfinished || self.core.pending.has_failures() {
             cx.waker().wake_by_ref();
         }
-        let waits_for_leader = self.core.waits_for_leader();
+        let waits_for_leader = self.core.pending.proposals.waits_for_leader();
         let soon = self.core.now + if waits_for_leader { TICK_LEADERLESS } else { TICK_SHORT };
-        let is_busy = self.core.is_waiting() || self.stop_at.is_some();
+        let is_busy = self.core.pending.is_waiting() || self.stop_at.is_some();
         if is_busy && self.timer.deadline() > soon {
             self.timer.as_mut().reset(soon);
             self.is_timer_armed = false;
@@ -353,13 +354,14 @@ impl EventLoop {
     fn abandon_all(&mut self) {
         self.for_all(|_, _| NextAction::Close);
         self.internal_calls.abandon(&mut self.core);
-        self.core.close_recorder();
+        self.core.observer.close();
     }
 
     fn is_finished(&self) -> bool {
         let Some(stop_at) = self.stop_at else { return false };
-        let is_idle =
-            self.connections.is_empty() && self.internal_calls.is_empty() && self.core.is_idle();
+        let is_idle = self.connections.is_empty()
+            && self.internal_calls.is_empty()
+            && self.core.pending.is_idle();
         self.core.now >= stop_at || is_idle
     }
 

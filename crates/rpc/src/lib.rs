@@ -20,19 +20,32 @@
 //! the responses. All requests of a turn that need consensus go there as one batch of proposals and one read index, and
 //! all responses of a turn leave each connection in one write. What the calls of a core share is in `CoreState`.
 //!
+//! # Modules
+//!
+//! | module | job |
+//! |---|---|
+//! | `core` | the event loop, and the owners of calls: connections and internal calls |
+//! | `http` | pages, the JSON gateway and WebSockets |
+//! | `service` | the handlers |
+//! | `core_state` | what handlers work on: the turn's requests to other threads, the calls that wait, the load |
+//! | `task` | tasks and worker threads, and their messages to the core |
+//! | `observe` | metrics of calls, traces, slow requests, hot spots and the access log, behind one `Observer` |
+//! | `call` | the identity of a call, and its user |
+//! | `member` | what all cores share with the rest of the member |
+//!
 //! # Three paths
 //!
 //! All begin and end in the turn of a core, `EventLoop::poll` in `core.rs`.
 //!
 //! - **A put:** `read_connections` reads the socket. `core/connection/http2/events.rs` makes events of the bytes, and
 //!   `requests.rs` beside it passes the request to `service::dispatch`, which calls `service::kv::put`. This adds a log
-//!   entry to the turn's batch (`core_state/proposals.rs`), which `CoreState::hand_over` sends to consensus at the end of
+//!   entry to the turn's batch (`core_state/pending/proposals.rs`), which `CoreState::hand_over` sends to consensus at the end of
 //!   the turn. The reply arrives at `on_replies` in `core/messages.rs`; `service/outcome.rs` writes the response, and
 //!   `core/connection/http2/responses.rs` sends it.
 //! - **A range** takes the same way to `service::kv::range`. If it is linearizable, it waits for the turn's read index
-//!   (`core_state/reads.rs`), and continues at `on_read_index` in `core/messages.rs`. `service::kv::serve` reads the rows
+//!   (`core_state/pending/reads.rs`), and continues at `on_read_index` in `core/messages.rs`. `service::kv::serve` reads the rows
 //!   and writes the response.
-//! - **A watch event:** `service::watch::request` has passed the client's request to the hub (`core_state/watch_requests.rs`).
+//! - **A watch event:** `service::watch::request` has passed the client's request to the hub (`core_state/pending/watches.rs`).
 //!   The hub's responses arrive at `on_message` in `core/messages.rs`, and `core/connection/http2/watch_streams.rs` sends them
 //!   as fast as the client reads.
 //!

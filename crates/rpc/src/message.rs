@@ -14,7 +14,6 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use mvcc::Row;
 
-use crate::core_state::slow_requests::RangeCounts;
 pub(crate) use reader::MessageReader;
 
 /// The capacity in bytes that a buffer may keep between messages.
@@ -40,6 +39,15 @@ pub(crate) struct Frame {
     pub(crate) took: Duration,
     /// The revision, if this is the response to a put. The access log need not decode the header for it.
     pub(crate) put_revision: Option<i64>,
+}
+
+/// The result of a range.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RangeCounts {
+    /// Rows in the response.
+    pub(crate) rows: usize,
+    /// Keys in the range.
+    pub(crate) count: i64,
 }
 
 /// Room for the frame's prefix, for the tag and the length of the header, and for the longest header.

@@ -1,4 +1,156 @@
-//! Records what calls do.
+//! Records what calls do. Each core has one [`Observer`], and only that knows the recorders:
+//!
+//! ```text
+//!  owner of a call: begins, keeps the request, ends  -+              +-> call counters, versions, durations
+//!                                                     +-> Observer --+-> traces
+//!  handler: the request begins, the request ends     -+              +-> slow requests
+//!                                                                    +-> hot spots, access log (`activity`)
+//! ```
+//!
+//! A call and a request are not the same: a stream has many requests, a call may be refused before its request arrives, and a
+//! write goes on when its call is cancelled. So `calls` has the reports of owners, and `requests` those of handlers.
 
 pub(crate) mod activity;
+mod calls;
+mod durations;
+mod kept;
+mod requests;
+mod slow_requests;
 pub(crate) mod trace;
+mod versions;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::service::Rpc;
+use tokio::time::Instant;
+
+use crate::call::users::Users;
+use crate::call::{CallInfo, CallKey};
+use crate::metrics::CallCounters;
+use crate::{Limits, Link, Metrics};
+pub(crate) use activity::KeptMessage;
+use activity::Recorder;
+pub(crate) use calls::{EndedCall, Source, Stage};
+use durations::Durations;
+pub(crate) use kept::{Kept, RequestPlace, WaitingRequests};
+pub(crate) use requests::{ProposalFailure, ReadEnd, Reply};
+use slow_requests::SlowRequests;
+use trace::Traces;
+pub(crate) use trace::operation;
+use versions::Versions;
+
+/// Takes the reports about the calls of one core, and passes them to the recorders. It reads no clock for a call that is
+/// neither traced nor logged.
+#[derive(Debug)]
+pub(crate) struct Observer {
+    /// The time at which the turn began.
+    now: Instant,
+    limits: Arc<Limits>,
+    metrics: Arc<Metrics>,
+    counters: Arc<CallCounters>,
+    /// The bytes of this turn's messages. They are added to the metrics at once, because all cores share those.
+    received_bytes: u64,
+    sent_bytes: u64,
+    versions: Versions,
+    durations: Durations,
+    traces: Traces,
+    slow_requests: SlowRequests,
+    activity: Recorder,
+    /// Where the latest request that waits for consensus is, with its call.
+    last_place: Option<(CallKey, RequestPlace)>,
+}
+
+impl Observer {
+    /// The observer of the core with this number.
+    pub(crate) fn new(link: &Link, core: u8, now: Instant) -> Self {
+        Self {
+            now,
+            limits: Arc::clone(&link.limits),
+            metrics: Arc::clone(&link.metrics),
+            counters: link.metrics.core(),
+            received_bytes: 0,
+            sent_bytes: 0,
+            versions: Versions::new(&link.metrics),
+            durations: Durations::new(&link.metrics),
+            traces: Traces::new(link.tracer.clone()),
+            slow_requests: SlowRequests::new(&link.state, &link.metrics),
+            activity: Recorder::new(&link.activity, &link.state, u64::from(core)),
+            last_place: None,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn begin_turn(&mut self, now: Instant) {
+        self.now = now;
+    }
+
+    /// Follows a change of the settings.
+    pub(crate) fn set_limits(&mut self, limits: Arc<Limits>) {
+        self.limits = limits;
+    }
+
+    /// Whether the access log has so many lines to write that further writes must be refused.
+    #[inline]
+    pub(crate) fn is_behind(&self) -> bool {
+        self.activity.logger.as_ref().is_some_and(|logger| logger.is_behind())
+    }
+
+    /// Passes the bytes of this turn to the metrics, and its lines to the access log.
+    #[inline]
+    pub(crate) fn hand_over(&mut self) {
+        for (bytes, counter) in [
+            (&mut self.received_bytes, &self.metrics.network_client_grpc_received_bytes_total),
+            (&mut self.sent_bytes, &self.metrics.network_client_grpc_sent_bytes_total),
+        ] {
+            if *bytes > 0 {
+                counter.inc_by(std::mem::take(bytes));
+            }
+        }
+        if let Some(logger) = &mut self.activity.logger {
+            logger.hand_over();
+        }
+    }
+
+    /// Drops what is known of requests whose calls were gone when they ended. Must be called at the end of a turn, unless
+    /// calls have failed that do not know it yet.
+    #[inline]
+    pub(crate) fn forget_ended_requests(&mut self) {
+        self.slow_requests.clear();
+    }
+
+    /// Must be called about once a second.
+    pub(crate) fn tick(&mut self) {
+        self.activity.tick(self.now);
+        if let Some(logger) = &mut self.activity.logger {
+            logger.tick(self.now, self.limits.request_timeout());
+        }
+    }
+
+    /// Logs all writes whose outcome is still unknown, because this core ends.
+    pub(crate) fn close(&mut self) {
+        if let Some(logger) = &mut self.activity.logger {
+            logger.close(self.now);
+        }
+    }
+
+    /// How long a call had taken when this turn began.
+    #[inline]
+    fn age(&self, call: &CallInfo) -> Duration {
+        self.now.saturating_duration_since(call.begun)
+    }
+}
+
+/// The user on whose behalf a call is made, if there is one.
+fn user_name(users: &mut Users, call: &CallInfo) -> Option<Arc<str>> {
+    // These calls may carry an expired token, and looking at it would log a warning.
+    let ignores_token = matches!(
+        call.rpc,
+        Rpc::Authenticate | Rpc::HealthCheck | Rpc::HealthList | Rpc::HealthWatch
+    );
+    if ignores_token {
+        return None;
+    }
+    let user = users.identify(call.credentials).ok()?;
+    (!user.is_nobody()).then(|| Arc::clone(&user.name))
+}

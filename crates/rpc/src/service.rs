@@ -2,10 +2,12 @@
 //! stream.
 //!
 //! A handler is a plain function. It makes the checks that need no state, in etcd's order, and returns in [`Next`]
-//! what its call waits for.
+//! what its call waits for: another thread (`ask`), or a task or a worker (`spawn`).
 
 mod access;
+mod ask;
 pub(crate) mod auth;
+mod call_state;
 pub(crate) mod cluster;
 mod concurrency;
 pub(crate) mod downgrade;
@@ -20,6 +22,7 @@ pub(crate) mod maintenance;
 pub(crate) mod outcome;
 pub(crate) mod range_stream;
 pub(crate) mod reflection;
+mod spawn;
 pub(crate) mod txn;
 pub(crate) mod watch;
 
@@ -28,8 +31,9 @@ use api::frame::TooLarge;
 use api::service::Rpc;
 use api::{Code, Error, Status};
 
-use crate::call::{CallInfo, Next};
+use crate::call::CallInfo;
 use crate::core_state::{CoreState, PendingRead, ReadOp};
+pub(crate) use call_state::{CallState, CallStream, Next, StreamProgress};
 
 /// The result of a handler. An error is the status of the call.
 pub(crate) type Result<T> = std::result::Result<T, Status>;
@@ -105,9 +109,9 @@ pub(crate) fn read_ready(core: &mut CoreState, waiter: PendingRead, arena: &[u8]
         ReadOp::MemberList => cluster::serve_member_list(core),
         ReadOp::Downgrade(action) => downgrade::serve(core, &call, action),
         ReadOp::LeaseTimeToLive { id, keys } => {
-            core.command(&call, apply::Command::LeaseTimeToLive(id, keys), id)
+            ask::command(core, &call, apply::Command::LeaseTimeToLive(id, keys), id)
         }
-        ReadOp::LeaseRenew(id) => core.command(&call, apply::Command::LeaseRenew(id), id),
+        ReadOp::LeaseRenew(id) => ask::command(core, &call, apply::Command::LeaseRenew(id), id),
         ReadOp::LeaseCheck(id) => lease::check(core, &call, id),
         ReadOp::Authenticate(login) => auth::check_password(core, &call, login),
         ReadOp::Again(part) => {

@@ -1,11 +1,13 @@
-//! Calls whose responses are computed by a task or on a worker thread.
+//! Work beside the turns of a core, on its tasks and worker threads, and the messages with which it reports back.
 
 pub(crate) mod claim;
 pub(crate) mod internal_client;
+pub(crate) mod page_part;
+pub(crate) mod password;
+pub(crate) mod snapshot;
 
 use std::cell::Cell;
 use std::convert::Infallible;
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,18 +19,30 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::Port;
-use crate::call::{CallInfo, CallKey, CallStream, ConnectionKey, Next, StreamProgress};
-use crate::core_state::CoreState;
-use crate::http::page_streams::PagePart;
+use crate::call::{CallInfo, CallKey, ConnectionKey};
 use crate::message::Frame;
-use crate::service::maintenance::SnapshotCursor;
-use crate::service::{self, unary_too_large};
-use crate::task::claim::ClaimReport;
-use crate::task::internal_client::{InternalCallCommand, InternalClient};
 use crate::transport::Transport;
+use claim::ClaimReport;
+use internal_client::{InternalCallCommand, InternalClient};
+use page_part::PagePart;
+use password::PasswordResult;
+use snapshot::SnapshotCursor;
 
-/// The most responses of a stream that a task may produce before the connection takes them.
-const AHEAD_MAX: usize = 8;
+/// How the tasks and worker threads of a core reach it.
+#[derive(Debug)]
+pub(crate) struct Tasks {
+    pub(crate) to_core: mpsc::UnboundedSender<TaskMessage>,
+    pub(crate) client: InternalClient,
+}
+
+impl Tasks {
+    /// Returns also the core's end of the queue.
+    pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<TaskMessage>) {
+        let (to_core, messages) = mpsc::unbounded_channel();
+        let client = InternalClient::new(to_core.clone());
+        (Self { to_core, client }, messages)
+    }
+}
 
 /// Takes the content of an [`apply::Answer::LeasedKeys`].
 pub(crate) type LeasedKeysSender = oneshot::Sender<Vec<(i64, Bytes)>>;
@@ -45,7 +59,7 @@ pub(crate) enum TaskMessage {
     /// A range has proved large in its [trial](Job::start_trial). The request comes with it.
     LargeRange(CallInfo, Bytes),
     /// Another thread has hashed or compared a password.
-    Password(Box<service::auth::PasswordResult>),
+    Password(Box<PasswordResult>),
     /// Another thread has read more of a snapshot.
     Snapshot(CallKey, Result<Box<SnapshotCursor>, Status>),
     /// A task has finished a unary call. The frame holds the response.
@@ -78,6 +92,14 @@ pub(crate) struct WorkerResult {
 pub(crate) struct CancelOnDrop(#[expect(dead_code, reason = "held only for its `Drop`")] Sender);
 
 type Sender = oneshot::Sender<Infallible>;
+
+impl CancelOnDrop {
+    /// Creates the guard and what it signals.
+    pub(crate) fn new() -> (Self, Cancelled) {
+        let (sender, receiver) = oneshot::channel();
+        (Self(sender), Cancelled(receiver))
+    }
+}
 
 /// Tells a task that the owner of the [`CancelOnDrop`] has dropped it.
 #[derive(Debug)]
@@ -194,120 +216,6 @@ pub(crate) fn job(
     (flag, Job { work, request_bytes, is_large: false })
 }
 
-/// Passes the responses of a streaming call from its task to the core.
-#[derive(Debug)]
-pub(crate) struct ResponseSender {
-    frames: mpsc::Sender<Result<Frame, Status>>,
-    to_core: mpsc::UnboundedSender<TaskMessage>,
-    call: CallKey,
-}
-
-impl ResponseSender {
-    /// Makes the core check whether the stream can continue.
-    #[cfg(feature = "interop")]
-    pub(crate) fn wake_stream(&self) {
-        let _ = self.to_core.send(TaskMessage::StreamReady(self.call));
-    }
-
-    /// Ends the call with an error.
-    #[cfg(feature = "interop")]
-    pub(crate) async fn fail(&self, status: Status) {
-        let _ = self.frames.send(Err(status)).await;
-    }
-
-    /// Sends a response as soon as there is room for it. Returns whether the call still exists.
-    pub(crate) async fn send(&self, message: &impl prost::Message) -> bool {
-        let sent = self.frames.send(frame(message)).await.is_ok();
-        let _ = self.to_core.send(TaskMessage::StreamReady(self.call));
-        sent
-    }
-}
-
-/// The responses of a streaming call, at the connection's end.
-#[derive(Debug)]
-pub(crate) struct TaskStream {
-    frames: mpsc::Receiver<Result<Frame, Status>>,
-    #[expect(dead_code, reason = "held only for its `Drop`")]
-    cancel: CancelOnDrop,
-}
-
-impl TaskStream {
-    /// Puts the next response into the core's frame, if there is one.
-    pub(crate) fn advance(&mut self, core: &mut CoreState) -> Result<StreamProgress, Status> {
-        match self.frames.try_recv() {
-            Ok(frame) => {
-                core.frame = frame?;
-                Ok(StreamProgress::Message)
-            }
-            Err(mpsc::error::TryRecvError::Empty) => Ok(StreamProgress::Idle),
-            Err(mpsc::error::TryRecvError::Disconnected) => Ok(StreamProgress::End),
-        }
-    }
-}
-
-/// Starts a task that computes the response of a unary call.
-pub(crate) fn unary<M: prost::Message, F>(
-    core: &CoreState,
-    call: &CallInfo,
-    job: impl FnOnce(InternalClient, Cancelled) -> F,
-) -> Next
-where
-    F: Future<Output = Result<M, Status>> + Send + 'static,
-{
-    let (sender, receiver) = oneshot::channel();
-    let caller = core.caller.of(call.key, core.users.credentials(call.credentials));
-    let (to_core, call) = (core.local.clone(), call.key);
-    let work = job(caller, Cancelled(receiver));
-    tokio::spawn(async move {
-        let result = work.await.and_then(|message| frame(&message));
-        let _ = to_core.send(TaskMessage::TaskResult(call, result));
-    });
-    Next::Task(CancelOnDrop(sender))
-}
-
-/// Starts a task that produces the responses of a streaming call. The task is dropped when the call ends.
-pub(crate) fn stream<F>(
-    core: &CoreState,
-    call: &CallInfo,
-    job: impl FnOnce(InternalClient, ResponseSender) -> F,
-) -> Next
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let caller = core.caller.of(call.key, core.users.credentials(call.credentials));
-    Next::Stream(CallStream::Task(messages(core, call.key, |messages| job(caller, messages))))
-}
-
-/// As [`stream`], for a task that makes no internal calls.
-pub(crate) fn messages<F>(
-    core: &CoreState,
-    call: CallKey,
-    job: impl FnOnce(ResponseSender) -> F,
-) -> TaskStream
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let (sender, receiver) = oneshot::channel();
-    let (frames, taken) = mpsc::channel(AHEAD_MAX);
-    let to_core = core.local.clone();
-    let work = job(ResponseSender { frames, to_core: to_core.clone(), call });
-    tokio::spawn(async move {
-        let mut cancelled = Cancelled(receiver);
-        tokio::select! {
-            () = work => {}
-            () = cancelled.wait() => {}
-        }
-        let _ = to_core.send(TaskMessage::StreamReady(call));
-    });
-    TaskStream { frames: taken, cancel: CancelOnDrop(sender) }
-}
-
-fn frame(message: &impl prost::Message) -> Result<Frame, Status> {
-    let mut frame = Frame::default();
-    frame.set_message(message).map_err(unary_too_large)?;
-    Ok(frame)
-}
-
 #[cfg(test)]
 mod tests {
     use api::service::Rpc;
@@ -393,7 +301,8 @@ mod tests {
                         frame.begin();
                         frame.row(2, &mvcc::Row::Made(&row));
                         let header = api::etcdserverpb::ResponseHeader::default();
-                        frame.finish(&header).map(drop).map_err(unary_too_large)
+                        frame.finish(&header).expect("a small message");
+                        Ok(())
                     });
                 job.start_trial();
                 let message = worked.recv().await.expect("an outcome");

@@ -24,7 +24,7 @@ use crate::member::login::TokenOwner;
 use crate::member::pool::Reservation;
 pub(crate) use credentials::{ConnectionCredentials, Credentials, CredentialsId, without_scheme};
 
-/// How long the user of a id is cached. Simple tokens must be looked up while they are used, because they
+/// How long the user of an id is cached. Simple tokens must be looked up while they are used, because they
 /// expire otherwise.
 const CACHE_TIME: Duration = Duration::from_millis(500);
 /// The most bytes of credentials that all open calls of the member may hold.
@@ -102,6 +102,11 @@ impl Users {
     /// The revision of users and roles.
     pub(crate) fn revision(&self) -> u64 {
         self.reader.revision()
+    }
+
+    /// Whether authentication is on, and users or roles have changed since they had this revision.
+    pub(crate) fn has_changed_since(&self, revision: u64) -> bool {
+        self.is_enabled() && revision != self.revision()
     }
 
     /// The hash of a user's password; see [`auth::Reader::password_hash`].

@@ -3,11 +3,13 @@
 use api::Status;
 use mvcc::watch::Response;
 
-use crate::call::{CallInfo, CallState, CallStream, Next, StreamProgress};
+use crate::call::CallInfo;
 use crate::core_state::{CoreState, PendingRead};
-use crate::observe::activity::KeptMessage;
-use crate::service::maintenance::SnapshotCursor;
+use crate::observe::KeptMessage;
+use crate::service::maintenance::respond_with_snapshot;
+use crate::service::{CallState, CallStream, Next, StreamProgress};
 use crate::task::Job;
+use crate::task::snapshot::SnapshotCursor;
 use crate::transport::Remote;
 
 /// What a call has waited for.
@@ -110,7 +112,7 @@ pub(crate) trait CallOwner {
                 *state = CallState::Task(task);
                 let info = *info;
                 if let Some(remote) = self.remote(id) {
-                    core.note_task(&info, remote);
+                    core.observer.on_task_started(&info, remote);
                 }
             }
             Ok(Next::Work(work)) => *state = CallState::Work(work),
@@ -136,7 +138,7 @@ pub(crate) trait CallOwner {
         else {
             return;
         };
-        core.traces.end_operation(info.key);
+        core.observer.end_renewal(info.key);
         if keep_alive.on_answer() {
             self.finish(id, Status::OK, core);
         } else {
@@ -155,7 +157,7 @@ pub(crate) trait CallOwner {
             Ok(cursor) => cursor,
             Err(status) => return self.finish(id, status, core),
         };
-        if cursor.respond(core, |core| self.send(id, core)) {
+        if respond_with_snapshot(core, &mut cursor, |core| self.send(id, core)) {
             return self.finish(id, Status::OK, core);
         }
         if let Some((_, CallState::Stream(CallStream::Snapshot(snapshot)))) = self.call(id) {

@@ -10,11 +10,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::call_owner::CallOwner;
 use crate::call::users::CredentialsId;
-use crate::call::{CANCELED, CallInfo, CallKey, CallState, CallStream};
+use crate::call::{CANCELED, CallInfo, CallKey};
 use crate::core_state::{CoreState, PendingRead};
 use crate::grpc::Head;
-use crate::observe::activity::KeptRequest;
-use crate::service::{self, watch};
+use crate::message::Frame;
+use crate::observe::{EndedCall, Kept, Source, Stage};
+use crate::service::{self, CallState, CallStream, watch};
 use crate::task::internal_client::{InternalCallCommand, Origin};
 use crate::transport::Remote;
 
@@ -37,16 +38,50 @@ struct InternalCall {
     state: CallState,
     responses: mpsc::UnboundedSender<Result<Bytes, Status>>,
     remote: Remote,
-    /// Whether this is a client's call, which counts in the metrics and is logged if it is slow.
-    is_counted: bool,
+    source: Source,
     /// The method of the client's call of which this is a step, if the access log is on.
     step_of: Option<Rpc>,
     /// What is recorded when the call ends; `None` until the one request has arrived.
-    kept: Option<KeptRequest>,
+    kept: Option<Kept>,
     /// Bytes of responses that the task has not taken.
     untaken: usize,
     /// Tells the task that there is room for another request.
     room: Option<oneshot::Sender<()>>,
+}
+
+impl InternalCall {
+    /// Gives the message in the frame to the task.
+    fn pass_response(&mut self, frame: &mut Frame) {
+        self.untaken += frame.message_len();
+        if self.source == Source::Gateway && self.info.rpc == Rpc::KvRange {
+            // See `InternalClient::range`.
+            for piece in frame.take_message_pieces() {
+                let _ = self.responses.send(Ok(piece));
+            }
+        } else {
+            let _ = self.responses.send(Ok(frame.take_message()));
+        }
+    }
+
+    /// What the observer needs to end the call.
+    fn end(&mut self) -> EndedCall<'_> {
+        EndedCall {
+            info: &self.info,
+            remote: &self.remote,
+            source: self.source,
+            stage: self.state.stage(),
+            kept: self.kept.take(),
+        }
+    }
+
+    /// Gives back what a call that has ended holds in the core.
+    fn release(self, core: &mut CoreState) {
+        core.pending.proposals.withdraw(self.info.key, &core.link, &mut core.observer);
+        core.users.release(self.info.credentials);
+        if let CallState::Stream(CallStream::Watch(watch)) = &self.state {
+            core.pending.watches.close(watch.hub_stream);
+        }
+    }
 }
 
 impl InternalCalls {
@@ -61,13 +96,10 @@ impl InternalCalls {
                 request,
                 responses,
             } => {
-                if let Some(parent) = step_of {
-                    core.traces.begin_step(call, parent);
-                }
+                let task = step_of.and_then(|parent| core.observer.begin_step(call, parent));
                 let credentials =
                     credentials.map_or(CredentialsId::NONE, |shown| core.users.add(shown));
-                let task = step_of.and_then(|parent| core.logged_task(parent));
-                self.open(call, (*origin, task), credentials, responses, core);
+                self.open(call, *origin, task, credentials, responses, core);
                 if let Some(request) = request {
                     self.on_request(call, &request, core);
                 }
@@ -91,33 +123,35 @@ impl InternalCalls {
         }
     }
 
+    /// Begins a call. `task` is the method and the client of the call of which it is a step, if the access log is on.
     fn open(
         &mut self,
         key: CallKey,
-        (origin, task): (Origin, Option<(Rpc, Remote)>),
+        origin: Origin,
+        task: Option<(Rpc, Remote)>,
         credentials: CredentialsId,
         responses: mpsc::UnboundedSender<Result<Bytes, Status>>,
         core: &mut CoreState,
     ) {
-        let is_counted = matches!(origin, Origin::Client { .. });
+        let source = match origin {
+            Origin::Client { .. } => Source::Gateway,
+            Origin::Internal(_) => Source::Server,
+        };
         let (step_of, client) = task.unzip();
         let (head, remote, admitted) = match origin {
             Origin::Client { head, api_version, remote, trace_parent, .. } => {
-                core.traces.begin_call(key, head.rpc, None, || trace_parent);
+                core.observer.begin_call(key, head.rpc, None, || trace_parent);
                 let admitted = core.admit(&head, api_version.as_deref());
                 (head, remote, admitted)
             }
             Origin::Internal(rpc) => (Head::new(rpc), client.unwrap_or_default(), Ok(())),
         };
-        if is_counted {
-            core.counters.started(head.rpc);
-        }
         let call = InternalCall {
             info: CallInfo::new(key, &head, credentials, core.now),
             state: CallState::new(core, key, head.rpc),
             responses,
             remote,
-            is_counted,
+            source,
             step_of,
             kept: None,
             untaken: 0,
@@ -137,14 +171,15 @@ impl InternalCalls {
             let status = api::error::transport::received_message_larger_than_max(len, max);
             return self.finish(key, status, core);
         }
-        if call.is_counted {
-            core.count_received(call.info.rpc, request.len());
-            match call.state {
-                CallState::Request => call.kept = core.keep_request(&call.info, request),
-                _ => core.record_stream_request(&call.info, &call.remote, request),
+        let CoreState { observer, users, pending, .. } = core;
+        if call.source == Source::Gateway {
+            let stage = call.state.stage();
+            observer.on_received(&call.info, &call.remote, stage, request, users);
+            if stage == Stage::Opened {
+                call.kept = observer.keep(&call.info, request, users, pending);
             }
         } else if let Some(of) = call.step_of {
-            call.kept = core.keep_step(&call.info, request, of);
+            call.kept = observer.keep_step(&call.info, request, of, users);
         }
         let result = match &mut call.state {
             CallState::Request => Some(service::dispatch(core, &call.info, request)),
@@ -165,25 +200,9 @@ impl InternalCalls {
     }
 
     fn forget(&mut self, key: CallKey, status: &Status, core: &mut CoreState) {
-        let Some(call) = self.calls.remove(&key) else { return };
-        if let Some(request) = call.kept {
-            core.record_end((&call.info, &call.remote), request, status);
-        }
-        if call.is_counted {
-            core.count_handled(&call.info, status.code);
-        }
-        core.traces.end_call(key, status);
-        core.withdraw(key);
-        core.users.release(call.info.credentials);
-        match &call.state {
-            CallState::Stream(CallStream::Watch(watch)) => {
-                core.close_watch_stream(watch.hub_stream)
-            }
-            CallState::Request | CallState::Waiting | CallState::Work(_) if call.is_counted => {
-                core.log_call(&call.info, &call.remote);
-            }
-            _ => {}
-        }
+        let Some(mut call) = self.calls.remove(&key) else { return };
+        core.observer.end_with_status(call.end(), status, &mut core.users, &core.pending);
+        call.release(core);
     }
 
     fn watch(&mut self, key: CallKey) -> Option<&mut watch::WatchStream> {
@@ -279,33 +298,18 @@ impl CallOwner for InternalCalls {
     }
 
     fn answer(&mut self, key: CallKey, core: &mut CoreState) {
-        if let Some(call) = self.calls.get_mut(&key)
-            && let Some(request) = call.kept.take()
-        {
-            core.record_answer(&call.info, &call.remote, request);
-        }
-        self.send(key, core);
-        self.finish(key, Status::OK, core);
+        let Some(mut call) = self.calls.remove(&key) else { return };
+        core.observer.end_with_response(call.end(), &[][..], &core.frame, &mut core.users);
+        call.pass_response(&mut core.frame);
+        call.release(core);
     }
 
     fn send(&mut self, key: CallKey, core: &mut CoreState) {
         let Some(call) = self.calls.get_mut(&key) else { return };
-        if call.is_counted {
-            core.count_sent(call.info.rpc);
+        if call.source == Source::Gateway {
+            core.observer.on_sent(call.info.rpc, &core.frame, call.kept.as_mut());
         }
-        let len = core.frame.message_len();
-        call.untaken += len;
-        if let Some(request) = &mut call.kept {
-            request.bytes += len;
-        }
-        if call.is_counted && call.info.rpc == Rpc::KvRange {
-            // See `InternalClient::range`.
-            for piece in core.frame.take_message_pieces() {
-                let _ = call.responses.send(Ok(piece));
-            }
-        } else {
-            let _ = call.responses.send(Ok(core.frame.take_message()));
-        }
+        call.pass_response(&mut core.frame);
     }
 
     fn finish(&mut self, key: CallKey, status: Status, core: &mut CoreState) {
@@ -323,7 +327,7 @@ impl CallOwner for InternalCalls {
     fn allow_requests(&mut self, key: CallKey, core: &mut CoreState) {
         let Some(call) = self.calls.get_mut(&key) else { return };
         let has_room = match &call.state {
-            CallState::Stream(CallStream::Watch(_)) => core.has_room_for_watches(),
+            CallState::Stream(CallStream::Watch(_)) => core.pending.watches.has_room(),
             CallState::Stream(CallStream::LeaseKeepAlive(keep_alive)) => {
                 keep_alive.open <= RENEWALS_MAX
             }

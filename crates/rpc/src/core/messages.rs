@@ -1,19 +1,19 @@
 //! What other threads and tasks answer to this core, and the calls that continue with it.
 
-use std::time::Duration;
-
 use api::service::Rpc;
 use api::{Error, Status};
 
 use super::EventLoop;
 use super::call_owner::{CallEvent, CallOwner as _};
 use super::connection::Connection;
-use crate::call::{CallInfo, CallKey, Next};
+use crate::call::{CallInfo, CallKey};
 use crate::core_state::{PendingCommand, ReadBatch};
-use crate::observe::activity::KeptMessage;
+use crate::message::Frame;
+use crate::observe::{KeptMessage, ProposalFailure, Reply};
+use crate::service::{self, Next};
 use crate::task::internal_client::is_internal;
 use crate::task::{TaskMessage, WorkerResult};
-use crate::{CoreMessage, LeaderAnswer, service};
+use crate::{CoreMessage, LeaderAnswer};
 
 impl EventLoop {
     /// Handles a message of another thread.
@@ -24,15 +24,17 @@ impl EventLoop {
             CoreMessage::ReadReady { id, result } => self.on_read_index(id, result),
             CoreMessage::Watch(responses) => {
                 for responses in responses.chunk_by(|a, b| a.stream == b.stream) {
-                    let call = responses.first().and_then(|it| self.core.watch_call(it.stream));
+                    let call = responses
+                        .first()
+                        .and_then(|it| self.core.pending.watches.call_of(it.stream));
                     let Some(call) = call else { continue };
-                    self.core.traces.on_watch_responses(call, responses);
+                    self.core.observer.on_watch_responses(call, responses);
                     self.continue_call(call, CallEvent::Watch(responses));
                 }
             }
-            CoreMessage::Limits(limits) => self.core.link.limits = limits,
+            CoreMessage::Limits(limits) => self.core.set_limits(limits),
             CoreMessage::Answer { token, answer: apply::Answer::LeasedKeys(keys) } => {
-                self.core.on_leased_keys(token, keys);
+                self.core.pending.commands.on_leased_keys(token, keys);
             }
             CoreMessage::Answer { token, answer } => self.on_answer(token, answer),
             CoreMessage::Restored(reader) => {
@@ -50,40 +52,32 @@ impl EventLoop {
 
     /// Answers the calls whose proposals were applied.
     fn on_replies(&mut self, replies: Vec<apply::Reply>) {
-        let mut known = 0;
-        let may_have_orphans = self.core.may_have_orphans();
+        let mut counted = 0;
+        let may_have_orphans = self.core.pending.proposals.may_have_orphans();
         for apply::Reply { id, result, side_effect } in replies {
-            let Some(mut proposal) = self.core.take_pending_proposal(id) else {
-                self.core.record_late(id, result, side_effect);
+            let Some(mut proposal) = self.core.pending.proposals.take(id) else {
+                self.core.observer.on_late_result(id, result, side_effect);
                 continue;
             };
             let call = proposal.call;
-            known += i64::from(proposal.is_counted());
+            counted += i64::from(proposal.is_counted());
             // As in etcd, a proposal has failed if its client has given up, even if it takes effect.
             if may_have_orphans && proposal.is_counted() && !self.is_open(call.key) {
                 self.core.link.metrics.server_proposals_failed_total.inc();
             }
-            self.core.traces.add_event(call.key, "Receive raft result");
-            let took = self.core.now.saturating_duration_since(call.begun);
-            self.core.durations.record_applied(call.rpc, took);
-            let result = match result {
-                Ok(outcome) => {
-                    let result = service::outcome::respond(&mut self.core, &mut proposal, &outcome);
-                    self.core.record_write(&proposal, Some(&outcome));
-                    self.core.note_reply(call.key, (Some(outcome), side_effect), result.is_ok());
-                    result
-                }
+            let next = match &result {
+                Ok(outcome) => service::outcome::respond(&mut self.core, &mut proposal, outcome),
                 Err(error) => {
-                    self.core.record_write(&proposal, None);
-                    self.core.note_reply(call.key, (None, side_effect), false);
-                    service::cluster::on_failed(&self.core, &call, error);
-                    Err(error.into())
+                    service::cluster::on_failed(&self.core, &call, *error);
+                    Err((*error).into())
                 }
             };
-            self.complete(call.key, result, Some(KeptMessage::Entry(proposal.data)));
+            let reply = Reply { outcome: result.ok(), side_effect, is_answered: next.is_ok() };
+            self.core.observer.end_proposal(&call, &proposal.data, reply, &self.core.frame);
+            self.complete(call.key, next, Some(KeptMessage::Entry(proposal.data)));
         }
-        self.core.link.metrics.server_proposals_pending.sub(known);
-        self.core.forget_orphans();
+        self.core.link.metrics.server_proposals_pending.sub(counted);
+        self.core.pending.proposals.forget_orphans();
     }
 
     /// Whether a call has not ended yet.
@@ -98,24 +92,22 @@ impl EventLoop {
     /// Ends the calls whose proposals did not enter the log.
     fn on_refused(&mut self, ids: &[u64], error: Error) {
         for id in ids {
-            let Some(proposal) = self.core.take_pending_proposal(*id) else {
-                self.core.record_late(*id, Err(error), None);
+            let Some(proposal) = self.core.pending.proposals.take(*id) else {
+                self.core.observer.on_late_result(*id, Err(error), None);
                 continue;
             };
-            self.core.record_write(&proposal, None);
+            proposal.report(ProposalFailure::Refused, &self.core.link, &mut self.core.observer);
             let call = proposal.call;
-            self.core.count_failed(&proposal);
             service::cluster::on_failed(&self.core, &call, error);
-            self.core.link.metrics.server_proposals_pending.sub(proposal.is_counted().into());
             self.complete(call.key, Err(error.into()), Some(KeptMessage::Entry(proposal.data)));
         }
     }
 
     /// Serves the reads that have waited for this read index.
     fn on_read_index(&mut self, id: u64, result: Result<(), Error>) {
-        let Some(mut batch) = self.core.take_pending_reads(id) else { return };
+        let Some(mut batch) = self.core.pending.reads.take(id) else { return };
         if let Err(error) = result {
-            return self.core.refuse_reads(batch, error);
+            return self.core.pending.refuse_reads(batch, error, &mut self.core.observer);
         }
         let ReadBatch { arena, waiters, pages, .. } = &mut batch;
         for page in pages.drain(..) {
@@ -124,14 +116,14 @@ impl EventLoop {
         for read in waiters.drain(..) {
             self.continue_call(read.call.key, CallEvent::ReadReady(read, arena));
         }
-        self.core.recycle(batch);
+        self.core.pending.reads.recycle(batch);
     }
 
     /// The call that waits for this answer, and the lease that it is about. If users or roles have changed since the
     /// user's permissions were checked, the call ends.
     fn take_pending_command(&mut self, token: u64) -> Option<(CallInfo, i64)> {
-        let PendingCommand { call, lease, checked_at } = self.core.take_pending_command(token)?;
-        if self.core.is_check_old(checked_at) {
+        let PendingCommand { call, lease, checked_at } = self.core.pending.commands.take(token)?;
+        if checked_at.is_some_and(|revision| self.core.users.has_changed_since(revision)) {
             self.complete(call.key, Err(Error::AuthOldRevision.into()), None);
             return None;
         }
@@ -185,8 +177,10 @@ impl EventLoop {
     /// Handles a message of a task or a worker thread of this core.
     pub(super) fn on_task_message(&mut self, message: TaskMessage) {
         match message {
-            TaskMessage::PageRead(page) => self.core.read_for_page(page),
-            TaskMessage::LeasedKeys(after, page) => self.core.ask_leased_keys(after, page),
+            TaskMessage::PageRead(page) => self.core.pending.reads.add_page(page),
+            TaskMessage::LeasedKeys(after, page) => {
+                self.core.pending.commands.ask_leased_keys(after, page)
+            }
             TaskMessage::WorkerResult(result) => self.on_worker_result(result),
             TaskMessage::LargeRange(call, request) => {
                 let next = service::kv::put_off(&self.core, &call, request);
@@ -201,10 +195,7 @@ impl EventLoop {
                 self.continue_call(call, CallEvent::Snapshot(result));
             }
             TaskMessage::TaskResult(call, result) => {
-                let result = result.map(|frame| {
-                    self.core.frame = frame;
-                    Next::Answer
-                });
+                let result = result.map(|frame| self.answer_with(frame));
                 self.complete(call, result, None);
             }
             TaskMessage::StreamReady(call) => self.continue_call(call, CallEvent::StreamReady),
@@ -224,29 +215,35 @@ impl EventLoop {
     }
 
     /// Sends the response that a worker thread has computed.
-    fn on_worker_result(&mut self, WorkerResult { call, request, took, result }: WorkerResult) {
-        self.core.durations.record_worked(call.rpc, took, result.is_ok());
-        let result = result.and_then(|frame| {
-            self.core.frame = frame;
-            if call.rpc == Rpc::KvRange {
-                service::kv::check_permission_again(&mut self.core, &call, &request)?;
-            }
-            Ok(())
-        });
-        let found = self.core.frame.found;
-        self.core.record_range(&call, &request, Duration::ZERO, result.as_ref().map(|()| found));
-        self.complete(call.key, result.map(|()| Next::Answer), None);
+    fn on_worker_result(&mut self, worked: WorkerResult) {
+        let call = worked.call;
+        let result = if call.rpc == Rpc::KvRange {
+            service::kv::on_worker_result(&mut self.core, worked)
+        } else {
+            worked.result.map(|frame| self.answer_with(frame))
+        };
+        self.complete(call.key, result, None);
+    }
+
+    /// Makes a response that was written elsewhere the core's frame.
+    fn answer_with(&mut self, frame: Frame) -> Next {
+        self.core.frame = frame;
+        Next::Answer
     }
 
     /// Continues a call with a handler's decision, or with the answer that it has waited for. `request` is the call's
-    /// request if that has just left its [place](crate::core_state::RequestPlace).
+    /// request if that has just left its [place](crate::observe::RequestPlace).
     pub(super) fn complete(
         &mut self,
         call: CallKey,
         result: Result<Next, Status>,
         request: Option<KeptMessage>,
     ) {
-        self.core.record_result(call, &result);
+        match &result {
+            Ok(Next::Answer) => self.core.observer.on_result(call, Ok(&self.core.frame)),
+            Err(status) => self.core.observer.on_result(call, Err(status)),
+            Ok(_) => {}
+        }
         self.continue_call(call, CallEvent::Result(result, request));
     }
 

@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
-use super::CallKey;
 use crate::Limits;
+use crate::call::CallKey;
 use crate::member::ledger::{Others, Reporter, Usage};
 
 /// Totals over the connections of a core. Each connection may always use its even share, so that clients that stay within

@@ -26,6 +26,7 @@ use crate::http::gateway::{AbortOnDrop, Body};
 use crate::http::pages::{Pages, RequestBody, ResponseBody};
 use crate::task::TaskMessage;
 use crate::task::claim::{Claim, Purpose};
+use crate::task::page_part::{PagePart, PartContent};
 use crate::transport::Remote;
 
 /// With more unsent bytes of a response than this, its task produces no more of it.
@@ -40,31 +41,6 @@ const TURNS_MAX: usize = 32;
 const HEAD_FREE_BYTES: usize = 4 << 10;
 /// The memory of a header field besides its name and value.
 const FIELD_BYTES: usize = 128;
-
-/// A message from a task to the connection.
-#[derive(Debug)]
-pub(crate) struct PagePart {
-    stream: StreamId,
-    content: PartContent,
-}
-
-#[derive(Debug)]
-enum PartContent {
-    /// The task has taken this many bytes of the request's body.
-    Taken(usize),
-    /// The task has got one of the connection's turns.
-    Turn(OwnedSemaphorePermit),
-    /// The response's head, whether the response ends with it, and the bytes that the task holds for its body.
-    Head {
-        head: Box<response::Parts>,
-        end: bool,
-        held_bytes: usize,
-    },
-    Data(Bytes),
-    End,
-    /// The task has given up the response, because the client does not read it and memory is short.
-    Reset,
-}
 
 /// The requests of a connection that are not gRPC calls.
 #[derive(Debug)]

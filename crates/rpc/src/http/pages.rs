@@ -30,11 +30,10 @@ use hyper_util::rt::TokioTimer;
 use parking_lot::RwLock;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::core_state::CoreState;
 use crate::http::gateway::{self, Body, Gateway};
-use crate::task::TaskMessage;
+use crate::task::{TaskMessage, Tasks};
 use crate::transport::{Remote, Transport};
-use crate::{Activity, Limits, Metrics, Port, SettingsRequest, State, WatchInput};
+use crate::{Activity, Limits, Link, Metrics, Port, SettingsRequest, State, WatchInput};
 pub(crate) use body::{RequestBody, ResponseBody};
 use checks::{Check, Group};
 use route::{Route, Target};
@@ -79,15 +78,14 @@ struct Shared {
 }
 
 impl Pages {
-    pub(crate) fn new(state: &CoreState) -> Self {
-        let link = &state.link;
+    pub(crate) fn new(link: &Link, tasks: &Tasks) -> Self {
         let limits = Arc::clone(&link.limits);
         let shared = Shared {
             state: Arc::clone(&link.state),
             metrics: Arc::clone(&link.metrics),
             reader: RwLock::new(link.reader.clone()),
-            core: state.local.clone(),
-            gateway: Gateway { caller: state.caller.clone(), limits: Arc::clone(&limits) },
+            core: tasks.to_core.clone(),
+            gateway: Gateway { caller: tasks.client.clone(), limits: Arc::clone(&limits) },
             limits,
             activity: Arc::clone(&link.activity),
             watch: link.watch.clone(),

@@ -78,6 +78,12 @@ impl Token {
         Self(self.0 + 1)
     }
 
+    /// Advances to the next token, and returns its number.
+    pub(crate) fn advance(&mut self) -> u64 {
+        *self = self.next();
+        self.0
+    }
+
     /// The core that waits.
     #[must_use]
     pub fn core(self) -> u8 {

@@ -1,8 +1,9 @@
 //! What connects a core to the rest of the member.
 
 use std::sync::Arc;
-use std::sync::mpsc::SyncSender;
+use std::sync::mpsc::{SyncSender, TrySendError};
 
+use api::Error;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -34,6 +35,16 @@ pub struct Link {
     pub activity: Arc<Activity>,
     /// To the owner of the member's settings, unless [`State::debug_pages`] has a queue to it.
     pub settings: Option<SyncSender<SettingsRequest>>,
+}
+
+impl Link {
+    /// Sends an event to the consensus thread, without waiting for room in its queue.
+    pub(crate) fn tell_consensus(&self, event: replica::Event) -> Result<(), Error> {
+        self.consensus.try_send(event).map_err(|err| match err {
+            TrySendError::Full(_) => Error::TooManyRequests,
+            TrySendError::Disconnected(_) => Error::Stopped,
+        })
+    }
 }
 
 /// What the watch thread receives, in one queue.

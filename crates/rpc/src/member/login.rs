@@ -11,7 +11,7 @@ use jwt::{Jwt, TokenError};
 use parking_lot::Mutex;
 
 pub use options::{LoginError, LoginOptions};
-pub(crate) use passwords::{Client, Passwords};
+pub(crate) use passwords::Passwords;
 
 /// The number of letters before the dot of a simple token.
 const PREFIX_LETTERS: usize = 16;

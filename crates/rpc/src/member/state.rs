@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Instant;
 
+use api::etcdserverpb::ResponseHeader;
 use cluster::Cluster;
 use parking_lot::RwLock;
 use replica::heal;
@@ -183,5 +184,16 @@ impl State {
     pub fn backlog(&self) -> u64 {
         let (committed, applied) = self.progress();
         committed - applied
+    }
+
+    /// The header of a response at `revision`.
+    #[inline]
+    pub(crate) fn header(&self, revision: i64) -> ResponseHeader {
+        ResponseHeader {
+            cluster_id: self.cluster_id,
+            member_id: self.member_id,
+            revision,
+            raft_term: self.term.load(Ordering::Relaxed),
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Records who makes which requests: all of them for the hot spots, and those that the access log wants.
 //!
-//! The owner of a call tells its core's [`Recorder`] when the request has arrived and when the call ends. The recorder adds
+//! The observer of a core tells its [`Recorder`] when a request has arrived and when its call ends. The recorder adds
 //! to that core's part of the [`Activity`], from which `/debug/busy` is made, and its logger to the queue of the [`AccessLog`].
 
 mod access_log;
@@ -22,9 +22,10 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 pub use access_log::{AccessLog, Lines, Requester};
-pub(crate) use fields::is_recorded_on_stream;
-pub(crate) use line::Applied;
-pub(crate) use recorder::{KeptMessage, KeptRequest, Recorder};
+pub(super) use fields::is_recorded_on_stream;
+pub(super) use line::Applied;
+pub(crate) use recorder::KeptMessage;
+pub(super) use recorder::{KeptRequest, Recorder};
 pub(crate) use text::name_text;
 
 /// What the clients of a member do. All cores share it.

@@ -34,7 +34,7 @@ pub struct Tracer {
 
 /// The open spans of one core. Methods do nothing for a call that is not sampled.
 #[derive(Debug)]
-pub(crate) struct Traces {
+pub(super) struct Traces {
     tracer: Option<Tracer>,
     calls: FxHashMap<CallKey, CallSpans>,
 }
@@ -52,12 +52,12 @@ struct CallSpans {
 }
 
 impl Traces {
-    pub(crate) fn new(tracer: Option<Tracer>) -> Self {
+    pub(super) fn new(tracer: Option<Tracer>) -> Self {
         Self { tracer, calls: FxHashMap::default() }
     }
 
     /// Begins a client's call, which has arrived at `local`. `parent` is only called if tracing is on.
-    pub(crate) fn begin_call(
+    pub(super) fn begin_call(
         &mut self,
         call: CallKey,
         rpc: Rpc,
@@ -73,7 +73,7 @@ impl Traces {
     }
 
     /// Begins an internal call that is a step of `parent`.
-    pub(crate) fn begin_step(&mut self, call: CallKey, parent: CallKey) {
+    pub(super) fn begin_step(&mut self, call: CallKey, parent: CallKey) {
         if let Some(parent) = self.calls.get(&parent) {
             self.insert(call, parent.context.clone(), None);
         }
@@ -85,14 +85,14 @@ impl Traces {
     }
 
     /// Begins an operation. It ends with its call at the latest.
-    pub(crate) fn begin(&mut self, call: CallKey, operation: impl FnOnce() -> Operation) {
+    pub(super) fn begin(&mut self, call: CallKey, operation: impl FnOnce() -> Operation) {
         if let Some(spans) = self.calls.get_mut(&call) {
             spans.operations.push_back(span::begin(&spans.context, Span::INTERNAL, operation()).0);
         }
     }
 
     /// Adds an event to the current operation, or to the call if there is none.
-    pub(crate) fn add_event(&mut self, call: CallKey, name: &str) {
+    pub(super) fn add_event(&mut self, call: CallKey, name: &str) {
         if let Some(spans) = self.calls.get_mut(&call)
             && let Some(span) = spans.operations.back_mut().or(spans.call.as_mut())
         {
@@ -101,13 +101,13 @@ impl Traces {
     }
 
     /// Ends the oldest operation of a stream.
-    pub(crate) fn end_operation(&mut self, call: CallKey) {
+    pub(super) fn end_operation(&mut self, call: CallKey) {
         let ended = self.calls.get_mut(&call).and_then(|spans| spans.operations.pop_front());
         self.export(ended);
     }
 
     /// Follows the life of watchers. The hub answers requests to create them in order.
-    pub(crate) fn on_watch_responses(&mut self, call: CallKey, responses: &[Response]) {
+    pub(super) fn on_watch_responses(&mut self, call: CallKey, responses: &[Response]) {
         for Response { watch_id, kind, .. } in responses {
             let Some(CallSpans { operations, watchers, .. }) = self.calls.get_mut(&call) else {
                 return;
@@ -126,7 +126,7 @@ impl Traces {
     }
 
     /// Ends a call and all of its operations.
-    pub(crate) fn end_call(&mut self, call: CallKey, status: &Status) {
+    pub(super) fn end_call(&mut self, call: CallKey, status: &Status) {
         // Unlike a lookup, a removal hashes the key even if the map is empty.
         if !self.calls.is_empty()
             && let Some(CallSpans { call, operations, watchers, .. }) = self.calls.remove(&call)

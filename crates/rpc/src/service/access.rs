@@ -2,9 +2,9 @@
 
 use api::service::Rpc;
 
-use super::{Result, refuse_learner};
+use super::{Next, Result, ask, refuse_learner};
+use crate::call::CallInfo;
 use crate::call::users::UnknownUser;
-use crate::call::{CallInfo, Next};
 use crate::core_state::{CoreState, ReadOp};
 
 /// What a method requires of its caller before its handler begins.
@@ -104,7 +104,7 @@ pub(crate) fn authorize(
         refuse_learner(core)?;
     }
     if core.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) && !is_fresh {
-        return Ok(Some(core.read_request(call, request, ReadOp::Again)));
+        return Ok(Some(ask::read_request(core, call, request, ReadOp::Again)));
     }
     match required {
         RequiredAccess::Nothing | RequiredAccess::Rights => {}

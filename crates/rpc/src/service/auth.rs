@@ -17,46 +17,17 @@ use prost::Message;
 use tracing::{info, warn};
 use zeroize::Zeroizing;
 
-use super::{Result, answer, decode, decode_for_voter, refuse_learner};
-use crate::call::{CallInfo, Next};
-use crate::core_state::{CoreState, PendingProposal, ReadOp};
+use super::{Next, Result, answer, ask, decode, decode_for_voter, refuse_learner};
+use crate::call::CallInfo;
+use crate::core_state::{Attachment, CoreState, PendingProposal, ReadOp};
 use crate::member::login::random;
+use crate::task::password::{CheckedPassword, LoginAttempt, PasswordResult};
 use crate::task::{CancelFlag, TaskMessage};
 
 /// The longest password in bytes. bcrypt ignores anything beyond this length.
 const PASSWORD_BYTES_MAX: usize = 72;
 /// The user that must exist while authentication is on.
 const ROOT: &str = "root";
-
-/// A user's attempt to log in.
-pub(crate) struct LoginAttempt {
-    name: String,
-    password: Zeroizing<String>,
-    /// The revision of users and roles at which the password was compared.
-    checked: u64,
-}
-
-/// Leaves out the password.
-impl std::fmt::Debug for LoginAttempt {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LoginAttempt").field("name", &self.name).finish_non_exhaustive()
-    }
-}
-
-/// What a thread for passwords has computed for a call.
-#[derive(Debug)]
-pub(crate) struct PasswordResult {
-    pub(crate) call: CallInfo,
-    result: Result<CheckedPassword>,
-}
-
-#[derive(Debug)]
-enum CheckedPassword {
-    /// The password is correct.
-    Correct(Box<LoginAttempt>),
-    /// The request with the hash in place of the password.
-    Hashed(Zeroizing<Vec<u8>>),
-}
 
 /// Proposes a change of users and roles, or a question about them. The request goes into the log as it is, and
 /// permissions are checked when the entry is applied.
@@ -94,7 +65,7 @@ pub(crate) fn propose(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> 
         rpc => Err(super::unimplemented(rpc)),
     }?;
     refuse_learner(core)?;
-    core.propose(call, op)
+    ask::propose(core, call, op)
 }
 
 /// `UserAdd`: the log gets the hash of the password. A hash that the client sends is ignored, as in etcd.
@@ -103,7 +74,7 @@ pub(crate) fn user_add(core: &mut CoreState, call: &CallInfo, request: &[u8]) ->
     let password = Zeroizing::new(std::mem::take(&mut add.password));
     if add.options.is_some_and(|options| options.no_password) {
         add.hashed_password.clear();
-        return core.propose(call, OpRef::AuthUserAdd(&add.encode_to_vec()));
+        return ask::propose(core, call, OpRef::AuthUserAdd(&add.encode_to_vec()));
     }
     hash(core, call, password, move |hash| {
         add.hashed_password = hash;
@@ -121,7 +92,7 @@ pub(crate) fn change_password(
     let mut change: pb::AuthUserChangePasswordRequest = decode_for_voter(core, request)?;
     let password = Zeroizing::new(std::mem::take(&mut change.password));
     if password.is_empty() {
-        return core.propose(call, OpRef::AuthUserChangePassword(request));
+        return ask::propose(core, call, OpRef::AuthUserChangePassword(request));
     }
     hash(core, call, password, move |hash| {
         change.hashed_password = hash;
@@ -145,15 +116,16 @@ fn hash(
     let cost = core.link.state.login.bcrypt_cost;
     let mut salt = [0; 16];
     random(&mut salt)?;
-    work(core, call, move || {
+    let next = work(core, call, move || {
         let hash = bcrypt::hash_with_salt(password.as_bytes(), cost, salt)
             .map_err(|error| Status::new(Code::Unknown, error.to_string()))?;
         let mut text = String::new();
         encode_base64(hash.format_for_version(bcrypt::Version::TwoA).as_bytes(), &mut text);
         Ok(CheckedPassword::Hashed(Zeroizing::new(finish(text))))
-    })
+    })?;
     // A hash that is under way is proposed even if the call ends.
-    .inspect(|_| core.note_write(call))
+    core.observer.on_change_requested(call, &mut core.users);
+    Ok(next)
 }
 
 /// `Authenticate`: the password is checked when this member knows the current users.
@@ -161,7 +133,7 @@ pub(crate) fn authenticate(core: &mut CoreState, call: &CallInfo, request: &[u8]
     let pb::AuthenticateRequest { name, password } = decode(request)?;
     let login = LoginAttempt { name, password: Zeroizing::new(password), checked: 0 };
     refuse_learner(core)?;
-    Ok(core.read(call, ReadOp::Authenticate(Box::new(login))))
+    Ok(ask::read(core, call, ReadOp::Authenticate(Box::new(login))))
 }
 
 /// Compares a password with that of the user, on another thread. This takes the same time if the user does not exist.
@@ -204,8 +176,8 @@ fn work(
     job: impl FnOnce() -> Result<CheckedPassword> + Send + 'static,
 ) -> Result<Next> {
     let (flag, is_cancelled) = CancelFlag::new();
-    let (to_core, call) = (core.local.clone(), *call);
-    core.link.state.login.passwords().work(core.client(&call), move || {
+    let (to_core, call) = (core.tasks.to_core.clone(), *call);
+    core.link.state.login.passwords().work((core.number, call.key.connection), move || {
         if !is_cancelled.load(std::sync::atomic::Ordering::Relaxed) {
             let result = job();
             let _ = to_core.send(TaskMessage::Password(Box::new(PasswordResult { call, result })));
@@ -224,10 +196,10 @@ pub(crate) fn on_password(core: &mut CoreState, password: PasswordResult) -> Res
     let PasswordResult { call, result } = password;
     match result? {
         CheckedPassword::Hashed(request) if call.rpc == Rpc::AuthUserAdd => {
-            core.propose(&call, OpRef::AuthUserAdd(&request))
+            ask::propose(core, &call, OpRef::AuthUserAdd(&request))
         }
         CheckedPassword::Hashed(request) => {
-            core.propose(&call, OpRef::AuthUserChangePassword(&request))
+            ask::propose(core, &call, OpRef::AuthUserChangePassword(&request))
         }
         CheckedPassword::Correct(login) => {
             let request = pb::InternalAuthenticateRequest {
@@ -236,7 +208,7 @@ pub(crate) fn on_password(core: &mut CoreState, password: PasswordResult) -> Res
                 simple_token: core.link.state.login.token_prefix()?,
             };
             let request = Zeroizing::new(request.encode_to_vec());
-            core.propose_login(&call, OpRef::Authenticate(&request), login)
+            ask::propose_with(core, &call, OpRef::Authenticate(&request), Attachment::Login(login))
         }
     }
 }
@@ -249,7 +221,7 @@ pub(crate) fn on_authenticated(
     revision: i64,
     (user, auth_revision, token): (&str, u64, &auth::Token),
 ) -> Result<Next> {
-    if let Some(login) = proposed.login.take()
+    if let Attachment::Login(login) = std::mem::take(&mut proposed.attachment)
         && login.checked != auth_revision
     {
         info!("revision when password checked became stale; retrying");

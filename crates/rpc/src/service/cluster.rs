@@ -13,9 +13,9 @@ use cluster::{Connected, Member, ReconfigurationError};
 use raft::{ConfChange, ConfChangeType};
 use tracing::{info, warn};
 
-use super::{Result, answer, decode_for_voter};
-use crate::call::{CallInfo, Next};
-use crate::core_state::{CoreState, PendingProposal, ReadOp};
+use super::{Next, Result, answer, ask, decode_for_voter};
+use crate::call::CallInfo;
+use crate::core_state::{Attachment, CoreState, PendingProposal, ReadOp};
 use crate::{LeaderRequest, State};
 
 /// How long a member must have been connected to count as healthy, as in etcd.
@@ -24,7 +24,7 @@ const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) fn member_list(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: pb::MemberListRequest = decode_for_voter(core, request)?;
     if request.linearizable {
-        return Ok(core.read(call, ReadOp::MemberList));
+        return Ok(ask::read(core, call, ReadOp::MemberList));
     }
     serve_member_list(core)
 }
@@ -68,7 +68,7 @@ pub(crate) fn member_add(core: &mut CoreState, call: &CallInfo, request: &[u8]) 
             );
         })?;
     }
-    core.propose_conf_change(call, change, Some(Box::new(member)))
+    ask::propose_conf_change(core, call, change, Attachment::Member(Box::new(member)))
 }
 
 pub(crate) fn member_remove(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
@@ -89,7 +89,7 @@ pub(crate) fn member_remove(core: &mut CoreState, call: &CallInfo, request: &[u8
             );
         })?;
     }
-    core.propose_conf_change(call, change, None)
+    ask::propose_conf_change(core, call, change, Attachment::None)
 }
 
 /// Why a change of the members is refused, for the log.
@@ -112,7 +112,7 @@ pub(crate) fn member_update(core: &mut CoreState, call: &CallInfo, request: &[u8
         context: Bytes::from(member.to_json()),
         ..ConfChange::default()
     };
-    core.propose_conf_change(call, change, None)
+    ask::propose_conf_change(core, call, change, Attachment::None)
 }
 
 /// `MemberPromote`: a request for the leader, which alone knows how much of the log the learner has.
@@ -123,7 +123,7 @@ pub(crate) fn member_promote(
 ) -> Result<Next> {
     let pb::MemberPromoteRequest { id } = decode_for_voter(core, request)?;
     if !core.link.state.is_leader() {
-        return core.ask_leader(call, LeaderRequest::Promote(id));
+        return ask::leader(core, call, LeaderRequest::Promote(id));
     }
     promote(core, call, id)
 }
@@ -137,7 +137,7 @@ fn promote(core: &mut CoreState, call: &CallInfo, id: u64) -> Result<Next> {
         context: cluster::promote_context(id),
         ..ConfChange::default()
     };
-    core.propose_conf_change(call, change, None)
+    ask::propose_conf_change(core, call, change, Attachment::None)
 }
 
 /// Counts a promotion that was refused. Other changes are not counted.
@@ -158,14 +158,18 @@ pub(crate) fn on_promoted(core: &mut CoreState, members: &[Member]) -> Result<Ne
 /// Responds to a change that was applied, with the members as they are now.
 pub(crate) fn on_changed(core: &mut CoreState, proposed: &PendingProposal) -> Result<Next> {
     let (header, members) = (Some(core.header(0)), members(core));
+    let added = match &proposed.attachment {
+        Attachment::Member(member) => Some(&**member),
+        _ => None,
+    };
     info!(
         "raft-conf-change" = proposed.call.rpc.method().name,
-        "raft-conf-change-node-id" = proposed.added.as_ref().map(|member| member.id_text()),
+        "raft-conf-change-node-id" = added.map(Member::id_text),
         "applied a configuration change through raft"
     );
     match proposed.call.rpc {
         Rpc::ClusterMemberAdd => {
-            let member = proposed.added.as_deref().map(to_proto);
+            let member = added.map(to_proto);
             answer(core, &pb::MemberAddResponse { header, member, members })
         }
         Rpc::ClusterMemberPromote => {

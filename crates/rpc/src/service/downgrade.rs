@@ -12,17 +12,9 @@ use cluster::{Cluster, Version};
 use prost::Message as _;
 use tracing::warn;
 
-use super::{Result, answer, decode_for_voter};
-use crate::call::{CallInfo, Next};
-use crate::core_state::{CoreState, ReadOp};
-
-/// A well-formed request, with the target version.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Action {
-    Validate(Version),
-    Enable(Version),
-    Cancel,
-}
+use super::{Next, Result, answer, ask, decode_for_voter};
+use crate::call::CallInfo;
+use crate::core_state::{CoreState, Downgrade, ReadOp};
 
 /// Reads the request. It then waits for a read index, since another member may just have enabled a downgrade.
 pub(crate) fn downgrade(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
@@ -31,33 +23,33 @@ pub(crate) fn downgrade(core: &mut CoreState, call: &CallInfo, request: &[u8]) -
         Version::parse_downgrade_target(&request.version).ok_or(Error::WrongDowngradeVersionFormat);
     let action =
         match DowngradeAction::try_from(request.action).map_err(|_| Error::UnknownMethod)? {
-            DowngradeAction::Validate => Action::Validate(target?),
-            DowngradeAction::Enable => Action::Enable(target.inspect_err(log_rejection)?),
-            DowngradeAction::Cancel => Action::Cancel,
+            DowngradeAction::Validate => Downgrade::Validate(target?),
+            DowngradeAction::Enable => Downgrade::Enable(target.inspect_err(log_rejection)?),
+            DowngradeAction::Cancel => Downgrade::Cancel,
         };
-    Ok(core.read(call, ReadOp::Downgrade(action)))
+    Ok(ask::read(core, call, ReadOp::Downgrade(action)))
 }
 
 /// Serves the request, once this member knows the current state of the cluster.
-pub(crate) fn serve(core: &mut CoreState, call: &CallInfo, action: Action) -> Result<Next> {
+pub(crate) fn serve(core: &mut CoreState, call: &CallInfo, action: Downgrade) -> Result<Next> {
     let cluster = core.link.state.cluster();
     let change = match action {
-        Action::Validate(target) => {
+        Downgrade::Validate(target) => {
             check_target(&cluster, target)?;
             return respond(core);
         }
-        Action::Enable(target) => {
+        Downgrade::Enable(target) => {
             check_target(&cluster, target).inspect_err(log_rejection)?;
             DowngradeInfoSetRequest { enabled: true, ver: target.to_string() }
         }
         // DIFF(etcd): etcd reports success even if this change is not committed.
-        Action::Cancel if cluster.downgrade().enabled => DowngradeInfoSetRequest::default(),
-        Action::Cancel => {
+        Downgrade::Cancel if cluster.downgrade().enabled => DowngradeInfoSetRequest::default(),
+        Downgrade::Cancel => {
             warn!(error = %Error::NoInflightDowngrade, "failed to cancel downgrade");
             return respond(core);
         }
     };
-    core.propose(call, OpRef::DowngradeInfoSet(&change.encode_to_vec()))
+    ask::propose(core, call, OpRef::DowngradeInfoSet(&change.encode_to_vec()))
 }
 
 /// Answers with the current cluster version.

@@ -13,21 +13,22 @@ use api::v3electionpb::{
 use bytes::Bytes;
 
 use super::concurrency::{self, Client, FirstRow};
-use super::{Result, decode_for_voter};
-use crate::call::{CallInfo, Next};
+use super::spawn::{self, ResponseSender};
+use super::{Next, Result, decode_for_voter};
+use crate::call::CallInfo;
 use crate::core_state::CoreState;
-use crate::task::{self, Cancelled, ResponseSender};
+use crate::task::Cancelled;
 
 /// `Campaign`: answered when the client has become the leader.
 pub(crate) fn campaign(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: CampaignRequest = decode_for_voter(core, request)?;
-    Ok(task::unary(core, call, |calls, cancelled| win(Client::new(calls), cancelled, request)))
+    Ok(spawn::unary(core, call, |calls, cancelled| win(Client::new(calls), cancelled, request)))
 }
 
 /// `Proclaim`: changes the value of the leader's key.
 pub(crate) fn proclaim(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: ProclaimRequest = decode_for_voter(core, request)?;
-    Ok(task::unary(core, call, |calls, _| async move {
+    Ok(spawn::unary(core, call, |calls, _| async move {
         let client = Client::new(calls);
         let leader = leader_key(&client, request.leader).await?;
         let header = tell(&client, &leader, request.value).await?;
@@ -38,7 +39,7 @@ pub(crate) fn proclaim(core: &mut CoreState, call: &CallInfo, request: &[u8]) ->
 /// `Leader`: returns the oldest key.
 pub(crate) fn leader(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: LeaderRequest = decode_for_voter(core, request)?;
-    Ok(task::unary(core, call, |calls, _| async move {
+    Ok(spawn::unary(core, call, |calls, _| async move {
         let prefix = concurrency::prefix_of(&request.name);
         let found = Client::new(calls).range(&concurrency::first_created(&prefix)).await?;
         match found.kv {
@@ -51,7 +52,7 @@ pub(crate) fn leader(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> R
 /// `Observe`: sends each leader, and each value that it proclaims.
 pub(crate) fn observe(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: LeaderRequest = decode_for_voter(core, request)?;
-    Ok(task::stream(core, call, |calls, messages| async move {
+    Ok(spawn::stream(core, call, |calls, messages| async move {
         let prefix = concurrency::prefix_of(&request.name);
         // After an error the stream ends as if it had succeeded, as in etcd.
         let _ = follow(&Client::new(calls), &prefix, &messages).await;
@@ -61,7 +62,7 @@ pub(crate) fn observe(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> 
 /// `Resign`: deletes the leader's key.
 pub(crate) fn resign(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: ResignRequest = decode_for_voter(core, request)?;
-    Ok(task::unary(core, call, |calls, _| async move {
+    Ok(spawn::unary(core, call, |calls, _| async move {
         let client = Client::new(calls);
         let leader = leader_key(&client, request.leader).await?;
         let header = give_up(&client, &leader.key, leader.rev).await?;

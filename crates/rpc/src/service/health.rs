@@ -7,8 +7,7 @@ use api::health as pb;
 use api::{Code, Status};
 use pb::health_check_response::ServingStatus;
 
-use super::{Result, answer, decode_for_voter};
-use crate::call::{CallStream, Next};
+use super::{CallStream, Next, Result, answer, decode_for_voter};
 use crate::core_state::CoreState;
 
 /// `Check`: the only known service is the server as a whole, whose name is empty.

@@ -13,10 +13,10 @@ use api::{Code, Status, json};
 use http2::{Field, HeaderList};
 use tokio::sync::mpsc;
 
-use super::{Result, answer, decode};
-use crate::call::{CallInfo, CallKey, CallStream, Next, StreamProgress};
+use super::spawn::{self, ResponseSender, TaskStream};
+use super::{CallStream, Next, Result, StreamProgress, answer, decode};
+use crate::call::{CallInfo, CallKey};
 use crate::core_state::CoreState;
-use crate::task::{self, ResponseSender, TaskStream};
 
 const INITIAL: &str = "x-grpc-test-echo-initial";
 const TRAILING: &str = "x-grpc-test-echo-trailing-bin";
@@ -75,7 +75,7 @@ pub(crate) fn streaming_output_call(
     request: &[u8],
 ) -> Result<Next> {
     let request: pb::StreamingOutputCallRequest = decode(request)?;
-    let responses = task::messages(core, call.key, move |messages| async move {
+    let responses = spawn::messages(core, call.key, move |messages| async move {
         if let Err(status) = respond(request, &messages).await {
             messages.fail(status).await;
         }
@@ -106,7 +106,7 @@ impl Duplex {
         let (requests, receiver) = mpsc::unbounded_channel();
         let waiting = Arc::new(AtomicUsize::new(0));
         let taken = Arc::clone(&waiting);
-        let responses = task::messages(core, call, move |messages| async move {
+        let responses = spawn::messages(core, call, move |messages| async move {
             let mut requests = Requests { receiver, waiting: taken, messages };
             let result = if rpc == Rpc::TestServiceStreamingInputCall {
                 requests.count().await

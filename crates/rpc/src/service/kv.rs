@@ -14,13 +14,14 @@ use mvcc::{RangeArgs, Row, SortOrder, SortTarget};
 use platform::Yielder;
 use tokio::time::Instant;
 
-use super::{Result, decode_for_voter, refuse_learner, store_error, unary_too_large};
-use crate::call::{CallInfo, Next};
-use crate::core_state::slow_requests::RangeCounts;
-use crate::core_state::{CoreState, ReadOp, RequestType};
-use crate::message::Frame;
-use crate::observe::trace::operation;
-use crate::task::{Demand, cancelled};
+use super::{
+    Next, Result, ask, decode_for_voter, refuse_learner, spawn, store_error, unary_too_large,
+};
+use crate::call::CallInfo;
+use crate::core_state::{Attachment, CoreState, ReadOp};
+use crate::message::{Frame, RangeCounts};
+use crate::observe::{ReadEnd, operation};
+use crate::task::{Demand, WorkerResult, cancelled};
 
 /// `Range`: served at once if it is serializable, which means that this member's own state is good enough.
 pub(crate) fn range(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
@@ -29,11 +30,11 @@ pub(crate) fn range(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Re
         refuse_learner(core)?;
     }
     check_range(&range)?;
-    core.traces.begin(call.key, || operation::range(&range));
+    core.observer.begin_request(call, || operation::range(&range));
     if range.serializable {
         return serve(core, call, request, &range);
     }
-    Ok(core.read_request(call, request, ReadOp::Range))
+    Ok(ask::read_request(core, call, request, ReadOp::Range))
 }
 
 /// Serves a `Range`, once the state is fresh enough. The request was checked when it came.
@@ -68,21 +69,15 @@ fn serve(
     };
     let took = begun.elapsed();
     core.frame.took = took;
-    let found = core.frame.found;
-    core.record_range(call, request, took, result.as_ref().map(|_| found));
-    core.durations.record_range(result.is_ok(), took);
-    core.durations.record_request(
-        RequestType::Range,
-        result.is_ok(),
-        core.now.saturating_duration_since(call.begun) + took,
-    );
+    let response = result.as_ref().map(|()| &core.frame);
+    core.observer.end_range(call, request, ReadEnd::InTurn(took), response);
     result.map(|_| Next::Answer)
 }
 
 /// Reads the whole of a long range on another thread. This stops if the call ends.
 fn serve_elsewhere(core: &CoreState, call: &CallInfo, request: Bytes) -> Next {
     let (reader, header) = (core.link.reader.clone(), core.header(0));
-    core.spawn_blocking(call, request.clone(), move |frame, demand| {
+    spawn::blocking(core, call, request.clone(), move |frame, demand| {
         let range = RangeRequestRef::decode(&request).map_err(undecodable)?;
         read(&reader, frame, &range_args(&range)?, header, Some((demand, &Yielder::default())))
     })
@@ -98,12 +93,21 @@ pub(crate) fn put_off(core: &CoreState, call: &CallInfo, request: Bytes) -> Next
     next
 }
 
+/// Responds to a range that another thread has read.
+pub(crate) fn on_worker_result(core: &mut CoreState, worked: WorkerResult) -> Result<Next> {
+    let WorkerResult { call, request, took, result } = worked;
+    let end = ReadEnd::OnWorker { took, is_success: result.is_ok() };
+    let result = result.and_then(|frame| {
+        core.frame = frame;
+        check_permission_again(core, &call, &request)
+    });
+    let response = result.as_ref().map(|()| &core.frame);
+    core.observer.end_range(&call, &request, end, response);
+    result.map(|()| Next::Answer)
+}
+
 /// Checks that the user may still read a range that another thread has read.
-pub(crate) fn check_permission_again(
-    core: &mut CoreState,
-    call: &CallInfo,
-    request: &[u8],
-) -> Result<()> {
+fn check_permission_again(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<()> {
     let range = RangeRequestRef::decode(request).map_err(undecodable)?;
     core.users.check_unchanged(call.credentials)?;
     Ok(core.users.check_range(call.credentials, range.key, range.range_end)?)
@@ -153,8 +157,8 @@ pub(crate) fn put(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Resu
     refuse_learner(core)?;
     check_quota(core, apply::quota::put_cost(put.key, put.value))?;
     check_put(&put)?;
-    core.traces.begin(call.key, || operation::put(put.key));
-    core.propose(call, OpRef::Put(request))
+    core.observer.begin_request(call, || operation::put(put.key));
+    ask::propose(core, call, OpRef::Put(request))
 }
 
 pub(crate) fn delete_range(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
@@ -163,16 +167,17 @@ pub(crate) fn delete_range(core: &mut CoreState, call: &CallInfo, request: &[u8]
     if delete.key.is_empty() {
         return Err(Error::EmptyKey.into());
     }
-    core.traces.begin(call.key, || operation::delete_range(delete.key, delete.range_end));
-    core.propose(call, OpRef::DeleteRange(request))
+    core.observer.begin_request(call, || operation::delete_range(delete.key, delete.range_end));
+    ask::propose(core, call, OpRef::DeleteRange(request))
 }
 
 /// `Compact`: a physical compaction is answered when it is finished, any other one when it has begun.
 pub(crate) fn compact(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let compaction: pb::CompactionRequest = decode_for_voter(core, request)?;
-    let purge = compaction.physical.then_some(compaction.revision);
-    core.traces.begin(call.key, || operation::compact(&compaction));
-    core.propose_purge(call, OpRef::Compaction(request), purge)
+    let attachment =
+        if compaction.physical { Attachment::Purge(compaction.revision) } else { Attachment::None };
+    core.observer.begin_request(call, || operation::compact(&compaction));
+    ask::propose_with(core, call, OpRef::Compaction(request), attachment)
 }
 
 /// Checks a range for errors that do not depend on the state.

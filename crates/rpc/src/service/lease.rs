@@ -8,11 +8,11 @@ use api::response::LeaseKeepAliveResponseRef;
 use api::service::Rpc;
 use prost::Message as _;
 
-use super::{Result, answer, decode_for_voter, kv, stream_failed, unary_too_large};
+use super::{Next, Result, answer, ask, decode_for_voter, kv, stream_failed, unary_too_large};
 use crate::LeaderRequest;
-use crate::call::{CallInfo, Next};
+use crate::call::CallInfo;
 use crate::core_state::{CoreState, ReadOp};
-use crate::observe::trace::operation;
+use crate::observe::operation;
 
 /// `LeaseGrant`: this member chooses the id if the client has not. A time to live that is too long is refused only
 /// when the entry is applied, as in etcd, so that the raft index grows in the same way.
@@ -20,16 +20,16 @@ pub(crate) fn grant(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Re
     let mut grant: pb::LeaseGrantRequest = decode_for_voter(core, request)?;
     kv::check_quota(core, apply::quota::LEASE_COST)?;
     while grant.id == 0 {
-        grant.id = core.next_lease_id();
+        grant.id = core.pending.proposals.next_lease_id();
     }
-    core.traces.begin(call.key, || operation::lease_grant(&grant));
-    core.propose(call, OpRef::LeaseGrant(&grant.encode_to_vec()))
+    core.observer.begin_request(call, || operation::lease_grant(&grant));
+    ask::propose(core, call, OpRef::LeaseGrant(&grant.encode_to_vec()))
 }
 
 pub(crate) fn revoke(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let pb::LeaseRevokeRequest { id } = decode_for_voter(core, request)?;
-    core.traces.begin(call.key, || operation::lease_revoke(id));
-    core.propose(call, OpRef::LeaseRevoke(request))
+    core.observer.begin_request(call, || operation::lease_revoke(id));
+    ask::propose(core, call, OpRef::LeaseRevoke(request))
 }
 
 /// `LeaseTimeToLive`: the leader answers when it has applied everything that was committed.
@@ -37,19 +37,19 @@ pub(crate) fn time_to_live(core: &mut CoreState, call: &CallInfo, request: &[u8]
     let request: pb::LeaseTimeToLiveRequest = decode_for_voter(core, request)?;
     let pb::LeaseTimeToLiveRequest { id, keys } = request;
     if keys && is_check_due(core, call) {
-        return Ok(core.read(call, ReadOp::LeaseCheck(id)));
+        return Ok(ask::read(core, call, ReadOp::LeaseCheck(id)));
     }
     if core.link.state.is_leader() {
-        return Ok(core.read(call, ReadOp::LeaseTimeToLive { id, keys }));
+        return Ok(ask::read(core, call, ReadOp::LeaseTimeToLive { id, keys }));
     }
-    core.ask_leader(call, LeaderRequest::LeaseTimeToLive { id, keys })
+    ask::leader(core, call, LeaderRequest::LeaseTimeToLive { id, keys })
 }
 
 /// `LeaseLeases`: lists all leases, if the user may read all of their keys.
 pub(crate) fn leases(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let _: pb::LeaseLeasesRequest = decode_for_voter(core, request)?;
     let user = core.users.proposer(call.credentials)?;
-    core.command(call, apply::Command::LeaseLeases(user), 0)
+    ask::command(core, call, apply::Command::LeaseLeases(user), 0)
 }
 
 /// Whether the user's permissions for a lease depend on its keys.
@@ -63,7 +63,7 @@ pub(crate) fn check(core: &mut CoreState, call: &CallInfo, id: i64) -> Result<Ne
     let identity = core.users.proposer(call.credentials)?;
     let is_renewal = call.rpc == Rpc::LeaseKeepAlive;
     let access = if is_renewal { auth::Access::Write } else { auth::Access::Read };
-    core.command(call, apply::Command::CheckLease { id, identity, access }, id)
+    ask::command(core, call, apply::Command::CheckLease { id, identity, access }, id)
 }
 
 /// Continues a call after the check of its user's permissions.
@@ -76,16 +76,18 @@ pub(crate) fn on_checked(
     result?;
     let is_leader = core.link.state.is_leader();
     match call.rpc {
-        Rpc::LeaseKeepAlive if is_leader => core.command(call, apply::Command::LeaseRenew(id), id),
-        Rpc::LeaseKeepAlive => core.ask_leader(call, LeaderRequest::LeaseRenew(id)),
+        Rpc::LeaseKeepAlive if is_leader => {
+            ask::command(core, call, apply::Command::LeaseRenew(id), id)
+        }
+        Rpc::LeaseKeepAlive => ask::leader(core, call, LeaderRequest::LeaseRenew(id)),
         _ => {
             let checked_at = Some(core.users.revision());
             if is_leader {
                 let command = apply::Command::LeaseTimeToLive(id, true);
-                return core.command_checked(call, command, id, checked_at);
+                return ask::command_checked(core, call, command, id, checked_at);
             }
             let request = LeaderRequest::LeaseTimeToLive { id, keys: true };
-            core.ask_leader_checked(call, request, checked_at)
+            ask::leader_checked(core, call, request, checked_at)
         }
     }
 }
@@ -122,14 +124,14 @@ pub(crate) fn keep_alive(core: &mut CoreState, call: &CallInfo, request: &[u8]) 
     let id = decode_lease_keep_alive(request)
         .map_err(kv::undecodable)
         .inspect_err(|error| stream_failed(core, call.rpc, "receive", error))?;
-    core.traces.begin(call.key, || operation::lease_renew(id));
+    core.observer.begin_request(call, || operation::lease_renew(id));
     if is_check_due(core, call) {
-        return Ok(core.read(call, ReadOp::LeaseCheck(id)));
+        return Ok(ask::read(core, call, ReadOp::LeaseCheck(id)));
     }
     if core.link.state.is_leader() {
-        return Ok(core.read(call, ReadOp::LeaseRenew(id)));
+        return Ok(ask::read(core, call, ReadOp::LeaseRenew(id)));
     }
-    core.ask_leader(call, LeaderRequest::LeaseRenew(id))
+    ask::leader(core, call, LeaderRequest::LeaseRenew(id))
 }
 
 /// Responds to a renewal. `ttl` is `None` if the lease does not exist.
@@ -176,7 +178,7 @@ pub(crate) fn on_leases(core: &mut CoreState, revision: i64, ids: Vec<i64>) -> R
 /// Handles the apply thread's answer that this member is not the leader any more: a renewal goes to the new one.
 pub(crate) fn on_not_primary(core: &mut CoreState, call: &CallInfo, id: i64) -> Result<Next> {
     match call.rpc {
-        Rpc::LeaseKeepAlive => core.ask_leader(call, LeaderRequest::LeaseRenew(id)),
+        Rpc::LeaseKeepAlive => ask::leader(core, call, LeaderRequest::LeaseRenew(id)),
         _ => Err(Error::LeaderChanged.into()),
     }
 }

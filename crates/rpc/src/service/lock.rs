@@ -6,21 +6,21 @@ use api::{Code, Status};
 use bytes::Bytes;
 
 use super::concurrency::{self, Client};
-use super::{Result, decode_for_voter};
-use crate::call::{CallInfo, Next};
+use super::{Next, Result, decode_for_voter, spawn};
+use crate::call::CallInfo;
 use crate::core_state::CoreState;
-use crate::task::{self, Cancelled};
+use crate::task::Cancelled;
 
 /// `Lock`: answered when the client holds the lock.
 pub(crate) fn lock(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: LockRequest = decode_for_voter(core, request)?;
-    Ok(task::unary(core, call, |calls, cancelled| acquire(Client::new(calls), cancelled, request)))
+    Ok(spawn::unary(core, call, |calls, cancelled| acquire(Client::new(calls), cancelled, request)))
 }
 
 /// `Unlock`: deletes the key, without a check that it is that of a lock.
 pub(crate) fn unlock(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: UnlockRequest = decode_for_voter(core, request)?;
-    Ok(task::unary(core, call, |calls, _| async move {
+    Ok(spawn::unary(core, call, |calls, _| async move {
         let header = Client::new(calls).delete(&request.key).await?;
         Ok(UnlockResponse { header: Some(header) })
     }))

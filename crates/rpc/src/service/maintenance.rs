@@ -8,20 +8,17 @@ use api::internal::OpRef;
 use api::{Code, Error, Status};
 use bytes::Bytes;
 use pb::alarm_request::AlarmAction;
-use platform::Yielder;
 use prost::Message as _;
-use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
-use super::{Result, answer, decode, decode_for_voter, store_error, unary_too_large};
-use crate::call::{CallInfo, CallKey, CallStream, Next};
+use super::{
+    CallStream, Next, Result, answer, ask, decode, decode_for_voter, spawn, store_error,
+    unary_too_large,
+};
+use crate::call::{CallInfo, CallKey};
 use crate::core_state::CoreState;
 use crate::task::TaskMessage;
-
-/// The bytes of a snapshot that one message contains, as in etcd.
-const BLOB_BYTES: usize = 32 << 10;
-/// The number of messages that another thread reads in one go.
-const BLOBS_AHEAD: usize = 8;
+use crate::task::snapshot::SnapshotCursor;
 
 /// `Alarm`: all actions go through the log, even the one that only lists alarms.
 pub(crate) fn alarm(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
@@ -35,7 +32,7 @@ pub(crate) fn alarm(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Re
     if AlarmAction::try_from(alarm.action).is_err() {
         return Err(Error::UnknownMethod.into());
     }
-    core.propose(call, OpRef::Alarm(request))
+    ask::propose(core, call, OpRef::Alarm(request))
 }
 
 /// Raises the alarm that this member has no space left, unless it is raised already.
@@ -50,7 +47,7 @@ pub(crate) fn raise_no_space(core: &mut CoreState) {
         member_id,
         alarm: pb::AlarmType::Nospace.into(),
     };
-    core.propose_silently(OpRef::Alarm(&request.encode_to_vec()));
+    core.pending.proposals.add_silently(OpRef::Alarm(&request.encode_to_vec()), &core.link);
 }
 
 /// `Status`: the state as this member sees it.
@@ -100,7 +97,9 @@ pub(crate) fn status(core: &mut CoreState, request: &[u8]) -> Result<Next> {
 /// `Defragment`: answered when the backend's file was rewritten.
 pub(crate) fn defragment(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let _: pb::DefragmentRequest = decode_for_voter(core, request)?;
-    core.command(call, apply::Command::Defragment, 0).inspect(|_| core.note_write(call))
+    let next = ask::command(core, call, apply::Command::Defragment, 0)?;
+    core.observer.on_change_requested(call, &mut core.users);
+    Ok(next)
 }
 
 /// `MoveLeader`: answered when the target has become the leader.
@@ -117,7 +116,9 @@ pub(crate) fn move_leader(core: &mut CoreState, call: &CallInfo, request: &[u8])
         "transferee-member-id" = format!("{target_id:x}"),
         "leadership transfer starting"
     );
-    core.transfer_leader(call, target_id)
+    core.pending.leader.transfer(call, target_id, &core.link, core.now)?;
+    core.observer.on_change_requested(call, &mut core.users);
+    Ok(Next::Wait)
 }
 
 /// The answer to `MoveLeader` has no header, as in etcd.
@@ -128,7 +129,7 @@ pub(crate) fn on_leader_moved(core: &mut CoreState) -> Result<Next> {
 /// `Hash`: the hash of the whole backend.
 pub(crate) fn hash(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let _: pb::HashRequest = decode_for_voter(core, request)?;
-    core.command(call, apply::Command::View, 0)
+    ask::command(core, call, apply::Command::View, 0)
 }
 
 /// `HashKV`: computed on another thread, because it reads every row.
@@ -137,7 +138,7 @@ pub(crate) fn hash_kv(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> 
     let reader = core.link.reader.clone();
     let metrics = Arc::clone(&core.link.metrics);
     let header = core.header(0);
-    Ok(core.spawn_blocking(call, Bytes::new(), move |frame, _| {
+    Ok(spawn::blocking(core, call, Bytes::new(), move |frame, _| {
         let begun = Instant::now();
         let (hash, revision) =
             reader.hash_kv(request.revision).map_err(|error| store_error(&error))?;
@@ -155,7 +156,7 @@ pub(crate) fn hash_kv(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> 
 /// `Snapshot`: needs a view of the backend, which the apply thread provides.
 pub(crate) fn snapshot(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let _: pb::SnapshotRequest = decode(request)?;
-    core.command(call, apply::Command::View, 0)
+    ask::command(core, call, apply::Command::View, 0)
 }
 
 /// Continues a `Snapshot` or `Hash`, which has waited for a view of the backend.
@@ -165,12 +166,13 @@ pub(crate) fn on_view(
     view: apply::SnapshotView,
 ) -> Result<Next> {
     if call.rpc == api::service::Rpc::MaintenanceSnapshot {
-        let cursor = SnapshotCursor::new(view.tx, core);
+        let version = core.link.state.storage_version.read().clone().unwrap_or_default();
+        let cursor = SnapshotCursor::new(view.tx, version, core.now);
         return Ok(Next::Stream(CallStream::Snapshot(SnapshotStream { cursor: Some(cursor) })));
     }
     let metrics = Arc::clone(&core.link.metrics);
     let header = Some(core.header(view.revision));
-    Ok(core.spawn_blocking(call, Bytes::new(), move |frame, _| {
+    Ok(spawn::blocking(core, call, Bytes::new(), move |frame, _| {
         let begun = Instant::now();
         let hash = backend::hash(&view.tx, |bucket, key| {
             bucket == b"meta" && matches!(key, b"consistent_index" | b"term" | b"storageVersion")
@@ -198,27 +200,14 @@ pub(crate) struct SnapshotStream {
     cursor: Option<Box<SnapshotCursor>>,
 }
 
-/// The position up to which a snapshot was read.
-#[derive(Debug)]
-pub(crate) struct SnapshotCursor {
-    tx: Arc<bolt::ReadTx>,
-    offset: u64,
-    sha: Sha256,
-    version: String,
-    begun: Instant,
-    /// Pieces that were read but not sent, each with the number of bytes that remain after it.
-    blobs: Vec<(Bytes, u64)>,
-    is_done: bool,
-}
-
 impl SnapshotStream {
     /// Lets another thread read more, unless it is doing that already.
     pub(crate) fn read_on(&mut self, core: &CoreState, call: CallKey) {
         let Some(mut cursor) = self.cursor.take() else { return };
-        let local = core.local.clone();
+        let to_core = core.tasks.to_core.clone();
         tokio::task::spawn_blocking(move || {
             let result = cursor.read().map(|()| cursor);
-            let _ = local.send(TaskMessage::Snapshot(call, result));
+            let _ = to_core.send(TaskMessage::Snapshot(call, result));
         });
     }
 
@@ -228,77 +217,19 @@ impl SnapshotStream {
     }
 }
 
-impl SnapshotCursor {
-    fn new(tx: Arc<bolt::ReadTx>, core: &CoreState) -> Box<Self> {
-        Box::new(Self {
-            tx,
-            offset: 0,
-            sha: Sha256::new(),
-            version: core.link.state.storage_version.read().clone().unwrap_or_default(),
-            begun: core.now,
-            blobs: Vec::new(),
-            is_done: false,
-        })
-    }
-
-    fn read(&mut self) -> Result<()> {
-        let (size, yielder) = (self.tx.size(), Yielder::default());
-        while self.blobs.len() < BLOBS_AHEAD && self.offset < size {
-            let mut blob = vec![0; BLOB_BYTES];
-            let read = self
-                .tx
-                .read_copy_at(self.offset, &mut blob)
-                .map_err(|error| Status::new(Code::Unknown, error.to_string()))?;
-            if read == 0 {
-                break;
-            }
-            blob.truncate(read);
-            self.sha.update(&blob);
-            yielder.yield_if_due();
-            self.offset += read as u64;
-            self.blobs.push((blob.into(), size.saturating_sub(self.offset)));
+/// Writes each message that the cursor has read into the core's frame, and calls `send` for it. Returns whether that was the
+/// last one.
+pub(crate) fn respond_with_snapshot(
+    core: &mut CoreState,
+    cursor: &mut SnapshotCursor,
+    mut send: impl FnMut(&mut CoreState),
+) -> bool {
+    for message in cursor.take_messages() {
+        if core.frame.set_message(&message).is_ok() {
+            send(core);
         }
-        if self.offset >= size && self.blobs.len() < BLOBS_AHEAD {
-            let sum = std::mem::take(&mut self.sha).finalize();
-            self.blobs.push((Bytes::copy_from_slice(&sum), 0));
-            self.is_done = true;
-        }
-        Ok(())
     }
-
-    /// Removes what was read, and returns it as messages in order.
-    fn take_messages(&mut self) -> Vec<pb::SnapshotResponse> {
-        let blobs = std::mem::take(&mut self.blobs).into_iter();
-        let version = &self.version;
-        blobs
-            .map(|(blob, remaining_bytes)| pb::SnapshotResponse {
-                header: None,
-                remaining_bytes,
-                blob,
-                version: version.clone(),
-            })
-            .collect()
-    }
-
-    /// How long the whole snapshot took; `None` before its last piece, the hash, was read.
-    fn took(&self) -> Option<std::time::Duration> {
-        self.is_done.then(|| self.begun.elapsed())
-    }
-
-    /// Writes each message that was read into the core's frame, and calls `send` for it. Returns whether that
-    /// was the last one.
-    pub(crate) fn respond(
-        &mut self,
-        core: &mut CoreState,
-        mut send: impl FnMut(&mut CoreState),
-    ) -> bool {
-        for message in self.take_messages() {
-            if core.frame.set_message(&message).is_ok() {
-                send(core);
-            }
-        }
-        let Some(took) = self.took() else { return false };
-        core.link.metrics.disk_backend_snapshot_duration_seconds.observe(took.as_secs_f64());
-        true
-    }
+    let Some(took) = cursor.took() else { return false };
+    core.link.metrics.disk_backend_snapshot_duration_seconds.observe(took.as_secs_f64());
+    true
 }

@@ -5,8 +5,7 @@ use api::service::Rpc;
 use apply::{Outcome, delete_response, put_response, txn_response};
 use auth::Answer;
 
-use super::{Result, answer, unary_too_large};
-use crate::call::Next;
+use super::{Next, Result, answer, unary_too_large};
 use crate::core_state::{CoreState, PendingProposal};
 
 /// Writes the response to a proposal that was applied.

@@ -11,12 +11,12 @@ use platform::Yielder;
 use tokio::sync::oneshot;
 
 use super::kv::{check_range, undecodable};
-use super::{Result, refuse_learner, store_error};
+use super::{CallStream, Next, Result, StreamProgress, ask, refuse_learner, store_error};
 use crate::call::users::CredentialsId;
-use crate::call::{CallInfo, CallKey, CallStream, Next, StreamProgress};
+use crate::call::{CallInfo, CallKey};
 use crate::core_state::{CoreState, ReadOp};
 use crate::message::Frame;
-use crate::observe::trace::operation;
+use crate::observe::operation;
 use crate::task::TaskMessage;
 
 /// The state of a `RangeStream`. Its chunks all have the same revision, and are sent as fast as the client reads.
@@ -87,11 +87,11 @@ pub(crate) fn begin(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Re
     if filters != [0; 4] {
         return Err(Error::RangeStreamFilter.into());
     }
-    core.traces.begin(call.key, || operation::range_stream(&range));
+    core.observer.begin_request(call, || operation::range_stream(&range));
     if range.serializable {
         return serve(core, call, request);
     }
-    Ok(core.read_request(call, request, ReadOp::RangeStream))
+    Ok(ask::read_request(core, call, request, ReadOp::RangeStream))
 }
 
 /// Begins to send the response of a `RangeStream`, once the state is fresh enough.
@@ -170,7 +170,7 @@ impl RangeStream {
         }
         let (done, pending) = oneshot::channel();
         self.pending = Some(pending);
-        let to_core = core.local.clone();
+        let to_core = core.tasks.to_core.clone();
         tokio::task::spawn_blocking(move || {
             if !done.is_closed() && done.send(cursor.read(&reader, header, chunk_bytes)).is_ok() {
                 let _ = to_core.send(TaskMessage::StreamReady(call));

@@ -6,8 +6,7 @@ use api::{Code, Status};
 use pb::server_reflection_request::MessageRequest as Question;
 use pb::server_reflection_response::MessageResponse as Answer;
 
-use super::{Result, answer, decode};
-use crate::call::Next;
+use super::{Next, Result, answer, decode};
 use crate::core_state::CoreState;
 
 /// The state of a stream of questions.

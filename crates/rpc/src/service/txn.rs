@@ -9,16 +9,16 @@ use api::internal::OpRef;
 use api::request::{PutRequestRef, RangeRequestRef};
 use api::txn::decode_txn_request;
 use api::wire::DecodeError;
-use api::{Error, Status, error::transport};
-use apply::txn_response;
+use api::{Error, error::transport};
+use apply::{OpOutcome, TxnOutcome, txn_response};
 use bytes::Bytes;
 use pb::request_op::Request;
 use tokio::time::Instant;
 
-use super::{Result, kv, refuse_learner, unary_too_large};
-use crate::call::{CallInfo, Next};
-use crate::core_state::{CoreState, ReadOp, RequestType, slow_requests};
-use crate::observe::trace::operation;
+use super::{Next, Result, ask, kv, refuse_learner, unary_too_large};
+use crate::call::CallInfo;
+use crate::core_state::{CoreState, ReadOp};
+use crate::observe::{ReadEnd, operation};
 
 /// `Txn`: a transaction that only reads is not proposed to consensus.
 pub(crate) fn txn(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
@@ -31,14 +31,14 @@ pub(crate) fn txn(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Resu
     refuse_learner(core)?;
     kv::check_quota(core, apply::quota::txn_cost(&txn))?;
     check(&txn, max_ops)?;
-    core.traces.begin(call.key, || operation::txn(&txn));
+    core.observer.begin_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {
-        return core.propose(call, OpRef::Txn(request));
+        return ask::propose(core, call, OpRef::Txn(request));
     }
     if apply::is_serializable(&txn) {
         return serve_read_only(core, call, &txn);
     }
-    Ok(core.read(call, ReadOp::Txn(Box::new(txn))))
+    Ok(ask::read(core, call, ReadOp::Txn(Box::new(txn))))
 }
 
 /// Serves a transaction that only reads, once the state is fresh enough.
@@ -49,27 +49,45 @@ pub(crate) fn serve_read_only(
 ) -> Result<Next> {
     core.users.check_txn(call.credentials, request)?;
     let begun = Instant::now();
-    let outcome = apply::evaluate_read_only(&core.link.reader, request);
-    let result = outcome.as_ref().map_err(|error| Status::from(*error)).and_then(|outcome| {
-        core.users.check_unchanged(call.credentials)?;
-        let reads = slow_requests::reads(request, outcome.succeeded, &outcome.responses);
-        core.link.metrics.mvcc_range_total.inc_by(reads);
-        core.link.metrics.mvcc_txn_total.inc_by(u64::from(reads > 1));
-        let header = core.header(outcome.revision);
-        core.frame.set(&txn_response(outcome, header)).map_err(unary_too_large)?;
-        Ok(outcome)
-    });
+    let result = read(core, call, request);
     let took = begun.elapsed();
     core.frame.took = took;
-    core.record_txn(call, request, took, result.as_deref());
-    core.durations.record_request(
-        RequestType::ReadonlyTxn,
-        result.is_ok(),
-        core.now.saturating_duration_since(call.begun) + took,
-    );
-    result?;
-    core.note_read_only(call.key, outcome?);
-    Ok(Next::Answer)
+    let end = ReadEnd::InTurn(took);
+    match result {
+        Ok(outcome) => {
+            core.observer.end_read_only_txn(call, request, end, Ok((&core.frame, outcome)));
+            Ok(Next::Answer)
+        }
+        Err(status) => {
+            core.observer.end_read_only_txn(call, request, end, Err(&status));
+            Err(status)
+        }
+    }
+}
+
+/// Runs a transaction that only reads, and writes the response into the core's frame.
+fn read(core: &mut CoreState, call: &CallInfo, request: &pb::TxnRequest) -> Result<TxnOutcome> {
+    let outcome = apply::evaluate_read_only(&core.link.reader, request)?;
+    core.users.check_unchanged(call.credentials)?;
+    let reads = store_reads(request, outcome.succeeded, &outcome.responses);
+    core.link.metrics.mvcc_range_total.inc_by(reads);
+    core.link.metrics.mvcc_txn_total.inc_by(u64::from(reads > 1));
+    let header = core.header(outcome.revision);
+    core.frame.set(&txn_response(&outcome, header)).map_err(unary_too_large)?;
+    Ok(outcome)
+}
+
+/// How many reads of the store a read-only transaction has needed: one for each condition and each range.
+fn store_reads(request: &pb::TxnRequest, succeeded: bool, responses: &[OpOutcome]) -> u64 {
+    let branch = if succeeded { &request.success } else { &request.failure };
+    let ops = branch.iter().zip(responses);
+    let inner = ops.map(|(op, response)| match (&op.request, response) {
+        (Some(Request::RequestTxn(inner)), OpOutcome::Txn { succeeded, responses }) => {
+            store_reads(inner, *succeeded, responses)
+        }
+        _ => 1,
+    });
+    request.compare.len() as u64 + inner.sum::<u64>()
 }
 
 /// Checks a transaction for errors that do not depend on the state, in etcd's order: the number of operations, each

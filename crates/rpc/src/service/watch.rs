@@ -15,11 +15,11 @@ use mvcc::{Event, EventKind};
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 
-use super::{Result, decode, stream_failed};
+use super::{Next, Result, ask, decode, stream_failed};
+use crate::call::CallInfo;
 use crate::call::users::UnknownUser;
-use crate::call::{CallInfo, Next};
 use crate::core_state::{CoreState, ReadOp};
-use crate::observe::trace::operation;
+use crate::observe::operation;
 
 /// The state of a watch stream.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl WatchStream {
     pub(crate) fn acknowledge(&mut self, core: &mut CoreState) {
         let responses = std::mem::take(&mut self.unacked);
         if responses > 0 {
-            core.watch(Command::Ack { stream: self.hub_stream, responses });
+            core.pending.watches.send(Command::Ack { stream: self.hub_stream, responses });
         }
     }
 }
@@ -57,7 +57,7 @@ pub(crate) fn request(
     request: &[u8],
 ) -> Result<Next> {
     if core.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) {
-        return Ok(core.read_request(call, request, |part| ReadOp::WatchAgain(stream, part)));
+        return Ok(ask::read_request(core, call, request, |part| ReadOp::WatchAgain(stream, part)));
     }
     request_again(core, call, stream, request)
 }
@@ -76,9 +76,9 @@ pub(crate) fn request_again(
             if let Err(error) = check(core, call, &create) {
                 return refuse(core, error);
             }
-            core.traces.begin(call.key, || operation::watch(&create));
+            core.observer.begin_request(call, || operation::watch(&create));
             let has = |filter: FilterType| create.filters.contains(&filter.into());
-            core.watch(Command::Create(Create {
+            core.pending.watches.send(Command::Create(Create {
                 stream,
                 watch_id: create.watch_id,
                 no_put: has(FilterType::Noput),
@@ -92,9 +92,11 @@ pub(crate) fn request_again(
             }));
         }
         Some(RequestUnion::CancelRequest(cancel)) => {
-            core.watch(Command::Cancel { stream, watch_id: cancel.watch_id });
+            core.pending.watches.send(Command::Cancel { stream, watch_id: cancel.watch_id });
         }
-        Some(RequestUnion::ProgressRequest(_)) => core.watch(Command::Progress { stream }),
+        Some(RequestUnion::ProgressRequest(_)) => {
+            core.pending.watches.send(Command::Progress { stream })
+        }
         None => {}
     }
     Ok(Next::Wait)

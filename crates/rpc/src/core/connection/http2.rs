@@ -185,7 +185,7 @@ impl Http2 {
         if !self.ready_watch_streams.is_empty() {
             self.continue_watch_streams(core);
         }
-        if !self.blocked_watch_streams.is_empty() && core.has_room_for_watches() {
+        if !self.blocked_watch_streams.is_empty() && core.pending.watches.has_room() {
             for stream in std::mem::take(&mut self.blocked_watch_streams) {
                 self.release_window(stream);
             }
@@ -228,7 +228,7 @@ impl Http2 {
         let pings = std::mem::take(&mut self.pings_this_turn);
         let has_asked = std::mem::take(&mut self.has_pending_request);
         has_asked
-            && core.is_waiting()
+            && core.pending.is_waiting()
             && pings > 0
             && self.output().remaining() == pings * PING_BYTES
     }

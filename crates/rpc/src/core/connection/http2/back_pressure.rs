@@ -10,10 +10,10 @@ use http2::{Account, ErrorCode, Server, StreamId};
 
 use super::Http2;
 use super::call::QueuedRequest;
-use crate::call::{CallInfo, CallKey, CallState, CallStream};
+use crate::call::{CallInfo, CallKey};
 use crate::core::call_owner::CallOwner as _;
 use crate::core_state::CoreState;
-use crate::service;
+use crate::service::{self, CallState, CallStream};
 use crate::task::Job;
 use crate::task::claim::TOO_MANY_INCOMPLETE;
 

@@ -3,12 +3,13 @@
 use tokio::time::Instant;
 
 use crate::call::users::CredentialsId;
-use crate::call::{CallInfo, CallKey, CallState};
+use crate::call::{CallInfo, CallKey};
 use crate::core::response_writer::ResponseWriter;
-use crate::core_state::{CoreState, PendingRead, RequestPlace};
+use crate::core_state::{CoreState, PendingRead};
 use crate::grpc::Head;
 use crate::message::MessageReader;
-use crate::observe::activity::KeptRequest;
+use crate::observe::Kept;
+use crate::service::CallState;
 use crate::task::Job;
 
 /// A call from its head to its status.
@@ -28,14 +29,6 @@ pub(super) struct Call {
     pub(super) queued_request: Option<QueuedRequest>,
     /// Bytes of an incomplete or queued request, as the connection has counted them.
     pub(super) incomplete_bytes: usize,
-}
-
-/// What a call has of its request, for the hot spots and the access log.
-#[derive(Debug)]
-pub(super) enum Kept {
-    Request(KeptRequest),
-    /// Its place in the core, and its size.
-    Place(RequestPlace, usize),
 }
 
 /// A request that waits until the client has read earlier responses, with its bytes.

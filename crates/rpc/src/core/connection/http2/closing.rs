@@ -8,10 +8,11 @@ use http2::StreamId;
 use super::super::NextAction;
 use super::Http2;
 use super::call::Call;
-use crate::call::{CANCELED, CallState, CallStream};
+use crate::call::CANCELED;
 use crate::core::call_owner::CallOwner as _;
 use crate::core_state::CoreState;
 use crate::keepalive::KeepaliveAction;
+use crate::service::{CallState, CallStream};
 
 /// How long a client may take to answer the PING of a graceful shutdown before it gets the final GOAWAY anyway.
 const DRAIN_PING_TIMEOUT: Duration = Duration::from_secs(1);

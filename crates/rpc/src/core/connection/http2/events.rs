@@ -8,10 +8,11 @@ use crate::call::{CANCELED, CallKey};
 use crate::core::call_owner::CallOwner as _;
 use crate::core_state::CoreState;
 use crate::grpc;
-use crate::http::page_streams::{PagePart, PageStreams};
+use crate::http::page_streams::PageStreams;
 use crate::observe::trace::Context;
 #[cfg(feature = "interop")]
 use crate::service;
+use crate::task::page_part::PagePart;
 
 /// The tracing target of log lines that show received header fields. They are only written with `GODEBUG=http2debug=2`.
 pub const FIELDS_TARGET: &str = "http2";
@@ -45,7 +46,7 @@ impl Http2 {
                         }
                     };
                     let key = CallKey { connection: self.key, stream };
-                    core.traces.begin_call(key, accepted.rpc, self.local, || trace_parent(head));
+                    core.observer.begin_call(key, accepted.rpc, self.local, || trace_parent(head));
                     let admitted = core.admit(&accepted, head.get(Name::ClientApiVersion));
                     let credentials = self.credentials.of_call(head, &mut core.users);
                     #[cfg(feature = "interop")]
@@ -100,7 +101,7 @@ impl Http2 {
     /// Begins a request that is not a gRPC call.
     fn open_page(&mut self, stream: StreamId, head: &HeaderList, end: bool, core: &mut CoreState) {
         let Some(pages) = &mut self.pages else { return };
-        if !pages.open(&mut self.engine, stream, head, &core.local) {
+        if !pages.open(&mut self.engine, stream, head, &core.tasks.to_core) {
             self.keepalive.on_send();
             return self.engine.send_headers(stream, 400, &[], true);
         }

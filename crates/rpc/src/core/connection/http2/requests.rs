@@ -6,14 +6,14 @@ use http2::{Account, Field, StreamId};
 
 use super::Http2;
 use super::back_pressure::{Room, begin_congested};
-use super::call::{Call, Kept, QueuedRequest};
+use super::call::{Call, QueuedRequest};
+use crate::call::CallKey;
 use crate::call::users::CredentialsId;
-use crate::call::{CallKey, CallState, Next};
 use crate::core::call_owner::CallOwner as _;
 use crate::core_state::CoreState;
 use crate::grpc::{self, Head, Refusal, StatusFields};
 use crate::message::MessageReader;
-use crate::service;
+use crate::service::{self, CallState, Next};
 
 /// A reflection stream with more unsent bytes than this is ended.
 const REFLECTION_UNSENT_MAX: usize = 4 << 20;
@@ -39,7 +39,6 @@ impl Http2 {
             Rpc::KvRangeStream => self.engine.set_account(stream, Account::Bulk),
             _ => {}
         }
-        core.counters.started(head.rpc);
         core.load.calls += 1;
         self.engine.limit_streams(core.load.streams_max(&core.link.limits));
         self.calls.insert(stream, Call::new(key, (head, credentials), core.now, state));
@@ -54,8 +53,7 @@ impl Http2 {
     /// Answers a request that is not a valid call.
     pub(super) fn refuse(&mut self, stream: StreamId, refusal: &Refusal, core: &CoreState) {
         if let Some(rpc) = refusal.rpc {
-            core.counters.started(rpc);
-            core.counters.handled(rpc, refusal.status.code);
+            core.observer.refuse_call(rpc, refusal.status.code);
         }
         let content_type =
             if refusal.in_words { grpc::PLAIN_TEXT } else { grpc::content_type(false) };
@@ -92,31 +90,42 @@ impl Http2 {
                     return self.finish(stream, status, core);
                 }
             };
-            core.count_received(call.info.rpc, message.len());
-            if !matches!(call.state, CallState::Request) {
-                core.record_stream_request(&call.info, &self.remote, message);
-            }
+            let stage = call.state.stage();
+            core.observer.on_received(&call.info, &self.remote, stage, message, &mut core.users);
             match &mut call.state {
                 CallState::Request => {
                     match room {
                         Room::All => {}
                         Room::Small => begin_congested(&mut self.engine, &mut call.info),
                         Room::Nothing => {
-                            call.kept = core.keep_request(&call.info, message).map(Kept::Request);
+                            call.kept = core.observer.keep(
+                                &call.info,
+                                message,
+                                &mut core.users,
+                                &core.pending,
+                            );
                             let request = QueuedRequest::Request(message.to_vec());
                             call.state = CallState::Waiting;
                             return self.queue_call(stream, request, core);
                         }
                     }
                     let result = service::dispatch(core, &call.info, message);
-                    match (&result, core.take_place(call.info.key)) {
-                        (Ok(Next::Wait), Some(place)) => {
-                            call.kept = Some(Kept::Place(place, message.len()))
+                    let CoreState { observer, users, pending, frame, .. } = core;
+                    let info = &call.info;
+                    match result {
+                        Ok(Next::Wait) => {
+                            call.kept = observer.keep_waiting(info, message, users, pending);
                         }
-                        (Ok(Next::Answer), _) if call.info.is_unary() => {
-                            core.record_immediate(&call.info, &self.remote, message)
+                        Ok(Next::Answer) if info.is_unary() => {
+                            observer.record_without_keeping(
+                                info,
+                                &self.remote,
+                                message,
+                                frame,
+                                users,
+                            );
                         }
-                        _ => call.kept = core.keep_request(&call.info, message).map(Kept::Request),
+                        _ => call.kept = observer.keep(info, message, users, pending),
                     }
                     self.has_pending_request |= matches!(result, Ok(Next::Wait));
                     call.input = MessageReader::default();

@@ -6,14 +6,14 @@ use http2::{Account, Field, StreamId};
 use mvcc::watch::Response;
 
 use super::back_pressure::{RESPONSES_MAX, Room, begin_congested};
-use super::call::{Call, Kept, QueuedRequest};
+use super::call::{Call, QueuedRequest};
 use super::{Http2, UNSENT_MAX};
-use crate::call::{CallInfo, CallState, CallStream, Next};
+use crate::call::CallInfo;
 use crate::core::call_owner::CallOwner;
 use crate::core_state::{CoreState, PendingRead};
 use crate::grpc::StatusFields;
-use crate::observe::activity::KeptRequest;
-use crate::service;
+use crate::observe::{EndedCall, Kept, Source};
+use crate::service::{self, CallState, CallStream, Next};
 use crate::task::Job;
 use crate::transport::Remote;
 
@@ -52,10 +52,7 @@ impl CallOwner for Http2 {
 
     fn send(&mut self, stream: StreamId, core: &mut CoreState) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
-        core.count_sent(call.info.rpc);
-        if let Some(Kept::Request(request)) = &mut call.kept {
-            request.bytes += core.frame.message_len();
-        }
+        core.observer.on_sent(call.info.rpc, &core.frame, call.kept.as_mut());
         self.send_frame(stream, core);
     }
 
@@ -84,7 +81,7 @@ impl CallOwner for Http2 {
         let Some(call) = self.calls.get(&stream) else { return };
         let unsent = self.engine.unsent(stream);
         match &call.state {
-            CallState::Stream(CallStream::Watch(_)) if !core.has_room_for_watches() => {
+            CallState::Stream(CallStream::Watch(_)) if !core.pending.watches.has_room() => {
                 self.blocked_watch_streams.push(stream);
             }
             CallState::Stream(CallStream::LeaseKeepAlive(keep_alive))
@@ -151,19 +148,16 @@ impl Http2 {
         core: &mut CoreState,
     ) {
         let Some(call) = self.calls.remove(&stream) else { return };
-        match call.kept {
-            Some(Kept::Request(request)) => core.record_answer(&call.info, &self.remote, request),
-            Some(Kept::Place(_, bytes)) => {
-                core.record_answer(&call.info, &self.remote, KeptRequest::counted(request, bytes));
-            }
-            None => {}
-        }
+        let ended = EndedCall {
+            info: &call.info,
+            remote: &self.remote,
+            source: Source::Connection,
+            stage: call.state.stage(),
+            kept: call.kept,
+        };
+        core.observer.end_with_response(ended, request, &core.frame, &mut core.users);
         core.load.calls -= 1;
         core.users.release(call.info.credentials);
-        core.count_sent(call.info.rpc);
-        core.count_handled(&call.info, Code::Ok);
-        core.traces.end_call(call.info.key, &Status::OK);
-        core.log_call(&call.info, &self.remote);
         self.keepalive.on_send();
         if core.frame.message_len() > Account::SMALL_BYTES_MAX {
             self.on_large_response(stream, call.info.rpc, core.frame.message_len());
@@ -197,7 +191,7 @@ impl Http2 {
         if let Some(call) = self.calls.get_mut(&stream)
             && matches!(call.kept, Some(Kept::Place(..)))
         {
-            call.kept = core.keep_request(&call.info, request).map(Kept::Request);
+            call.kept = core.observer.keep(&call.info, request, &mut core.users, &core.pending);
         }
     }
 
@@ -223,27 +217,24 @@ impl Http2 {
     ) -> Option<Call> {
         let mut call = self.calls.remove(&stream)?;
         self.incomplete_bytes -= call.uncount(core);
-        if let Some(kept) = call.kept.take() {
-            let request = match kept {
-                Kept::Request(request) => request,
-                Kept::Place(place, bytes) => core.keep_from(place, bytes),
-            };
-            core.record_end((&call.info, &self.remote), request, status);
-        }
+        let ended = EndedCall {
+            info: &call.info,
+            remote: &self.remote,
+            source: Source::Connection,
+            stage: call.state.stage(),
+            kept: call.kept.take(),
+        };
+        core.observer.end_with_status(ended, status, &mut core.users, &core.pending);
         core.load.calls -= 1;
         core.users.release(call.info.credentials);
-        core.count_handled(&call.info, status.code);
-        core.traces.end_call(call.info.key, status);
         match &call.state {
             CallState::Stream(CallStream::Watch(watch)) => {
-                core.close_watch_stream(watch.hub_stream)
+                core.pending.watches.close(watch.hub_stream)
             }
             CallState::Waiting | CallState::Work(_) => {
                 self.unqueue_job(stream);
-                core.withdraw(call.info.key);
-                core.log_call(&call.info, &self.remote);
+                core.pending.proposals.withdraw(call.info.key, &core.link, &mut core.observer);
             }
-            // A call whose request never arrived is not logged: a client that opens many of them must not fill the log.
             CallState::Request | CallState::Task(_) | CallState::Stream(_) => {}
         }
         Some(call)

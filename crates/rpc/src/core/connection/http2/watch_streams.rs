@@ -6,10 +6,9 @@ use http2::{Account, StreamId};
 use mvcc::watch::Response;
 
 use super::{Http2, UNSENT_MAX};
-use crate::call::{CallState, CallStream};
 use crate::core::call_owner::CallOwner as _;
 use crate::core_state::CoreState;
-use crate::service::watch;
+use crate::service::{CallState, CallStream, watch};
 
 /// With more unsent bytes than this on all watch streams of a connection, they get no events. The watch hub then gets no
 /// acknowledgements and stops sending, too. Other responses do not count, or a large range would stop the events.
@@ -115,7 +114,7 @@ impl Http2 {
     /// sent one by one.
     fn gather(&mut self, stream: StreamId, core: &mut CoreState) {
         let Some(call) = self.calls.get(&stream) else { return };
-        core.count_sent(call.info.rpc);
+        core.observer.on_sent(call.info.rpc, &core.frame, None);
         if call.response.compresses() || core.frame.len() >= GATHERED_MAX {
             self.send_frame(stream, core);
             core.frame.clear();

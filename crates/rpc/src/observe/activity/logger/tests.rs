@@ -9,7 +9,7 @@ use crate::Lines;
 use crate::call::users::CredentialsId;
 use crate::call::{CANCELED, ConnectionKey};
 use crate::grpc::Head;
-use crate::observe::activity::KeptMessage;
+use crate::observe::KeptMessage;
 
 const PATIENCE: Duration = Duration::from_secs(7);
 const PUT: Outcome = Outcome::Put(PutOutcome { revision: 5, prev_kv: None });

@@ -5,12 +5,11 @@ use std::time::Duration;
 use api::service::Rpc;
 use prometheus::Histogram;
 
-use super::ReadOp;
 use crate::Metrics;
 
 /// The `type` labels of `etcd_server_request_duration_seconds`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RequestType {
+pub(super) enum RequestType {
     Range,
     ReadonlyTxn,
     Put,
@@ -55,7 +54,7 @@ impl RequestType {
 
 /// The histograms and their children. A child is created at its first use, because a new member shows none, as in etcd.
 #[derive(Debug)]
-pub(crate) struct Durations {
+pub(super) struct Durations {
     requests: prometheus::HistogramVec,
     ranges: prometheus::HistogramVec,
     children: [[Option<Histogram>; 2]; RequestType::COUNT],
@@ -63,7 +62,7 @@ pub(crate) struct Durations {
 }
 
 impl Durations {
-    pub(crate) fn new(metrics: &Metrics) -> Self {
+    pub(super) fn new(metrics: &Metrics) -> Self {
         Self {
             requests: metrics.server_request_duration_seconds.clone(),
             ranges: metrics.server_range_duration_seconds.clone(),
@@ -73,33 +72,23 @@ impl Durations {
     }
 
     /// Records how long a request took that was answered or has failed.
-    pub(crate) fn record_request(&mut self, kind: RequestType, success: bool, took: Duration) {
+    pub(super) fn record_request(&mut self, kind: RequestType, success: bool, took: Duration) {
         let vec = &self.requests;
         self.children[kind as usize][usize::from(success)]
             .get_or_insert_with(|| vec.with_label_values(&[kind.name(), label(success)]))
             .observe(took.as_secs_f64());
     }
 
-    /// Records how long a proposal took that was applied, whatever its result.
-    pub(crate) fn record_applied(&mut self, rpc: Rpc, took: Duration) {
-        if let Some(kind) = RequestType::of_proposal(rpc) {
-            self.record_request(kind, true, took);
-        } else {
-            self.of_users(rpc, true, took);
-        }
-    }
-
-    /// Records how long a proposal took that was refused or has timed out.
-    pub(crate) fn record_failed(&mut self, rpc: Rpc, took: Duration) {
-        if let Some(kind) = RequestType::of_proposal(rpc) {
-            self.record_request(kind, false, took);
-        } else {
-            self.of_users(rpc, false, took);
+    /// Records how long a proposal took. It is a success if it was applied, whatever its result.
+    pub(super) fn record_proposal(&mut self, rpc: Rpc, success: bool, took: Duration) {
+        match RequestType::of_proposal(rpc) {
+            Some(kind) => self.record_request(kind, success, took),
+            None => self.record_auth(rpc, success, took),
         }
     }
 
     /// Records a request about users and roles. These are rare, so that the child is looked up each time.
-    fn of_users(&self, rpc: Rpc, success: bool, took: Duration) {
+    fn record_auth(&self, rpc: Rpc, success: bool, took: Duration) {
         let method = rpc.method();
         if method.service != "etcdserverpb.Auth" {
             return;
@@ -111,25 +100,8 @@ impl Durations {
         child.observe(took.as_secs_f64());
     }
 
-    /// Records a linearizable read that could not be served.
-    pub(crate) fn record_read_failed(&mut self, op: &ReadOp, took: Duration) {
-        match op {
-            ReadOp::Range(_) => self.record_request(RequestType::Range, false, took),
-            ReadOp::Txn(_) => self.record_request(RequestType::ReadonlyTxn, false, took),
-            _ => {}
-        }
-    }
-
-    /// Records a call whose response another thread has computed, if it is a range.
-    pub(crate) fn record_worked(&mut self, rpc: Rpc, took: Duration, success: bool) {
-        if rpc == Rpc::KvRange {
-            self.record_range(success, took);
-            self.record_request(RequestType::Range, success, took);
-        }
-    }
-
     /// Records how long the store took for a range.
-    pub(crate) fn record_range(&mut self, success: bool, took: Duration) {
+    pub(super) fn record_range(&mut self, success: bool, took: Duration) {
         let vec = &self.ranges;
         self.range_children[usize::from(success)]
             .get_or_insert_with(|| vec.with_label_values(&[label(success)]))

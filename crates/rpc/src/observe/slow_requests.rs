@@ -1,27 +1,28 @@
 //! Logs slow requests in etcd's words: "request stats" for unary calls, and "apply request took too long" for reads,
 //! which do not pass the apply thread.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
-use api::service::Rpc;
 use api::{Status, loggable};
 use apply::{OpOutcome, Outcome, TxnOutcome};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use pb::request_op::Request;
 use prost::Message as _;
+use rustc_hash::FxHashMap;
 use tracing::Level;
 
-use super::{CoreState, PendingProposal, PendingRead, ReadOp};
-use crate::call::CallInfo;
+use crate::call::{CallInfo, CallKey};
+use crate::message::Frame;
 use crate::transport::Remote;
+use crate::{Limits, Metrics, State};
 
 /// What the line "request stats" tells about a request and its response. For most kinds of calls there is nothing to
 /// tell.
 #[derive(Debug)]
-pub(super) struct RequestStats {
+struct RequestStats {
     took: Duration,
     request_count: i64,
     request_size: i64,
@@ -30,87 +31,80 @@ pub(super) struct RequestStats {
     content: String,
 }
 
-/// The result of a range.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct RangeCounts {
-    /// Rows in the response.
-    pub(crate) rows: usize,
-    /// Keys in the range.
-    pub(crate) count: i64,
-}
-
 /// A slow read, as the log shows it.
 struct SlowRead<'a> {
     prefix: &'static str,
     took: Duration,
-    content: String,
+    content: &'a str,
     response: String,
     error: Option<&'a Status>,
 }
 
-impl CoreState {
-    /// How long a call has taken so far. `in_turn` is the time since the turn began.
-    fn took(&self, call: &CallInfo, in_turn: Duration) -> Duration {
-        self.now.saturating_duration_since(call.begun) + in_turn
+/// The details of slow requests, until their calls end.
+#[derive(Debug)]
+pub(super) struct SlowRequests {
+    state: Arc<State>,
+    metrics: Arc<Metrics>,
+    /// The statistics of calls that end in this turn.
+    stats: FxHashMap<CallKey, RequestStats>,
+}
+
+impl SlowRequests {
+    pub(super) fn new(state: &Arc<State>, metrics: &Arc<Metrics>) -> Self {
+        Self { state: Arc::clone(state), metrics: Arc::clone(metrics), stats: FxHashMap::default() }
     }
 
-    fn has_stats(&self, took: Duration) -> bool {
-        took > self.link.limits.warning_unary_request_duration || tracing::enabled!(Level::DEBUG)
-    }
-
-    /// Logs a range that was slow, and keeps its statistics. The response, if there is one, is in the core's frame.
-    /// `in_turn` is the time since the turn began.
-    pub(crate) fn record_range(
+    /// Logs a range if it was slow, and keeps its statistics.
+    pub(super) fn on_range(
         &mut self,
-        call: &CallInfo,
+        call: CallKey,
         request: &[u8],
-        in_turn: Duration,
-        result: Result<RangeCounts, &Status>,
+        took: Duration,
+        result: Result<&Frame, &Status>,
+        limits: &Limits,
     ) {
-        let took = self.took(call, in_turn);
-        let is_slow = took > self.link.limits.warning_apply_duration;
-        if call.rpc != Rpc::KvRange || (!is_slow && !self.has_stats(took)) {
+        let is_slow = took > limits.warning_apply_duration;
+        if !is_slow && !has_stats(took, limits) {
             return;
         }
         let content = loggable::range(request);
-        let size = result.map_or(0, |_| self.frame.message_len());
+        let size = result.map_or(0, Frame::message_len);
         if is_slow {
-            let response = result.map_or(String::new(), |found| {
-                format!("range_response_count:{} size:{}", found.rows, self.bare_size(size))
+            let response = result.map_or(String::new(), |frame| {
+                format!("range_response_count:{} size:{}", frame.found.rows, self.bare_size(size))
             });
-            let (content, error) = (content.clone(), result.err());
-            self.warn(SlowRead { prefix: "read-only range ", took, content, response, error });
+            let prefix = "read-only range ";
+            let error = result.err();
+            self.warn(SlowRead { prefix, took, content: &content, response, error }, limits);
         }
-        self.keep_stats(
-            call,
-            RequestStats {
-                took,
-                request_count: 0,
-                request_size: request.len() as i64,
-                response_count: result.map_or(0, |found| found.count),
-                response_size: size as i64,
-                content,
-            },
-        );
+        let stats = RequestStats {
+            took,
+            request_count: 0,
+            request_size: request.len() as i64,
+            response_count: result.map_or(0, |frame| frame.found.count),
+            response_size: size as i64,
+            content,
+        };
+        self.keep_stats(call, stats, limits);
     }
 
     /// The same for a read-only transaction.
-    pub(crate) fn record_txn(
+    pub(super) fn on_txn(
         &mut self,
-        call: &CallInfo,
+        call: CallKey,
         request: &pb::TxnRequest,
-        in_turn: Duration,
-        result: Result<&TxnOutcome, &Status>,
+        took: Duration,
+        result: Result<(&Frame, &TxnOutcome), &Status>,
+        limits: &Limits,
     ) {
-        let took = self.took(call, in_turn);
-        let is_slow = took > self.link.limits.warning_apply_duration;
-        if !is_slow && !self.has_stats(took) {
+        let is_slow = took > limits.warning_apply_duration;
+        if !is_slow && !has_stats(took, limits) {
             return;
         }
         let content = loggable::txn(&request.encode_to_vec());
-        let size = result.map_or(0, |_| self.frame.message_len());
+        let size = result.map_or(0, |(frame, _)| frame.message_len());
         if is_slow {
-            let response = result.map_or(String::new(), |outcome| {
+            let response = result.map_or(String::new(), |(_, outcome)| {
                 let ranges = outcome.responses.iter().filter_map(|response| match response {
                     OpOutcome::Range(range) => {
                         Some(format!("range_response_count:{}", range.kvs.len()))
@@ -120,44 +114,31 @@ impl CoreState {
                 let ranges = ranges.collect::<Vec<_>>().join(" ");
                 format!("responses:<{ranges}> size:{}", self.bare_size(size))
             });
-            let (content, error) = (content.clone(), result.err());
-            self.warn(SlowRead { prefix: "read-only txn ", took, content, response, error });
+            let prefix = "read-only txn ";
+            let error = result.err();
+            self.warn(SlowRead { prefix, took, content: &content, response, error }, limits);
         }
-        let branch = result.ok().map(|outcome| branch(request, outcome.succeeded));
-        self.keep_stats(call, txn_stats(took, branch, size, content));
+        let branch = result.ok().map(|(_, outcome)| branch(request, outcome.succeeded));
+        self.keep_stats(call, txn_stats(took, branch, size, content), limits);
     }
 
-    /// The same for a linearizable read that will not be served.
-    pub(super) fn record_failed_read(
+    /// Keeps the statistics of a proposal with this log entry. `applied` is its response and its outcome, unless it has failed.
+    pub(super) fn on_write(
         &mut self,
-        waiter: &PendingRead,
-        arena: &[u8],
-        error: &Status,
+        call: CallKey,
+        entry: &[u8],
+        took: Duration,
+        applied: Option<(&Frame, &Outcome)>,
+        limits: &Limits,
     ) {
-        match &waiter.op {
-            ReadOp::Range(part) => {
-                let request = arena.get(part.clone()).unwrap_or_default();
-                self.record_range(&waiter.call, request, Duration::ZERO, Err(error));
-            }
-            ReadOp::Txn(request) => {
-                self.record_txn(&waiter.call, request, Duration::ZERO, Err(error));
-            }
-            _ => {}
-        }
-    }
-
-    /// Keeps the statistics of a proposal that was answered, with its response in the core's frame, or that has failed.
-    pub(crate) fn record_write(&mut self, proposed: &PendingProposal, outcome: Option<&Outcome>) {
-        let took = self.took(&proposed.call, Duration::ZERO);
-        if !self.has_stats(took) {
+        if !has_stats(took, limits) {
             return;
         }
-        let Ok(InternalRequestRef { op: Some(op), .. }) =
-            InternalRequestRef::decode(&proposed.data)
-        else {
+        let Ok(InternalRequestRef { op: Some(op), .. }) = InternalRequestRef::decode(entry) else {
             return;
         };
-        let response_size = outcome.map_or(0, |_| self.frame.message_len());
+        let (response, outcome) = applied.unzip();
+        let response_size = response.map_or(0, Frame::message_len);
         let stats = |request: &[u8], request_count, response_count, content| RequestStats {
             took,
             request_count,
@@ -185,16 +166,16 @@ impl CoreState {
             }
             _ => return,
         };
-        self.keep_stats(&proposed.call, stats);
+        self.keep_stats(call, stats, limits);
     }
 
     /// The size of a response as etcd logs it: the revision is the only field of its header that counts.
     fn bare_size(&self, size: usize) -> usize {
-        size.saturating_sub(prost::Message::encoded_len(&self.header(0)))
+        size.saturating_sub(prost::Message::encoded_len(&self.state.header(0)))
     }
 
-    fn warn(&self, read: SlowRead<'_>) {
-        self.link.metrics.server_slow_apply_total.inc();
+    fn warn(&self, read: SlowRead<'_>, limits: &Limits) {
+        self.metrics.server_slow_apply_total.inc();
         let error = read.error.map(|status| {
             let text = &*status.message;
             text.strip_prefix("etcdserver: ")
@@ -203,7 +184,7 @@ impl CoreState {
         });
         tracing::warn!(
             took = ?read.took,
-            "expected-duration" = ?self.link.limits.warning_apply_duration,
+            "expected-duration" = ?limits.warning_apply_duration,
             prefix = read.prefix,
             request = read.content,
             response = read.response,
@@ -212,30 +193,35 @@ impl CoreState {
         );
     }
 
-    fn keep_stats(&mut self, call: &CallInfo, stats: RequestStats) {
-        if self.has_stats(stats.took) {
-            self.stats.insert(call.key, stats);
+    fn keep_stats(&mut self, call: CallKey, stats: RequestStats, limits: &Limits) {
+        if has_stats(stats.took, limits) {
+            self.stats.insert(call, stats);
         }
     }
 
-    /// Drops the statistics of calls that were gone when their answer came. Must be called at the end of a turn.
-    pub(crate) fn forget_stats(&mut self) {
-        // Calls that do not know of their failure yet end in the next turn, and their statistics are logged then.
-        if !self.stats.is_empty() && !self.has_failures() {
+    /// Drops the statistics that no call has asked for.
+    #[inline]
+    pub(super) fn clear(&mut self) {
+        if !self.stats.is_empty() {
             self.stats.clear();
         }
     }
 
     /// Logs "request stats" for a unary call that has ended: all calls at the debug level if that is enabled, else
     /// slow ones as warnings.
-    pub(crate) fn log_call(&mut self, call: &CallInfo, remote: &Remote) {
+    pub(super) fn log_call(
+        &mut self,
+        call: &CallInfo,
+        remote: &Remote,
+        took: Duration,
+        limits: &Limits,
+    ) {
         if !call.is_unary() {
             return;
         }
         let stats = if self.stats.is_empty() { None } else { self.stats.remove(&call.key) };
-        let took =
-            stats.as_ref().map_or_else(|| self.took(call, Duration::ZERO), |stats| stats.took);
-        if !self.has_stats(took) {
+        let took = stats.as_ref().map_or(took, |stats| stats.took);
+        if !has_stats(took, limits) {
             return;
         }
         let stats = stats.unwrap_or(RequestStats {
@@ -269,6 +255,12 @@ impl CoreState {
     }
 }
 
+/// Whether a call that took so long gets the line "request stats".
+#[inline]
+fn has_stats(took: Duration, limits: &Limits) -> bool {
+    took > limits.warning_unary_request_duration || tracing::enabled!(Level::DEBUG)
+}
+
 /// The branch of a transaction that was run.
 fn branch(request: &pb::TxnRequest, succeeded: bool) -> &[pb::RequestOp] {
     if succeeded { &request.success } else { &request.failure }
@@ -289,16 +281,4 @@ fn txn_stats(
         response_size: response_size as i64,
         content: if branch.is_some() { content } else { String::new() },
     }
-}
-
-/// How many reads of the store a read-only transaction has needed: one for each condition and each range.
-pub(crate) fn reads(request: &pb::TxnRequest, succeeded: bool, responses: &[OpOutcome]) -> u64 {
-    let ops = branch(request, succeeded).iter().zip(responses);
-    let inner = ops.map(|(op, response)| match (&op.request, response) {
-        (Some(Request::RequestTxn(inner)), OpOutcome::Txn { succeeded, responses }) => {
-            reads(inner, *succeeded, responses)
-        }
-        _ => 1,
-    });
-    request.compare.len() as u64 + inner.sum::<u64>()
 }

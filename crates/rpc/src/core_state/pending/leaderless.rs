@@ -5,7 +5,7 @@
 
 use api::Error;
 
-use super::CoreState;
+use crate::Link;
 use crate::call::CallKey;
 use crate::member::pool::Reservation;
 
@@ -16,22 +16,19 @@ const BYTES_MAX: usize = 256 << 20;
 /// The bytes of smaller proposals are not counted. The limits on their number bound them.
 const COUNTED_BYTES_MIN: usize = 1 << 10;
 
-impl CoreState {
-    /// Counts the bytes of a proposal while its call waits, or refuses it if the member holds too many.
-    #[inline]
-    pub(super) fn reserve_proposal(&self, bytes: usize) -> Result<Option<Reservation>, Error> {
-        if bytes < COUNTED_BYTES_MIN {
-            return Ok(None);
-        }
-        let state = &self.link.state;
-        let has_leader = state.has_leader();
-        let max = bytes_max(self.link.limits.proposal_bytes_max, has_leader);
-        let reservation = state.proposals_memory.reserve(bytes, max);
-        if reservation.is_none() && !has_leader {
-            self.link.metrics.server_proposals_failed_total.inc();
-        }
-        reservation.map(Some).ok_or(Error::TooManyRequests)
+/// Counts the bytes of a proposal while its call waits, or refuses it if the member holds too many.
+#[inline]
+pub(super) fn reserve(bytes: usize, link: &Link) -> Result<Option<Reservation>, Error> {
+    if bytes < COUNTED_BYTES_MIN {
+        return Ok(None);
     }
+    let has_leader = link.state.has_leader();
+    let max = bytes_max(link.limits.proposal_bytes_max, has_leader);
+    let reservation = link.state.proposals_memory.reserve(bytes, max);
+    if reservation.is_none() && !has_leader {
+        link.metrics.server_proposals_failed_total.inc();
+    }
+    reservation.map(Some).ok_or(Error::TooManyRequests)
 }
 
 /// The most bytes of waiting proposals. Without a leader none of them ends, so they are bounded even if `limit` is not.

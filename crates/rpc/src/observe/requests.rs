@@ -1,0 +1,223 @@
+//! What is reported about a request: that its handler begins it, that it goes to another thread, and how it ends.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use api::etcdserverpb::TxnRequest;
+use api::service::Rpc;
+use api::{Error, Status};
+use apply::{Outcome, SideEffect, TxnOutcome};
+
+use super::activity::Applied;
+use super::durations::RequestType;
+use super::operation::Operation;
+use super::{Observer, RequestPlace, user_name};
+use crate::call::users::Users;
+use crate::call::{CallInfo, CallKey};
+use crate::message::Frame;
+
+/// How a range or a read-only transaction has come to its end.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ReadEnd {
+    /// The core has read the store in this turn, which took so long.
+    InTurn(Duration),
+    /// A worker thread has read the store. The request may have failed after that.
+    OnWorker { took: Duration, is_success: bool },
+    /// Consensus has not given a read index.
+    Refused,
+    /// The client's deadline has passed while it waited for a read index.
+    Expired,
+}
+
+impl ReadEnd {
+    /// The time that has passed since the turn began.
+    #[inline]
+    fn in_turn(self) -> Duration {
+        if let Self::InTurn(took) = self { took } else { Duration::ZERO }
+    }
+}
+
+/// What apply has replied to a proposal.
+#[derive(Debug)]
+pub(crate) struct Reply {
+    /// `None` if apply has reported an error.
+    pub(crate) outcome: Option<Outcome>,
+    pub(crate) side_effect: Option<Box<SideEffect>>,
+    /// Whether the handler has accepted the outcome.
+    pub(crate) is_answered: bool,
+}
+
+/// Why a proposal ends without a reply from apply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProposalFailure {
+    /// The queue to consensus had no room, or the member stops.
+    NotSent,
+    /// Consensus has refused it.
+    Refused,
+    /// Its call has ended while it waited for a leader.
+    Withdrawn,
+    /// It has timed out while it waited for a leader.
+    ExpiredWithoutLeader,
+    /// It has timed out after it was handed to consensus under this id, so it may still be applied.
+    Expired(u64),
+}
+
+impl Observer {
+    /// Begins a request that has passed its handler's checks. `operation` is only called if the call is traced. The request
+    /// ends with its call at the latest.
+    #[inline]
+    pub(crate) fn begin_request(&mut self, call: &CallInfo, operation: impl FnOnce() -> Operation) {
+        self.traces.begin(call.key, operation);
+    }
+
+    /// Notes that a request waits in this part of the arena of a batch of reads.
+    #[inline]
+    pub(crate) fn on_read_batched(&mut self, call: &CallInfo, batch_id: u64, part: Range<usize>) {
+        if call.rpc == Rpc::KvRange {
+            self.note_place(call, RequestPlace::Reads(batch_id, part));
+        }
+    }
+
+    /// Notes that a request has become the log entry with this id.
+    #[inline]
+    pub(crate) fn on_proposed(&mut self, call: &CallInfo, id: u64, users: &mut Users) {
+        // Other entries differ from their requests.
+        if matches!(call.rpc, Rpc::KvPut | Rpc::KvDeleteRange | Rpc::KvTxn) {
+            self.note_place(call, RequestPlace::Proposal(id));
+        }
+        self.on_change_requested(call, users);
+        self.traces.add_event(call.key, "Send raft proposal");
+    }
+
+    /// Notes that a request has asked another part of the member for a change, which goes on if the call ends.
+    #[inline]
+    pub(crate) fn on_change_requested(&mut self, call: &CallInfo, users: &mut Users) {
+        if let Some(logger) = &mut self.activity.logger {
+            logger.note_write(call.key, user_name(users, call));
+        }
+    }
+
+    /// Ends a `Range`.
+    #[inline]
+    pub(crate) fn end_range(
+        &mut self,
+        call: &CallInfo,
+        request: &[u8],
+        end: ReadEnd,
+        result: Result<&Frame, &Status>,
+    ) {
+        let took = self.age(call) + end.in_turn();
+        self.slow_requests.on_range(call.key, request, took, result, &self.limits);
+        match end {
+            ReadEnd::InTurn(in_store) => {
+                self.durations.record_range(result.is_ok(), in_store);
+                self.durations.record_request(RequestType::Range, result.is_ok(), took);
+            }
+            ReadEnd::OnWorker { took, is_success } => {
+                self.durations.record_range(is_success, took);
+                self.durations.record_request(RequestType::Range, is_success, took);
+            }
+            ReadEnd::Refused => self.durations.record_request(RequestType::Range, false, took),
+            ReadEnd::Expired => {}
+        }
+    }
+
+    /// Ends a transaction that only reads.
+    pub(crate) fn end_read_only_txn(
+        &mut self,
+        call: &CallInfo,
+        request: &TxnRequest,
+        end: ReadEnd,
+        result: Result<(&Frame, TxnOutcome), &Status>,
+    ) {
+        let took = self.age(call) + end.in_turn();
+        let borrowed = result.as_ref().map(|(response, outcome)| (*response, outcome));
+        let borrowed = borrowed.map_err(|status| *status);
+        self.slow_requests.on_txn(call.key, request, took, borrowed, &self.limits);
+        if !matches!(end, ReadEnd::Expired) {
+            self.durations.record_request(RequestType::ReadonlyTxn, result.is_ok(), took);
+        }
+        if self.limits.access_log_reads
+            && let Ok((_, outcome)) = result
+        {
+            let outcome = Some(Outcome::Txn(outcome));
+            self.note_reply(call.key, Reply { outcome, side_effect: None, is_answered: true });
+        }
+    }
+
+    /// Ends a proposal that was applied. `entry` is the data of its log entry, and `response` what the handler has written.
+    #[inline]
+    pub(crate) fn end_proposal(
+        &mut self,
+        call: &CallInfo,
+        entry: &[u8],
+        reply: Reply,
+        response: &Frame,
+    ) {
+        let took = self.age(call);
+        self.traces.add_event(call.key, "Receive raft result");
+        self.durations.record_proposal(call.rpc, true, took);
+        let applied = reply.outcome.as_ref().map(|outcome| (response, outcome));
+        self.slow_requests.on_write(call.key, entry, took, applied, &self.limits);
+        self.note_reply(call.key, reply);
+    }
+
+    /// Ends a proposal that has got no reply from apply.
+    pub(crate) fn fail_proposal(&mut self, call: &CallInfo, entry: &[u8], why: ProposalFailure) {
+        let took = self.age(call);
+        self.durations.record_proposal(call.rpc, false, took);
+        if !matches!(why, ProposalFailure::NotSent | ProposalFailure::Withdrawn) {
+            self.slow_requests.on_write(call.key, entry, took, None, &self.limits);
+        }
+        let Some(logger) = &mut self.activity.logger else { return };
+        match why {
+            ProposalFailure::NotSent | ProposalFailure::Refused => {}
+            ProposalFailure::Withdrawn | ProposalFailure::ExpiredWithoutLeader => {
+                logger.on_withdrawn(call.key, self.now);
+            }
+            ProposalFailure::Expired(id) => logger.note_expired(id, call.key),
+        }
+    }
+
+    /// Takes the result of a proposal for which no call waits any more.
+    #[cold]
+    pub(crate) fn on_late_result(
+        &mut self,
+        proposal_id: u64,
+        result: Result<Outcome, Error>,
+        side_effect: Option<Box<SideEffect>>,
+    ) {
+        let Some(logger) = &mut self.activity.logger else { return };
+        let status = result.as_ref().map_or_else(|error| (*error).into(), |_| Status::OK);
+        let applied = Applied::new(result.ok(), side_effect.map(|it| *it));
+        logger.on_late_result(proposal_id, (applied, &status), self.now);
+    }
+
+    /// Ends the oldest renewal of a LeaseKeepAlive stream.
+    #[inline]
+    pub(crate) fn end_renewal(&mut self, call: CallKey) {
+        self.traces.end_operation(call);
+    }
+
+    /// Ends the requests of a watch stream whose watchers these responses refuse or cancel.
+    #[inline]
+    pub(crate) fn on_watch_responses(
+        &mut self,
+        call: CallKey,
+        responses: &[mvcc::watch::Response],
+    ) {
+        self.traces.on_watch_responses(call, responses);
+    }
+
+    /// Tells the access log what a request has done, unless its response shows that.
+    #[inline]
+    fn note_reply(&mut self, call: CallKey, reply: Reply) {
+        let Reply { outcome, side_effect, is_answered } = reply;
+        if let Some(logger) = &mut self.activity.logger
+            && (!is_answered || side_effect.is_some() || matches!(outcome, Some(Outcome::Txn(_))))
+            && let Some(applied) = Applied::new(outcome, side_effect.map(|it| *it))
+        {
+            logger.note_outcome(call, applied);
+        }
+    }
+}

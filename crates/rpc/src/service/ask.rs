@@ -1,0 +1,119 @@
+//! How handlers ask other threads. Each function makes the call wait for the answer.
+
+use std::ops::Range;
+
+use api::Error;
+use api::internal::OpRef;
+
+use super::{Next, Result};
+use crate::LeaderRequest;
+use crate::call::CallInfo;
+use crate::core_state::{Attachment, CoreState, PendingCommand, ReadOp};
+
+/// Proposes a change to consensus. The outcome arrives as a reply.
+#[inline]
+pub(super) fn propose(core: &mut CoreState, call: &CallInfo, op: OpRef<'_>) -> Result<Next> {
+    propose_with(core, call, op, Attachment::None)
+}
+
+/// As [`propose`], and keeps `attachment` until the reply.
+pub(super) fn propose_with(
+    core: &mut CoreState,
+    call: &CallInfo,
+    op: OpRef<'_>,
+    attachment: Attachment,
+) -> Result<Next> {
+    let user = match attachment {
+        // The entry of a login names no user, because the client has no token yet.
+        Attachment::Login(_) => auth::Identity::default(),
+        _ => core.users.proposer(call.credentials)?,
+    };
+    if core.observer.is_behind() {
+        return Err(Error::TooManyRequests.into());
+    }
+    let id = core.pending.proposals.add(call, &user, op, attachment, &core.link, core.now)?;
+    core.observer.on_proposed(call, id, &mut core.users);
+    Ok(Next::Wait)
+}
+
+/// Proposes a change of the members. The outcome arrives as a reply.
+pub(super) fn propose_conf_change(
+    core: &mut CoreState,
+    call: &CallInfo,
+    change: raft::ConfChange,
+    attachment: Attachment,
+) -> Result<Next> {
+    core.pending.proposals.add_conf_change(call, change, attachment, &core.link, core.now)?;
+    core.observer.on_change_requested(call, &mut core.users);
+    Ok(Next::Wait)
+}
+
+/// Performs `op` once this member has applied everything that is committed now.
+pub(super) fn read(core: &mut CoreState, call: &CallInfo, op: ReadOp) -> Next {
+    core.pending.reads.add(call, op);
+    Next::Wait
+}
+
+/// As [`read`], with a copy of `request` that is kept until then.
+pub(super) fn read_request(
+    core: &mut CoreState,
+    call: &CallInfo,
+    request: &[u8],
+    op: impl FnOnce(Range<usize>) -> ReadOp,
+) -> Next {
+    let part = core.pending.reads.copy_request(request);
+    core.observer.on_read_batched(call, core.pending.reads.batch_id(), part.clone());
+    read(core, call, op(part))
+}
+
+/// Sends a command to the apply thread, which owns the state. `lease` is the lease that it is about, or 0.
+pub(super) fn command(
+    core: &mut CoreState,
+    call: &CallInfo,
+    command: apply::Command,
+    lease: i64,
+) -> Result<Next> {
+    command_checked(core, call, command, lease, None)
+}
+
+/// As [`command`]. `checked_at` is the revision of users and roles at which the user's permissions were checked.
+pub(super) fn command_checked(
+    core: &mut CoreState,
+    call: &CallInfo,
+    command: apply::Command,
+    lease: i64,
+    checked_at: Option<u64>,
+) -> Result<Next> {
+    core.pending.commands.add(PendingCommand { call: *call, lease, checked_at }, command)?;
+    Ok(Next::Wait)
+}
+
+/// Sends a question to the leader, which is another member.
+pub(super) fn leader(
+    core: &mut CoreState,
+    call: &CallInfo,
+    request: LeaderRequest,
+) -> Result<Next> {
+    leader_checked(core, call, request, None)
+}
+
+/// As [`leader`]. `checked_at` is the revision of users and roles at which the user's permissions were checked.
+pub(super) fn leader_checked(
+    core: &mut CoreState,
+    call: &CallInfo,
+    request: LeaderRequest,
+    checked_at: Option<u64>,
+) -> Result<Next> {
+    let lease = match request {
+        LeaderRequest::LeaseRenew(id) | LeaderRequest::LeaseTimeToLive { id, .. } => id,
+        LeaderRequest::Promote(_) => 0,
+    };
+    let is_promotion = matches!(request, LeaderRequest::Promote(_));
+    let user = if is_promotion { core.users.token(call.credentials) } else { None };
+    let waiter = PendingCommand { call: *call, lease, checked_at };
+    core.pending.commands.ask_leader(waiter, request, user, &core.link, core.now)?;
+    if is_promotion {
+        core.observer.on_change_requested(call, &mut core.users);
+    }
+    Ok(Next::Wait)
+}

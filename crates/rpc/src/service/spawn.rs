@@ -1,0 +1,139 @@
+//! Calls whose responses are computed by a task or on a worker thread.
+
+use api::Status;
+use bytes::Bytes;
+use tokio::sync::mpsc;
+
+use super::{CallStream, Next, StreamProgress, unary_too_large};
+use crate::call::{CallInfo, CallKey};
+use crate::core_state::CoreState;
+use crate::message::Frame;
+use crate::task::internal_client::InternalClient;
+use crate::task::{self, CancelOnDrop, Cancelled, Demand, TaskMessage};
+
+/// The most responses of a stream that a task may produce before the connection takes them.
+const AHEAD_MAX: usize = 8;
+
+/// Passes the responses of a streaming call from its task to the core.
+#[derive(Debug)]
+pub(crate) struct ResponseSender {
+    frames: mpsc::Sender<Result<Frame, Status>>,
+    to_core: mpsc::UnboundedSender<TaskMessage>,
+    call: CallKey,
+}
+
+impl ResponseSender {
+    /// Makes the core check whether the stream can continue.
+    #[cfg(feature = "interop")]
+    pub(crate) fn wake_stream(&self) {
+        let _ = self.to_core.send(TaskMessage::StreamReady(self.call));
+    }
+
+    /// Ends the call with an error.
+    #[cfg(feature = "interop")]
+    pub(crate) async fn fail(&self, status: Status) {
+        let _ = self.frames.send(Err(status)).await;
+    }
+
+    /// Sends a response as soon as there is room for it. Returns whether the call still exists.
+    pub(crate) async fn send(&self, message: &impl prost::Message) -> bool {
+        let sent = self.frames.send(frame(message)).await.is_ok();
+        let _ = self.to_core.send(TaskMessage::StreamReady(self.call));
+        sent
+    }
+}
+
+/// The responses of a streaming call, at the connection's end.
+#[derive(Debug)]
+pub(crate) struct TaskStream {
+    frames: mpsc::Receiver<Result<Frame, Status>>,
+    #[expect(dead_code, reason = "held only for its `Drop`")]
+    cancel: CancelOnDrop,
+}
+
+impl TaskStream {
+    /// Puts the next response into the core's frame, if there is one.
+    pub(crate) fn advance(&mut self, core: &mut CoreState) -> Result<StreamProgress, Status> {
+        match self.frames.try_recv() {
+            Ok(frame) => {
+                core.frame = frame?;
+                Ok(StreamProgress::Message)
+            }
+            Err(mpsc::error::TryRecvError::Empty) => Ok(StreamProgress::Idle),
+            Err(mpsc::error::TryRecvError::Disconnected) => Ok(StreamProgress::End),
+        }
+    }
+}
+
+/// Computes a response on a worker thread, so that this core's other connections need not wait; see [`task::job`].
+pub(crate) fn blocking(
+    core: &CoreState,
+    call: &CallInfo,
+    request: Bytes,
+    job: impl FnOnce(&mut Frame, &Demand) -> Result<(), Status> + Send + 'static,
+) -> Next {
+    let (flag, job) = task::job(core.tasks.to_core.clone(), *call, request, job);
+    Next::Job(flag, job)
+}
+
+/// Starts a task that computes the response of a unary call.
+pub(crate) fn unary<M: prost::Message, F>(
+    core: &CoreState,
+    call: &CallInfo,
+    job: impl FnOnce(InternalClient, Cancelled) -> F,
+) -> Next
+where
+    F: Future<Output = Result<M, Status>> + Send + 'static,
+{
+    let (cancel, cancelled) = CancelOnDrop::new();
+    let client = core.tasks.client.of(call.key, core.users.credentials(call.credentials));
+    let (to_core, call) = (core.tasks.to_core.clone(), call.key);
+    let work = job(client, cancelled);
+    tokio::spawn(async move {
+        let result = work.await.and_then(|message| frame(&message));
+        let _ = to_core.send(TaskMessage::TaskResult(call, result));
+    });
+    Next::Task(cancel)
+}
+
+/// Starts a task that produces the responses of a streaming call. The task is dropped when the call ends.
+pub(crate) fn stream<F>(
+    core: &CoreState,
+    call: &CallInfo,
+    job: impl FnOnce(InternalClient, ResponseSender) -> F,
+) -> Next
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let client = core.tasks.client.of(call.key, core.users.credentials(call.credentials));
+    Next::Stream(CallStream::Task(messages(core, call.key, |messages| job(client, messages))))
+}
+
+/// As [`stream`], for a task that makes no internal calls.
+pub(crate) fn messages<F>(
+    core: &CoreState,
+    call: CallKey,
+    job: impl FnOnce(ResponseSender) -> F,
+) -> TaskStream
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let (cancel, mut cancelled) = CancelOnDrop::new();
+    let (frames, taken) = mpsc::channel(AHEAD_MAX);
+    let to_core = core.tasks.to_core.clone();
+    let work = job(ResponseSender { frames, to_core: to_core.clone(), call });
+    tokio::spawn(async move {
+        tokio::select! {
+            () = work => {}
+            () = cancelled.wait() => {}
+        }
+        let _ = to_core.send(TaskMessage::StreamReady(call));
+    });
+    TaskStream { frames: taken, cancel }
+}
+
+fn frame(message: &impl prost::Message) -> Result<Frame, Status> {
+    let mut frame = Frame::default();
+    frame.set_message(message).map_err(unary_too_large)?;
+    Ok(frame)
+}

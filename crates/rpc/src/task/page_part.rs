@@ -1,0 +1,31 @@
+//! The progress of a task that answers a page request over HTTP/2.
+
+use bytes::Bytes;
+use http::response;
+use http2::StreamId;
+use tokio::sync::OwnedSemaphorePermit;
+
+/// A message from a task to the connection.
+#[derive(Debug)]
+pub(crate) struct PagePart {
+    pub(crate) stream: StreamId,
+    pub(crate) content: PartContent,
+}
+
+#[derive(Debug)]
+pub(crate) enum PartContent {
+    /// The task has taken this many bytes of the request's body.
+    Taken(usize),
+    /// The task has got one of the connection's turns.
+    Turn(OwnedSemaphorePermit),
+    /// The response's head, whether the response ends with it, and the bytes that the task holds for its body.
+    Head {
+        head: Box<response::Parts>,
+        end: bool,
+        held_bytes: usize,
+    },
+    Data(Bytes),
+    End,
+    /// The task has given up the response, because the client does not read it and memory is short.
+    Reset,
+}

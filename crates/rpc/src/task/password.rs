@@ -1,0 +1,36 @@
+//! What a core gives to the threads for passwords, and what it gets back.
+
+use api::Status;
+use zeroize::Zeroizing;
+
+use crate::call::CallInfo;
+
+/// A user's attempt to log in.
+pub(crate) struct LoginAttempt {
+    pub(crate) name: String,
+    pub(crate) password: Zeroizing<String>,
+    /// The revision of users and roles at which the password was compared.
+    pub(crate) checked: u64,
+}
+
+/// Leaves out the password.
+impl std::fmt::Debug for LoginAttempt {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LoginAttempt").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// What a thread for passwords has computed for a call.
+#[derive(Debug)]
+pub(crate) struct PasswordResult {
+    pub(crate) call: CallInfo,
+    pub(crate) result: Result<CheckedPassword, Status>,
+}
+
+#[derive(Debug)]
+pub(crate) enum CheckedPassword {
+    /// The password is correct.
+    Correct(Box<LoginAttempt>),
+    /// The request with the hash in place of the password.
+    Hashed(Zeroizing<Vec<u8>>),
+}

@@ -1,0 +1,89 @@
+//! Reads a snapshot of the backend in pieces. The cursor goes back and forth between a worker thread and the core.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use api::{Code, Status};
+use bytes::Bytes;
+use platform::Yielder;
+use sha2::{Digest, Sha256};
+use tokio::time::Instant;
+
+/// The bytes of a snapshot that one message contains, as in etcd.
+const BLOB_BYTES: usize = 32 << 10;
+/// The number of messages that another thread reads in one go.
+const BLOBS_AHEAD: usize = 8;
+
+/// The position up to which a snapshot was read.
+#[derive(Debug)]
+pub(crate) struct SnapshotCursor {
+    tx: Arc<bolt::ReadTx>,
+    offset: u64,
+    sha: Sha256,
+    version: String,
+    begun: Instant,
+    /// Pieces that were read but not sent, each with the number of bytes that remain after it.
+    blobs: Vec<(Bytes, u64)>,
+    is_done: bool,
+}
+
+impl SnapshotCursor {
+    /// Begins a snapshot of a backend with this storage version.
+    pub(crate) fn new(tx: Arc<bolt::ReadTx>, version: String, now: Instant) -> Box<Self> {
+        Box::new(Self {
+            tx,
+            offset: 0,
+            sha: Sha256::new(),
+            version,
+            begun: now,
+            blobs: Vec::new(),
+            is_done: false,
+        })
+    }
+
+    /// Reads the next pieces, which blocks the thread.
+    pub(crate) fn read(&mut self) -> Result<(), Status> {
+        let (size, yielder) = (self.tx.size(), Yielder::default());
+        while self.blobs.len() < BLOBS_AHEAD && self.offset < size {
+            let mut blob = vec![0; BLOB_BYTES];
+            let read = self
+                .tx
+                .read_copy_at(self.offset, &mut blob)
+                .map_err(|error| Status::new(Code::Unknown, error.to_string()))?;
+            if read == 0 {
+                break;
+            }
+            blob.truncate(read);
+            self.sha.update(&blob);
+            yielder.yield_if_due();
+            self.offset += read as u64;
+            self.blobs.push((blob.into(), size.saturating_sub(self.offset)));
+        }
+        if self.offset >= size && self.blobs.len() < BLOBS_AHEAD {
+            let sum = std::mem::take(&mut self.sha).finalize();
+            self.blobs.push((Bytes::copy_from_slice(&sum), 0));
+            self.is_done = true;
+        }
+        Ok(())
+    }
+
+    /// Removes what was read, and returns it as messages in order.
+    pub(crate) fn take_messages(&mut self) -> Vec<pb::SnapshotResponse> {
+        let blobs = std::mem::take(&mut self.blobs).into_iter();
+        let version = &self.version;
+        blobs
+            .map(|(blob, remaining_bytes)| pb::SnapshotResponse {
+                header: None,
+                remaining_bytes,
+                blob,
+                version: version.clone(),
+            })
+            .collect()
+    }
+
+    /// How long the whole snapshot took; `None` before its last piece, the hash, was read.
+    pub(crate) fn took(&self) -> Option<Duration> {
+        self.is_done.then(|| self.begun.elapsed())
+    }
+}
