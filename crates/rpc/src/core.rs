@@ -323,7 +323,8 @@ impl EventLoop {
                 self.mark_dirty(call.connection);
             }
         }
-        let (load, limits) = (&self.core.load, &self.core.link.limits);
+        let load = &self.core.load;
+        let limits = &self.core.link.limits;
         self.reporter.report(load.usage());
         if load.is_incomplete_too_much(limits) {
             load.wake_next_to_end(&self.reporter, limits);

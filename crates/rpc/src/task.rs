@@ -207,7 +207,8 @@ pub(crate) fn job(
         let message = if demand.is_exceeded() || frame.message_len() > bytes_max {
             TaskMessage::LargeRange(call, request)
         } else {
-            let (took, result) = (begun.elapsed(), result.map(|()| frame));
+            let took = begun.elapsed();
+            let result = result.map(|()| frame);
             TaskMessage::WorkerResult(WorkerResult { call, request, took, result })
         };
         // The core may be gone.

@@ -184,7 +184,8 @@ impl Users {
         if id == CredentialsId::NONE || !self.reader.is_enabled() {
             return Ok(&ANONYMOUS);
         }
-        let (now, version) = (self.now, self.version);
+        let now = self.now;
+        let version = self.version;
         let Self { state, reader, entries, .. } = self;
         let entry = entries.get_mut(id.index as usize);
         let entry = entry.filter(|entry| entry.generation == id.generation);
@@ -276,7 +277,8 @@ impl Users {
             return Ok(());
         }
         // A signed token names the revision of users and roles at which its user has logged in.
-        let (revision, user) = (self.revision(), self.user(id)?);
+        let revision = self.revision();
+        let user = self.user(id)?;
         if user.revision != 0 && user.revision != revision {
             return Err(Error::AuthOldRevision);
         }

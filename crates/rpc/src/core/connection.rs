@@ -176,8 +176,10 @@ impl Connection {
                 if !self.port.has_grpc() && self.pages.is_none() {
                     return NextAction::Close;
                 }
-                let (prefix, deadline) = (std::mem::take(prefix), *deadline);
-                let (remote, pages) = (self.transport.remote(), self.pages.take());
+                let prefix = std::mem::take(prefix);
+                let deadline = *deadline;
+                let remote = self.transport.remote();
+                let pages = self.pages.take();
                 let pages =
                     pages.map(|pages| PageStreams::new(pages, self.port, self.key, remote.clone()));
                 let local = core.link.tracer.as_ref().and_then(|_| self.transport.local());

@@ -167,7 +167,8 @@ impl InternalCalls {
         let max = core.link.limits.max_receive_bytes();
         let Some(call) = self.calls.get_mut(&key) else { return };
         if request.len() > max {
-            let (len, max) = (request.len() as u64, max as u64);
+            let len = request.len() as u64;
+            let max = max as u64;
             let status = api::error::transport::received_message_larger_than_max(len, max);
             return self.finish(key, status, core);
         }

@@ -110,7 +110,8 @@ impl Load {
     /// Whether this core must free memory even if it is another core's turn. That core may be slow, so the total is bounded
     /// here: at one and a half times the limit, no core keeps more than its even share.
     fn cannot_wait(&self, limits: &Limits) -> bool {
-        let (own, max) = (self.incomplete_bytes, limits.incomplete_bytes_max);
+        let own = self.incomplete_bytes;
+        let max = limits.incomplete_bytes_max;
         let excess = (own + self.others.total.incomplete_bytes).saturating_sub(max);
         own > max || excess > max / 2 && own > max / (self.others.cores + 1)
     }

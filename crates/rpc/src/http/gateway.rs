@@ -39,7 +39,7 @@ const CALL_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-con
 /// Turns HTTP requests into internal calls.
 #[derive(Clone, Debug)]
 pub(crate) struct Gateway {
-    pub(crate) caller: InternalClient,
+    pub(crate) client: InternalClient,
     pub(crate) limits: Arc<Limits>,
 }
 
@@ -75,7 +75,7 @@ impl Gateway {
             Kind::ServerStream | Kind::ClientStream => {
                 match body.only(self.limits.max_txn_ops).await {
                     Ok(message) => {
-                        let responses = self.caller.server_stream(origin, message);
+                        let responses = self.client.server_stream(origin, message);
                         stream(route.output, responses, None).await
                     }
                     Err(status) => failure(&status),
@@ -93,8 +93,8 @@ impl Gateway {
     ) -> Result<Response<Body>, Status> {
         let request = body.only(self.limits.max_txn_ops).await?;
         let response = match route.rpc {
-            Rpc::KvRange => self.caller.range(origin, request).await?,
-            _ => [self.caller.unary(origin, request).await?].into(),
+            Rpc::KvRange => self.client.range(origin, request).await?,
+            _ => [self.client.unary(origin, request).await?].into(),
         };
         let body = if response.len() > 1 {
             Body::Parts(Box::new(json::Parts::new(route.output, response, PART_BYTES)), false)
@@ -122,7 +122,7 @@ impl Gateway {
         origin: Origin,
         body: Reader<impl Source>,
     ) -> Response<Body> {
-        let (requests, mut responses) = self.caller.bidi(origin);
+        let (requests, mut responses) = self.client.bidi(origin);
         let (refused, refusal) = tokio::sync::oneshot::channel();
         let sender = AbortOnDrop(tokio::spawn(async move {
             if let Err(status) = send_requests(body, &requests).await {

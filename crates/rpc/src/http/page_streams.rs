@@ -125,7 +125,8 @@ impl Pieces {
 impl PageStreams {
     pub(crate) fn new(pages: Pages, port: Port, key: ConnectionKey, remote: Remote) -> Self {
         let [serializable, other] = [TURNS_MAX; 2].map(Semaphore::new).map(Arc::new);
-        let (open, turns) = (FxHashMap::default(), Turns { serializable, other });
+        let open = FxHashMap::default();
+        let turns = Turns { serializable, other };
         Self { pages, port, key, remote, open, turns, held_bytes: 0, used_turns: Vec::new() }
     }
 
@@ -157,7 +158,9 @@ impl PageStreams {
         claim.add(head_bytes(head).saturating_sub(HEAD_FREE_BYTES));
         let request = request.map(|()| RequestBody::http2(pieces, claim.clone()));
         let permits = Arc::new(Semaphore::new(PARTS_MAX));
-        let (pages, port, granted) = (self.pages.clone(), self.port, Arc::clone(&permits));
+        let pages = self.pages.clone();
+        let port = self.port;
+        let granted = Arc::clone(&permits);
         let task = AbortOnDrop(tokio::spawn(async move {
             let is_head = request.method() == Method::HEAD;
             let answer = pages.answer(request, port).await;

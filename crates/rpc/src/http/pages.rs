@@ -67,7 +67,7 @@ struct Shared {
     metrics: Arc<Metrics>,
     /// The reader of the current state. It is replaced after a snapshot, so that the old state is not kept.
     reader: RwLock<mvcc::Reader>,
-    core: mpsc::UnboundedSender<TaskMessage>,
+    to_core: mpsc::UnboundedSender<TaskMessage>,
     limits: Arc<Limits>,
     gateway: Gateway,
     activity: Arc<Activity>,
@@ -84,8 +84,8 @@ impl Pages {
             state: Arc::clone(&link.state),
             metrics: Arc::clone(&link.metrics),
             reader: RwLock::new(link.reader.clone()),
-            core: tasks.to_core.clone(),
-            gateway: Gateway { caller: tasks.client.clone(), limits: Arc::clone(&limits) },
+            to_core: tasks.to_core.clone(),
+            gateway: Gateway { client: tasks.client.clone(), limits: Arc::clone(&limits) },
             limits,
             activity: Arc::clone(&link.activity),
             watch: link.watch.clone(),
@@ -107,7 +107,7 @@ impl Pages {
         let remote = transport.remote();
         let is_secure = IsSecure(transport.is_secure());
         tokio::spawn(async move {
-            let buffers = &io::Buffers::new(&shared.core);
+            let buffers = &io::Buffers::new(&shared.to_core);
             let service = service_fn(move |request: Request<hyper::body::Incoming>| {
                 let shared = Arc::clone(&shared);
                 let mut request = request.map(|body| RequestBody::http1(body, buffers));
@@ -214,7 +214,8 @@ impl Shared {
             }
             Route::Gateway(path) => {
                 let (head, body) = request.into_parts();
-                let (method, headers) = (head.method, head.headers);
+                let method = head.method;
+                let headers = head.headers;
                 self.gateway.serve(gateway::Request { method, path, headers, remote, body }).await
             }
         }
@@ -258,7 +259,7 @@ impl Shared {
     /// Waits until a linearizable read can be served.
     async fn linearizable_read(&self) -> Result<(), api::Error> {
         let (sender, receiver) = oneshot::channel();
-        if self.core.send(TaskMessage::PageRead(sender)).is_err() {
+        if self.to_core.send(TaskMessage::PageRead(sender)).is_err() {
             return Err(api::Error::Stopped);
         }
         receiver.await.unwrap_or(Err(api::Error::Stopped))

@@ -84,7 +84,8 @@ pub(crate) struct Reporter {
 impl Reporter {
     /// Adds the core with this inbox to the ledger.
     pub(crate) fn open(ledger: &Arc<Ledger>, inbox: &Arc<Inbox>) -> Self {
-        let (ledger, reported) = (Arc::clone(ledger), Usage::default());
+        let ledger = Arc::clone(ledger);
+        let reported = Usage::default();
         let mut entries = ledger.entries.lock();
         let index = entries.len();
         entries.push(Entry { usage: reported, inbox: Arc::downgrade(inbox) });

@@ -113,7 +113,7 @@ impl Observer {
         {
             let call = CallInfo { begun: self.now, ..*call };
             let user = || user_name(users, &call);
-            self.activity.record((&call, remote), request, Ok(None), self.now, user);
+            self.activity.record(&call, remote, request, Ok(None), self.now, user);
         }
     }
 
@@ -183,9 +183,9 @@ impl Observer {
     ) {
         let EndedCall { info, remote, source, stage, kept } = call;
         if let Some(kept) = kept {
-            let request = self.activity.hold_write((info, remote), kept.resolve(waiting), status);
+            let request = self.activity.hold_write(info, remote, kept.resolve(waiting), status);
             let user = || user_name(users, info);
-            self.activity.record((info, remote), request, Err(status), self.now, user);
+            self.activity.record(info, remote, request, Err(status), self.now, user);
         }
         if stage == Stage::Waiting
             && let Some(logger) = &mut self.activity.logger
@@ -219,7 +219,7 @@ impl Observer {
         users: &mut Users,
     ) {
         let user = || user_name(users, call);
-        self.activity.record((call, remote), request, Ok(Some(response)), self.now, user);
+        self.activity.record(call, remote, request, Ok(Some(response)), self.now, user);
     }
 
     /// Counts a call that has ended with this code. Returns how long it took.

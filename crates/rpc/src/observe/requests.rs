@@ -190,7 +190,7 @@ impl Observer {
         let Some(logger) = &mut self.activity.logger else { return };
         let status = result.as_ref().map_or_else(|error| (*error).into(), |_| Status::OK);
         let applied = Applied::new(result.ok(), side_effect.map(|it| *it));
-        logger.on_late_result(proposal_id, (applied, &status), self.now);
+        logger.on_late_result(proposal_id, applied, &status, self.now);
     }
 
     /// Ends the oldest renewal of a LeaseKeepAlive stream.

@@ -80,7 +80,8 @@ impl Traces {
     }
 
     fn insert(&mut self, key: CallKey, context: Context, call: Option<Span>) {
-        let (operations, watchers) = Default::default();
+        let operations = VecDeque::new();
+        let watchers = HashMap::new();
         self.calls.insert(key, CallSpans { context, call, operations, watchers });
     }
 

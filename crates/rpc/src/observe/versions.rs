@@ -39,7 +39,8 @@ impl Versions {
         }
         let mut text = std::str::from_utf8(version).map_err(|_| Error::InvalidClientApiVersion)?;
         if known.len() >= NAMES_MAX {
-            (version, text) = (UNKNOWN, "unknown");
+            version = UNKNOWN;
+            text = "unknown";
         }
         let counter = self.counters.with_label_values(&[label, text]);
         counter.inc();

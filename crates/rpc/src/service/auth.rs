@@ -176,7 +176,8 @@ fn work(
     job: impl FnOnce() -> Result<CheckedPassword> + Send + 'static,
 ) -> Result<Next> {
     let (flag, is_cancelled) = CancelFlag::new();
-    let (to_core, call) = (core.tasks.to_core.clone(), *call);
+    let to_core = core.tasks.to_core.clone();
+    let call = *call;
     core.link.state.login.passwords().work((core.number, call.key.connection), move || {
         if !is_cancelled.load(std::sync::atomic::Ordering::Relaxed) {
             let result = job();
@@ -219,7 +220,9 @@ pub(crate) fn on_authenticated(
     core: &mut CoreState,
     proposed: &mut PendingProposal,
     revision: i64,
-    (user, auth_revision, token): (&str, u64, &auth::Token),
+    user: &str,
+    auth_revision: u64,
+    token: &auth::Token,
 ) -> Result<Next> {
     if let Attachment::Login(login) = std::mem::take(&mut proposed.attachment)
         && login.checked != auth_revision

@@ -31,7 +31,8 @@ pub(crate) fn member_list(core: &mut CoreState, call: &CallInfo, request: &[u8])
 
 /// Serves `MemberList`, once the state is fresh enough. The response's header has no revision, as in etcd.
 pub(crate) fn serve_member_list(core: &mut CoreState) -> Result<Next> {
-    let (header, members) = (Some(core.header(0)), members(core));
+    let header = Some(core.header(0));
+    let members = members(core);
     answer(core, &pb::MemberListResponse { header, members })
 }
 
@@ -157,7 +158,8 @@ pub(crate) fn on_promoted(core: &mut CoreState, members: &[Member]) -> Result<Ne
 
 /// Responds to a change that was applied, with the members as they are now.
 pub(crate) fn on_changed(core: &mut CoreState, proposed: &PendingProposal) -> Result<Next> {
-    let (header, members) = (Some(core.header(0)), members(core));
+    let header = Some(core.header(0));
+    let members = members(core);
     let added = match &proposed.attachment {
         Attachment::Member(member) => Some(&**member),
         _ => None,

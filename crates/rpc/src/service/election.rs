@@ -150,7 +150,8 @@ async fn follow(client: &Client, prefix: &Bytes, messages: &ResponseSender) -> R
             FirstRow { header, kv: Some(kv) } => (header, kv),
             FirstRow { header, kv: None } => first_put(client, prefix, header.revision).await?,
         };
-        let (key, next) = (kv.key.clone(), header.revision + 1);
+        let key = kv.key.clone();
+        let next = header.revision + 1;
         if !send(messages, header, kv).await {
             return Ok(());
         }

@@ -53,7 +53,7 @@ fn serve(
     let args = range_args(range)?;
     core.link.metrics.mvcc_range_total.inc();
     if !core.link.reader.is_short(&args) {
-        return Ok(serve_elsewhere(core, call, Bytes::copy_from_slice(request)));
+        return Ok(serve_on_worker(core, call, Bytes::copy_from_slice(request)));
     }
     let begun = Instant::now();
     let header = core.header(0);
@@ -75,8 +75,9 @@ fn serve(
 }
 
 /// Reads the whole of a long range on another thread. This stops if the call ends.
-fn serve_elsewhere(core: &CoreState, call: &CallInfo, request: Bytes) -> Next {
-    let (reader, header) = (core.link.reader.clone(), core.header(0));
+fn serve_on_worker(core: &CoreState, call: &CallInfo, request: Bytes) -> Next {
+    let reader = core.link.reader.clone();
+    let header = core.header(0);
     spawn::blocking(core, call, request.clone(), move |frame, demand| {
         let range = RangeRequestRef::decode(&request).map_err(undecodable)?;
         read(&reader, frame, &range_args(&range)?, header, Some((demand, &Yielder::default())))
@@ -86,7 +87,7 @@ fn serve_elsewhere(core: &CoreState, call: &CallInfo, request: Bytes) -> Next {
 /// Reads a range that has proved large again when its connection has room. Only that reading is recorded.
 #[cold]
 pub(crate) fn put_off(core: &CoreState, call: &CallInfo, request: Bytes) -> Next {
-    let mut next = serve_elsewhere(core, call, request);
+    let mut next = serve_on_worker(core, call, request);
     if let Next::Job(_, job) = &mut next {
         job.is_large = true;
     }

@@ -53,10 +53,14 @@ pub(crate) fn respond(
             return match result.clone() {
                 // All responses that contain only a header have the same bytes, as above.
                 Answer::Done => answer(core, &pb::AuthEnableResponse { header }),
-                Answer::Authenticated { user, token } => {
-                    let login = (&*user, auth_revision, &token);
-                    super::auth::on_authenticated(core, proposed, *revision, login)
-                }
+                Answer::Authenticated { user, token } => super::auth::on_authenticated(
+                    core,
+                    proposed,
+                    *revision,
+                    &user,
+                    auth_revision,
+                    &token,
+                ),
                 Answer::Status { enabled } => {
                     answer(core, &pb::AuthStatusResponse { header, enabled, auth_revision })
                 }

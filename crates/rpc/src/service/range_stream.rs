@@ -142,7 +142,8 @@ impl RangeStream {
             return Ok(StreamProgress::Paused);
         };
         core.users.check_unchanged(self.credentials)?;
-        (core.frame, self.is_counted) = (frame, false);
+        core.frame = frame;
+        self.is_counted = false;
         let Some(next) = next else { return Ok(StreamProgress::LastMessage) };
         self.cursor = next;
         Ok(StreamProgress::Message)
@@ -150,7 +151,8 @@ impl RangeStream {
 
     /// Lets a paused stream go on, whatever its size.
     pub(crate) fn resume(&mut self) {
-        (self.is_paused, self.cursor.bytes_left) = (false, usize::MAX);
+        self.is_paused = false;
+        self.cursor.bytes_left = usize::MAX;
     }
 
     /// The bytes that the stream holds of its request.
@@ -163,8 +165,10 @@ impl RangeStream {
         if !std::mem::replace(&mut self.is_counted, true) {
             core.link.metrics.mvcc_range_total.inc();
         }
-        let (cursor, reader) = (self.cursor.clone(), core.link.reader.clone());
-        let (header, chunk_bytes) = (core.header(0), core.link.limits.max_request_bytes);
+        let cursor = self.cursor.clone();
+        let reader = core.link.reader.clone();
+        let header = core.header(0);
+        let chunk_bytes = core.link.limits.max_request_bytes;
         if reader.is_short(&cursor.args()) {
             return Some(cursor.read(&reader, header, chunk_bytes));
         }
@@ -209,7 +213,9 @@ impl Cursor {
             let response = RangeResponseRef { header, count, ..Default::default() };
             return Chunk::new(response, None).map(Some);
         }
-        let (mut rows, mut bytes, yielder) = (Vec::new(), 0, Yielder::default());
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let yielder = Yielder::default();
         let chunk = reader
             .range_chunk(&self.args(), |row| {
                 bytes += row.len();

@@ -87,7 +87,8 @@ where
 {
     let (cancel, cancelled) = CancelOnDrop::new();
     let client = core.tasks.client.of(call.key, core.users.credentials(call.credentials));
-    let (to_core, call) = (core.tasks.to_core.clone(), call.key);
+    let to_core = core.tasks.to_core.clone();
+    let call = call.key;
     let work = job(client, cancelled);
     tokio::spawn(async move {
         let result = work.await.and_then(|message| frame(&message));

@@ -250,11 +250,13 @@ fn pieces(
         return std::iter::once(0..events.len()).collect();
     }
     let mut pieces = Vec::new();
-    let (mut start, mut size) = (0, with_flag);
+    let mut start = 0;
+    let mut size = with_flag;
     for (index, event_size) in sizes.iter().enumerate() {
         if index > start && size + event_size >= max {
             pieces.push(start..index);
-            (start, size) = (index, with_flag);
+            start = index;
+            size = with_flag;
         }
         size += event_size;
     }

@@ -71,8 +71,13 @@ impl Claim {
         free_bytes: usize,
         to_core: &mpsc::UnboundedSender<TaskMessage>,
     ) -> Self {
-        let (bytes, end) = Default::default();
-        Self(Arc::new(Inner { purpose, free_bytes, bytes, end, to_core: to_core.clone() }))
+        Self(Arc::new(Inner {
+            purpose,
+            free_bytes,
+            bytes: Mutex::default(),
+            end: ClaimEnd::default(),
+            to_core: to_core.clone(),
+        }))
     }
 
     pub(crate) fn add(&self, bytes: usize) {

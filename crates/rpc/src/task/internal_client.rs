@@ -111,7 +111,8 @@ impl InternalClient {
         origin: Origin,
         request: Bytes,
     ) -> Result<VecDeque<Bytes>, Status> {
-        let (mut responses, mut pieces) = (self.open(origin, Some(request)), VecDeque::new());
+        let mut responses = self.open(origin, Some(request));
+        let mut pieces = VecDeque::new();
         while let Some(piece) = responses.next().await {
             pieces.push_back(piece?);
         }

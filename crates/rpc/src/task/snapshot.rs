@@ -44,7 +44,8 @@ impl SnapshotCursor {
 
     /// Reads the next pieces, which blocks the thread.
     pub(crate) fn read(&mut self) -> Result<(), Status> {
-        let (size, yielder) = (self.tx.size(), Yielder::default());
+        let size = self.tx.size();
+        let yielder = Yielder::default();
         while self.blobs.len() < BLOBS_AHEAD && self.offset < size {
             let mut blob = vec![0; BLOB_BYTES];
             let read = self

@@ -75,7 +75,8 @@ const LEASE: i64 = 5;
 
 /// A request for something that bob may do, if the method has such a request.
 fn request(path: &str) -> Vec<u8> {
-    let (key, end) = (bytes::Bytes::from("key"), bytes::Bytes::from("key0"));
+    let key = bytes::Bytes::from("key");
+    let end = bytes::Bytes::from("key0");
     let name = "bob".to_owned();
     let leader = Some(v3electionpb::LeaderKey {
         name: "key".into(),

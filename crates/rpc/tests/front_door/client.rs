@@ -239,7 +239,8 @@ impl Call {
                 }
             }
         };
-        (answer.code, answer.message) = (ended.code, ended.message);
+        answer.code = ended.code;
+        answer.message = ended.message;
         answer
     }
 }

@@ -62,7 +62,8 @@ async fn expect_large_put(member: &Member) {
 
 #[tokio::test]
 async fn incomplete_requests_of_http1_give_way_to_others() {
-    let (value, len) = (half_a_value(), 2 * REQUEST_BYTES);
+    let value = half_a_value();
+    let len = 2 * REQUEST_BYTES;
     let chunked = "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
     let open_object = format!("{{{}", " ".repeat(REQUEST_BYTES));
     let watch = r#"{"create_request":{"key":"YQ=="}}"#;
@@ -195,7 +196,8 @@ async fn events_that_had_no_room_arrive_in_order() {
     for _ in 0..40 {
         assert_eq!(client.call(PUT, &put).await.code, 0);
     }
-    let (mut lines, mut versions) = (BufReader::new(socket).lines(), Vec::new());
+    let mut lines = BufReader::new(socket).lines();
+    let mut versions = Vec::new();
     while versions.len() < 40 {
         let line = lines.next_line().await.expect("open").expect("a line");
         let found = line.split(r#""version":""#).skip(1).filter_map(|rest| rest.split('"').next());
@@ -224,7 +226,8 @@ async fn a_client_may_wait_for_all_heads_before_it_reads_a_body() {
     let put = pb::PutRequest { key: "k".into(), value, ..Default::default() };
     assert_eq!(Client::connect(member.address).await.call(PUT, &put).await.code, 0);
     let client = connect_http2(&member).await;
-    let (mut responses, mut unread) = (Vec::new(), Vec::new());
+    let mut responses = Vec::new();
+    let mut unread = Vec::new();
     for _ in 0..40 {
         responses.push(send_http2(&client, "/v3/kv/range", LIST.into(), true).await.0);
     }
@@ -238,7 +241,8 @@ async fn a_client_may_wait_for_all_heads_before_it_reads_a_body() {
 async fn serializable_reads_do_not_wait_behind_requests_that_need_a_quorum() {
     let member = start(Limits { disk_timeout: Duration::from_secs(3600), ..Limits::default() });
     member.machine.pause();
-    let (client, mut waiting) = (connect_http2(&member).await, Vec::new());
+    let client = connect_http2(&member).await;
+    let mut waiting = Vec::new();
     let write = r#"{"success":[{"request_put":{"key":"YQ=="}}]}"#;
     for (path, body) in [("/v3/kv/range", r#"{"key":"YQ=="}"#), ("/v3/kv/txn", write)].repeat(20) {
         waiting.push(send_http2(&client, path, body.into(), true).await);

@@ -22,7 +22,8 @@ const NO_LEADER: &str = "14 etcdserver: no leader";
 
 /// A member whose consensus answers nothing, and which waits for it for no longer than a second.
 fn start(leader: u64) -> Member {
-    let (election_timeout, disk_timeout) = (Duration::ZERO, Duration::from_secs(1));
+    let election_timeout = Duration::ZERO;
+    let disk_timeout = Duration::from_secs(1);
     let drain_timeout = Duration::ZERO;
     let limits = Limits { election_timeout, disk_timeout, drain_timeout, ..Limits::default() };
     let member = Member::with_limits(limits);

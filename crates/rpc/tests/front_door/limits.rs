@@ -113,7 +113,8 @@ async fn bodies_that_end_early() {
 
 #[tokio::test]
 async fn calls_time_out() {
-    let (election_timeout, disk_timeout) = (Duration::ZERO, Duration::from_secs(1));
+    let election_timeout = Duration::ZERO;
+    let disk_timeout = Duration::from_secs(1);
     let member =
         Member::with_limits(Limits { election_timeout, disk_timeout, ..Limits::default() });
     let client = Client::connect(member.address).await;
@@ -126,7 +127,8 @@ async fn calls_time_out() {
     assert_eq!(put.error(), "4 context deadline exceeded");
     assert_eq!(range.error(), "4 context deadline exceeded");
     // Without a client's deadline, the member's own limit counts.
-    let (one, key) = (self::put(1), get());
+    let one = self::put(1);
+    let key = get();
     let (put, range) = tokio::join!(client.call(PUT, &one), client.call(RANGE, &key));
     assert_eq!(put.error(), "14 etcdserver: request timed out");
     assert_eq!(range.error(), "14 etcdserver: request timed out");

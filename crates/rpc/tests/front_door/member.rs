@@ -123,7 +123,8 @@ impl Member {
         let connections = ConnectionPermit::default();
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address");
-        let (accepted, permit) = (Arc::clone(&inbox), connections.clone());
+        let accepted = Arc::clone(&inbox);
+        let permit = connections.clone();
         std::thread::spawn(move || {
             // This loop ends with the test's process. Connections that it accepts may go to a core
             // that has ended.
@@ -160,8 +161,8 @@ impl Member {
         let core = Core::new(self.link.clone(), ids, Arc::clone(&inbox));
         std::thread::spawn(move || core.run().expect("a runtime"));
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let (address, permit) =
-            (listener.local_addr().expect("an address"), self.connections.clone());
+        let address = listener.local_addr().expect("an address");
+        let permit = self.connections.clone();
         std::thread::spawn(move || {
             let (stream, _) = listener.accept().expect("a client");
             inbox.push(CoreMessage::Socket(Socket::Tcp(stream), permit, Port::Client));
@@ -206,7 +207,8 @@ impl Member {
         std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem())
             .expect("written");
         let mut options = tls::Options::default();
-        (options.cert, options.key) = (Some(file.clone()), Some(file.clone()));
+        options.cert = Some(file.clone());
+        options.key = Some(file.clone());
         let acceptor = tls::Acceptor::new(&options, &["h2"]).expect("valid options");
         let (ours, theirs) = socket_pair();
         let first = rpc::Handshake { acceptor, is_optional: false };
@@ -272,7 +274,8 @@ fn spawn(
     inbox: &Arc<Inbox>,
     run: impl FnOnce(Arc<Machine>, Arc<Inbox>) + Send + 'static,
 ) {
-    let (machine, inbox) = (Arc::clone(machine), Arc::clone(inbox));
+    let machine = Arc::clone(machine);
+    let inbox = Arc::clone(inbox);
     std::thread::spawn(move || run(machine, inbox));
 }
 

@@ -98,8 +98,8 @@ fn trickling_bytes_does_not_extend_the_timeout() {
 async fn requests_that_do_not_come_to_their_end_give_way_to_others() {
     const MAX: usize = 4 << 20;
     let member = Member::with_limits(Limits { incomplete_bytes_max: MAX, ..limits() });
-    let (hostile, honest) =
-        (Client::connect(member.address).await, Client::connect(member.address).await);
+    let hostile = Client::connect(member.address).await;
+    let honest = Client::connect(member.address).await;
     let mut left = Vec::new();
     for _ in 0..8 {
         left.push(half_a_call(&hostile, 900 << 10).await);
@@ -118,8 +118,8 @@ async fn requests_that_do_not_come_to_their_end_give_way_to_others() {
 #[tokio::test]
 async fn with_too_many_calls_each_connection_has_its_share() {
     let member = Member::with_limits(Limits { calls_max: 100, ..limits() });
-    let (hostile, honest) =
-        (Client::connect(member.address).await, Client::connect(member.address).await);
+    let hostile = Client::connect(member.address).await;
+    let honest = Client::connect(member.address).await;
     let mut left = Vec::new();
     for _ in 0..100 {
         left.push(half_a_call(&hostile, 1).await);
@@ -162,7 +162,8 @@ async fn the_oldest_incomplete_requests_of_all_cores_are_ended() {
 #[tokio::test]
 async fn the_calls_of_all_cores_count_against_one_limit() {
     let mut member = Member::with_limits(Limits { calls_max: 100, ..limits() });
-    let (first, second) = (member.connect_to_new_core().await, member.connect_to_new_core().await);
+    let first = member.connect_to_new_core().await;
+    let second = member.connect_to_new_core().await;
     let mut left = Vec::new();
     for _ in 0..90 {
         left.push(half_a_call(&first, 1).await);
@@ -279,8 +280,8 @@ async fn compact(client: &Client, revision: i64) {
 #[tokio::test]
 async fn long_lists_are_read_only_as_fast_as_their_client_takes_them() {
     let member = Member::with_limits(limits());
-    let (lister, writer) =
-        (Client::connect(member.address).await, Client::connect(member.address).await);
+    let lister = Client::connect(member.address).await;
+    let writer = Client::connect(member.address).await;
     for row in 0..200 {
         let value = vec![b'x'; 20_000].into();
         let put = pb::PutRequest { key: format!("l{row}").into(), value, ..Default::default() };

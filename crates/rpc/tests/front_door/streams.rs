@@ -307,7 +307,9 @@ async fn a_range_stream_equals_a_range() {
             assert!(whole.header.is_none(), "only the last has a header");
             chunks.push(chunk.kvs.len());
             whole.kvs.extend(chunk.kvs);
-            (whole.header, whole.more, whole.count) = (chunk.header, chunk.more, chunk.count);
+            whole.header = chunk.header;
+            whole.more = chunk.more;
+            whole.count = chunk.count;
         }
         let expected: pb::RangeResponse = client.call(RANGE, &request).await.ok();
         assert_eq!(whole, expected, "{request:?} in {chunks:?}");

@@ -316,7 +316,8 @@ async fn requests_that_are_wrong_reach_nobody() {
     ignoring.ignore_value = true;
     assert_eq!(error(PUT, &|| ignoring.encode_to_vec()).await, "3 etcdserver: value is provided");
     let mut ignoring = put("a", "1");
-    (ignoring.ignore_lease, ignoring.lease) = (true, 1);
+    ignoring.ignore_lease = true;
+    ignoring.lease = 1;
     assert_eq!(error(PUT, &|| ignoring.encode_to_vec()).await, "3 etcdserver: lease is provided");
     let wide = pb::TxnRequest {
         success: vec![op(Request::RequestRange(get("a"))); 129],

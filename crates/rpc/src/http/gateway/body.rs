@@ -208,7 +208,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_joined_list_is_one_frame() {
-        let (row, whole) = (b"\x12\x03\x0a\x01b", r#"{"kvs":[{"key":"YQ=="},{"key":"Yg=="}]}"#);
+        let row = b"\x12\x03\x0a\x01b";
+        let whole = r#"{"kvs":[{"key":"YQ=="},{"key":"Yg=="}]}"#;
         let parts = frames(list(row)).await;
         assert!(parts.len() > 1, "{parts:?}");
         assert_eq!(parts.concat(), whole);

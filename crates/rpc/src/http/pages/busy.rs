@@ -46,7 +46,8 @@ async fn report(shared: &Shared) -> Result<Value, Error> {
     let _turn = shared.busy_turn.lock().await;
     let activity = Arc::clone(&shared.activity);
     let hot_spots = tokio::task::spawn_blocking(move || hot_spots(&activity));
-    let (watchers, leases) = (count_watchers(shared).await?, count_leases(shared).await?);
+    let watchers = count_watchers(shared).await?;
+    let leases = count_leases(shared).await?;
     let mut report = hot_spots.await.map_err(|_| Error::Stopped)?;
     report["member_id"] = cluster::hex(shared.state.member_id).into();
     report["watchers"] =
@@ -94,7 +95,9 @@ fn rankings(sketch: &Sketch) -> Value {
 
 /// Asks the watch thread for the keys of all watchers, in steps that hold up no events.
 async fn count_watchers(shared: &Shared) -> Result<PrefixCounts, Error> {
-    let (mut counts, mut next, mut number) = (PrefixCounts::default(), Some(0), 0);
+    let mut counts = PrefixCounts::default();
+    let mut next = Some(0);
+    let mut number = 0;
     while let Some(from) = next {
         let (answer, answered) = oneshot::channel();
         let key_bytes_max = hotspots::NAME_BYTES_MAX + 1;
@@ -112,10 +115,11 @@ async fn count_watchers(shared: &Shared) -> Result<PrefixCounts, Error> {
 
 /// Asks the apply thread for all keys with a lease, in steps that hold up no writes.
 async fn count_leases(shared: &Shared) -> Result<PrefixCounts, Error> {
-    let (mut counts, mut after) = (PrefixCounts::default(), None::<(i64, Bytes)>);
+    let mut counts = PrefixCounts::default();
+    let mut after = None::<(i64, Bytes)>;
     loop {
         let (answer, answered) = oneshot::channel();
-        let asked = shared.core.send(TaskMessage::LeasedKeys(after, answer));
+        let asked = shared.to_core.send(TaskMessage::LeasedKeys(after, answer));
         asked.map_err(|_| Error::Stopped)?;
         let mut keys = answered.await.map_err(|_| Error::Stopped)?;
         keys.iter().for_each(|(lease, key)| counts.add(*lease, key));
@@ -157,7 +161,8 @@ impl PrefixCounts {
         let mut counts: Vec<_> = by_prefix.into_iter().collect();
         counts.sort_by_key(|(_, count)| std::cmp::Reverse(count.keys));
         for (_, count) in counts.drain(counts.len().min(SHOWN_PREFIXES_MAX)..) {
-            (others.owners, others.keys) = (others.owners + count.owners, others.keys + count.keys);
+            others.owners += count.owners;
+            others.keys += count.keys;
         }
         let rows = counts.iter().map(|(prefix, count)| row(&name_text(prefix), count));
         rows.chain((others.keys > 0).then(|| row(OTHERS, &others))).collect()

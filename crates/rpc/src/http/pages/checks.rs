@@ -157,7 +157,8 @@ fn read(shared: &Shared) -> Result<(), String> {
     let begun = Instant::now();
     let result = reader.range(&args, |_| ());
     let took = begun.elapsed().as_secs_f64();
-    let (metrics, success) = (&shared.metrics, if result.is_ok() { "true" } else { "false" });
+    let metrics = &shared.metrics;
+    let success = if result.is_ok() { "true" } else { "false" };
     metrics.mvcc_range_total.inc();
     metrics.server_range_duration_seconds.with_label_values(&[success]).observe(took);
     let requests = &metrics.server_request_duration_seconds;

@@ -38,7 +38,8 @@ pub(super) struct Target<'a> {
 impl<'a> Target<'a> {
     /// Reads the path of a request to `port`; `None` if an escape is malformed.
     pub(super) fn new(uri: &'a Uri, port: Port, enable_gateway: bool) -> Option<Self> {
-        let (mut escaped, mut decoded) = (Cow::from(uri.path()), unescape(uri.path())?);
+        let mut escaped = Cow::from(uri.path());
+        let mut decoded = unescape(uri.path())?;
         if port != Port::Metrics && decoded.starts_with(OLD_PREFIX) {
             decoded.replace_range(..OLD_PREFIX.len(), gateway::PREFIX);
             // etcd replaces the prefix in the decoded path, and Go then forgets how the client has escaped it.
@@ -108,7 +109,8 @@ fn unescape(path: &str) -> Option<String> {
             continue;
         }
         let mut digit = || bytes.next().and_then(|byte| char::from(byte).to_digit(16));
-        let (high, low) = (digit()?, digit()?);
+        let high = digit()?;
+        let low = digit()?;
         out.push(u8::try_from(high << 4 | low).unwrap_or(b'?'));
     }
     Some(String::from_utf8_lossy(&out).into_owned())

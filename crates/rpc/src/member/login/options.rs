@@ -135,7 +135,8 @@ fn signed(options: &BTreeMap<&str, &str>, files: &tls::Options) -> Result<Provid
         let contents = given(name).map(|path| files.read_file(Path::new(path)));
         contents.transpose().map_err(|err| refuse(err.to_string()))
     };
-    let (public_key, private_key) = (read("pub-key")?, read("priv-key")?);
+    let public_key = read("pub-key")?;
+    let private_key = read("priv-key")?;
     let name = given("sign-method").unwrap_or_default();
     let method = Method::from_name(name).ok_or_else(|| {
         let names: Vec<&str> = Method::ALL.iter().map(|method| method.name()).collect();

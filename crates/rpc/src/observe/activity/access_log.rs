@@ -166,7 +166,7 @@ impl AccessLog {
 
     /// Logs a change of the settings, or an attempt. Each of `settings` is a name, or `name=value`.
     pub fn record_settings(&self, requester: &Requester, settings: &[String], status: &Status) {
-        self.record("Settings/Change", requester, (status, false), |line| {
+        self.record("Settings/Change", requester, status, false, |line| {
             line.list("settings", settings.iter().map(String::as_bytes), Line::quoted);
         });
     }
@@ -176,7 +176,7 @@ impl AccessLog {
         let status = result.map_or_else(Status::from, |()| Status::OK);
         let is_unknown = matches!(result, Err(Error::Timeout | Error::NoLeader | Error::Stopped));
         let method = text::method(Rpc::ClusterMemberPromote);
-        self.record(method, requester, (&status, is_unknown), |line| {
+        self.record(method, requester, &status, is_unknown, |line| {
             line.plain("port", "peer");
             line.id("member", member);
         });
@@ -187,7 +187,8 @@ impl AccessLog {
         &self,
         method: &'static str,
         Requester { remote, user, begun }: &Requester,
-        (status, is_outcome_unknown): (&Status, bool),
+        status: &Status,
+        is_outcome_unknown: bool,
         details: impl FnOnce(&mut Line<'_>),
     ) {
         let account = match status.code {
@@ -197,7 +198,8 @@ impl AccessLog {
         };
         if account.is_some_and(|account| !self.has_room(account)) {
             let host = remote.as_ref().map(Remote::host).unwrap_or_default().to_owned();
-            let (user, result) = (user.clone(), status.code);
+            let user = user.clone();
+            let result = status.code;
             return self.omit(RequestKind { method, host, user, result, is_outcome_unknown });
         }
         let mut text = String::new();
@@ -236,7 +238,7 @@ fn summarise(Omitted { total, kinds }: Omitted, out: &mut String) {
     let mut line = Line::begin(out, &time_now(), "AccessLog/Omitted");
     line.number("omitted", total);
     let kinds = kinds.into_iter().map(|(kind, count)| (kind.method, (kind, count)));
-    line.objects(("kinds", "request"), kinds, |line, (kind, count)| {
+    line.objects("kinds", "request", kinds, |line, (kind, count)| {
         line.text("host", kind.host.as_bytes());
         line.text("user", kind.user.unwrap_or_default().as_bytes());
         if kind.is_outcome_unknown {
@@ -254,7 +256,8 @@ mod tests {
 
     #[test]
     fn a_full_queue_holds_back_writes_and_drops_lines_only_if_the_disk_has_stalled() {
-        let (log, mut lines) = (AccessLog::default(), Lines::default());
+        let log = AccessLog::default();
+        let mut lines = Lines::default();
         log.append(&("x".repeat(QUEUE_BYTES_MAX) + "\n"));
         log.queue.lock().progress_at += 1000 * STALL_TIME;
         log.append("z\n");
@@ -273,8 +276,10 @@ mod tests {
 
     #[test]
     fn refused_changes_of_settings_are_brief_and_limited() {
-        let (log, mut lines) = (AccessLog::default(), Lines::default());
-        let (names, refused) = (vec!["\0".repeat(2000); 100], Error::PermissionDenied.into());
+        let log = AccessLog::default();
+        let mut lines = Lines::default();
+        let names = vec!["\0".repeat(2000); 100];
+        let refused = Error::PermissionDenied.into();
         for _ in 0..1000 {
             log.record_settings(&Requester::signal(), &names, &refused);
         }

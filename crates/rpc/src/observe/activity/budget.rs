@@ -107,17 +107,21 @@ mod tests {
 
     #[test]
     fn a_flood_of_an_hour_takes_little_room_and_is_counted_in_full() {
-        let (start, account) = (Instant::now(), Account::AnonymousFailure);
+        let start = Instant::now();
+        let account = Account::AnonymousFailure;
         let mut budget = Budget::new(start);
-        let (mut lines, mut summaries) = (0, Vec::new());
+        let mut lines = 0;
+        let mut summaries = Vec::new();
         for tenth in 0..36_000 {
             let now = start + Duration::from_millis(100 * tenth);
             if budget.has_room(account, now) {
                 budget.charge(account, 1000, now);
                 lines += 1;
             } else {
-                let (host, result) = (tenth.to_string(), Code::PermissionDenied);
-                let (method, is_outcome_unknown) = ("KV/Put", false);
+                let host = tenth.to_string();
+                let result = Code::PermissionDenied;
+                let method = "KV/Put";
+                let is_outcome_unknown = false;
                 budget.omit(RequestKind { method, host, user: None, result, is_outcome_unknown });
             }
             summaries.extend(budget.take_omitted(now, tenth == 35_999));

@@ -183,7 +183,8 @@ pub(super) fn keep(rpc: Rpc, request: &[u8], is_logged: bool, out: &mut Vec<u8>)
 }
 
 fn keep_fields(recorded: &[Recorded], request: &[u8], out: &mut Vec<u8>) {
-    let (mut reader, mut begin) = (Reader::new(request), 0);
+    let mut reader = Reader::new(request);
+    let mut begin = 0;
     while let Ok(Some(field)) = reader.next_field() {
         let end = request.len() - reader.remaining();
         if recorded.iter().any(|(_, path, _)| path[0] == field.number) {
@@ -242,11 +243,14 @@ fn operations(txn: &[u8]) -> impl Iterator<Item = Operation<'_>> {
 
 /// The end of a `RequestOp`, from the request on that counts. In a `oneof`, a field of another kind replaces all before it.
 fn last_request(op: &[u8]) -> &[u8] {
-    let (mut reader, mut rest) = (Reader::new(op), op);
-    let (mut kind, mut last) = (0, op);
+    let mut reader = Reader::new(op);
+    let mut rest = op;
+    let mut kind = 0;
+    let mut last = op;
     while let Ok(Some(field)) = reader.next_field() {
         if matches!((field.number, field.value), (1..=4, Value::Bytes(_))) && field.number != kind {
-            (kind, last) = (field.number, rest);
+            kind = field.number;
+            last = rest;
         }
         rest = &op[op.len() - reader.remaining()..];
     }
@@ -272,7 +276,8 @@ pub(super) fn messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8
 #[inline]
 fn last<'a, T>(message: &'a [u8], path: &[u32], pick: fn(Value<'a>) -> Option<T>) -> Option<T> {
     let [number] = *path else { return last_nested(message, path, pick) };
-    let (mut reader, mut last) = (Reader::new(message), None);
+    let mut reader = Reader::new(message);
+    let mut last = None;
     while let Ok(Some(field)) = reader.next_field() {
         if field.number == number {
             last = pick(field.value).or(last);
@@ -313,7 +318,8 @@ pub(super) fn choice(message: &[u8], path: &[u32]) -> u32 {
 #[inline]
 pub(super) fn response_head(rpc: Rpc, response: &[u8]) -> &[u8] {
     let last_number = if of_response(rpc).is_empty() { 1 } else { 2 };
-    let (mut reader, mut end) = (Reader::new(response), 0);
+    let mut reader = Reader::new(response);
+    let mut end = 0;
     while let Ok(Some(field)) = reader.next_field()
         && field.number <= last_number
     {

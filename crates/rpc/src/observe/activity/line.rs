@@ -96,7 +96,8 @@ impl<'a> Line<'a> {
 
     /// Keeps the rest of the line short, whatever the request contains.
     pub(super) fn make_brief(&mut self) {
-        (self.is_brief, self.text_bytes_max) = (true, BRIEF_TEXT_BYTES_MAX);
+        self.is_brief = true;
+        self.text_bytes_max = BRIEF_TEXT_BYTES_MAX;
     }
 
     fn len(&self) -> usize {
@@ -177,7 +178,8 @@ impl<'a> Line<'a> {
     /// Adds a list of objects. Each begins with the field `first`, whose text needs no escapes.
     pub(super) fn objects<T>(
         &mut self,
-        (name, first): (&str, &str),
+        name: &str,
+        first: &str,
         items: impl Iterator<Item = (&'static str, T)>,
         write: impl Fn(&mut Self, T),
     ) {

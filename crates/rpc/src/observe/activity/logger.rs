@@ -118,11 +118,14 @@ impl Logger {
     /// Holds back the line of an open write whose call has ended, until its outcome comes.
     pub(super) fn hold(
         &mut self,
-        (call, remote): (&CallInfo, &Remote),
+        call: &CallInfo,
+        remote: &Remote,
         request: KeptRequest,
         status: &Status,
     ) {
-        let (call, remote, status) = (*call, remote.clone(), status.clone());
+        let call = *call;
+        let remote = remote.clone();
+        let status = status.clone();
         self.writes.abandon(Abandoned { call, request, remote, status, report: Report::Nothing });
     }
 
@@ -158,7 +161,8 @@ impl Logger {
     pub(crate) fn on_late_result(
         &mut self,
         proposal_id: u64,
-        (outcome, status): (Option<Applied>, &Status),
+        outcome: Option<Applied>,
+        status: &Status,
         now: Instant,
     ) {
         let call = self.writes.take_expired(proposal_id);
@@ -222,7 +226,8 @@ impl Logger {
     fn log_unknown(&mut self, write: &Abandoned, now: Instant, is_last_chance: bool) -> bool {
         let Abandoned { call, remote, request, status, .. } = write;
         let took = now.saturating_duration_since(call.begun);
-        let (request, result) = (&request.borrowed(), Some((took, status)));
+        let request = &request.borrowed();
+        let result = Some((took, status));
         let subject = Subject { call, remote, request, result, is_late: false };
         let account = if !self.is_anonymous(subject) {
             (!is_last_chance).then_some(Account::UnknownOutcome)

@@ -33,7 +33,8 @@ mod tests {
 
     #[test]
     fn no_slow_call_is_taken_for_quick() {
-        let (now, millis) = (Instant::now() + Duration::from_secs(1), Duration::from_millis);
+        let now = Instant::now() + Duration::from_secs(1);
+        let millis = Duration::from_millis;
         for limit in [0, 1, 8, 50] {
             let quick = QuickCalls::new(now, millis(limit));
             for (waited, work) in (0..60).flat_map(|it| (0..60).map(move |work| (it, work))) {

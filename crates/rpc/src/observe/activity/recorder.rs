@@ -44,8 +44,15 @@ impl<M> KeptRequest<M> {
     /// A request of this size that counts for the hot spots, and is not logged.
     #[inline]
     pub(crate) fn counted(message: M, bytes: usize) -> Self {
-        let (user, step_of) = (None, None);
-        Self { message, bytes, user, is_counted: true, is_logged: false, is_write: false, step_of }
+        Self {
+            message,
+            bytes,
+            user: None,
+            is_counted: true,
+            is_logged: false,
+            is_write: false,
+            step_of: None,
+        }
     }
 
     /// The same request with another form of its message.
@@ -137,8 +144,8 @@ impl Recorder {
     ) -> Option<KeptRequest<&'a [u8]>> {
         let is_write = self.has_log() && fields::is_write(rpc, message);
         let is_logged = is_write || self.has_log() && limits.access_log_reads;
-        let (is_counted, request) =
-            (limits.enable_hot_spots, KeptRequest::counted(message, message.len()));
+        let is_counted = limits.enable_hot_spots;
+        let request = KeptRequest::counted(message, message.len());
         (is_logged || is_counted).then_some(KeptRequest {
             is_counted,
             is_logged,
@@ -206,7 +213,8 @@ impl Recorder {
     #[inline]
     pub(crate) fn record(
         &mut self,
-        (call, remote): (&CallInfo, &Remote),
+        call: &CallInfo,
+        remote: &Remote,
         request: KeptRequest<impl AsRef<[u8]>>,
         result: Result<Option<&Frame>, &Status>,
         now: Instant,
@@ -214,15 +222,15 @@ impl Recorder {
     ) {
         // Most calls end here, so this part is kept small enough to be inlined.
         let is_skipped = !request.is_logged
-            && matches!(result, Ok(Some(response)) if self.skip(call, request.bytes, response, now));
+            && matches!(result, Ok(Some(response)) if self.try_skip(call, request.bytes, response, now));
         if !is_skipped {
-            self.examine((call, remote), request, result, now, user);
+            self.examine(call, remote, request, result, now, user);
         }
     }
 
     /// Passes over an answered call, unless it is the next sample or may be slow or large.
     #[inline]
-    fn skip(
+    fn try_skip(
         &mut self,
         call: &CallInfo,
         request_bytes: usize,
@@ -241,7 +249,8 @@ impl Recorder {
     #[inline(never)]
     fn examine(
         &mut self,
-        (call, remote): (&CallInfo, &Remote),
+        call: &CallInfo,
+        remote: &Remote,
         mut request: KeptRequest<impl AsRef<[u8]>>,
         result: Result<Option<&Frame>, &Status>,
         now: Instant,
@@ -265,17 +274,18 @@ impl Recorder {
             let request = request.with(request.message.as_ref(), user);
             let status = result.err().unwrap_or(const { &Status::OK });
             if let Some(weight) = weight {
-                self.count(call.rpc, &request, remote, (busy, weight), now);
+                self.count(call.rpc, &request, remote, busy, weight, now);
             }
             if is_slow {
-                self.add_slow(call.rpc, &request, remote, (busy, status), now);
+                self.add_slow(call.rpc, &request, remote, busy, status, now);
             }
             if request.is_logged
                 && let Some(logger) = &mut self.logger
             {
                 // A request on a stream has no result of its own.
                 let has_result = call.rpc.method().kind != Kind::Bidi || result.is_err();
-                let (request, result) = (&request, has_result.then_some((took, status)));
+                let request = &request;
+                let result = has_result.then_some((took, status));
                 logger.log(Subject { call, remote, request, result, is_late: false }, response);
             }
         }
@@ -286,7 +296,8 @@ impl Recorder {
         rpc: Rpc,
         request: &KeptRequest<&[u8]>,
         remote: &Remote,
-        (took, weight): (Duration, u64),
+        took: Duration,
+        weight: u64,
         now: Instant,
     ) {
         let client = match request.user.as_deref() {
@@ -309,7 +320,8 @@ impl Recorder {
         rpc: Rpc,
         request: &KeptRequest<&[u8]>,
         remote: &Remote,
-        (took, status): (Duration, &Status),
+        took: Duration,
+        status: &Status,
         now: Instant,
     ) {
         let (key, range_end) = fields::range(rpc, request.message);
@@ -323,7 +335,8 @@ impl Recorder {
             user: name_text(user.as_bytes()),
             result: status.code.name(),
         };
-        let (now, slowest) = (self.activity.time(now), &mut self.hot_spots.lock().slowest);
+        let now = self.activity.time(now);
+        let slowest = &mut self.hot_spots.lock().slowest;
         slowest.add(now, took, Arc::new(slow));
         self.slow_threshold = slowest.threshold(now);
     }
@@ -332,13 +345,14 @@ impl Recorder {
     /// outcome comes, and what is returned only counts for the hot spots.
     pub(crate) fn hold_write(
         &mut self,
-        (call, remote): (&CallInfo, &Remote),
+        call: &CallInfo,
+        remote: &Remote,
         request: KeptRequest,
         status: &Status,
     ) -> KeptRequest {
         match &mut self.logger {
             Some(logger) if request.is_write && logger.is_open(call.key) => {
-                logger.hold((call, remote), request.clone(), status);
+                logger.hold(call, remote, request.clone(), status);
                 KeptRequest { is_logged: false, ..request }
             }
             _ => request,

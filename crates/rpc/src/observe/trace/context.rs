@@ -28,7 +28,10 @@ impl Context {
         let text = |name| str::from_utf8(field(name)?).ok();
         let mut parts = text("traceparent")?.split('-');
         let mut next = |digits| parse_hex(parts.next()?, digits);
-        let (version, trace_id, span_id, flags) = (next(2)?, next(32)?, next(16)?, next(2)?);
+        let version = next(2)?;
+        let trace_id = next(32)?;
+        let span_id = next(16)?;
+        let flags = next(2)?;
         // Later versions may add parts.
         let is_known = version != 0xff && (version > 0 || parts.next().is_none());
         let state = text("tracestate").filter(|state| state.len() <= STATE_BYTES_MAX);

@@ -27,7 +27,8 @@ pub(super) fn parse(hash: &[u8]) -> Option<HashParts> {
     let cost = cost.filter(|cost| (4..=31).contains(cost))?;
     let ([salt @ .., last], rest) = rest.split_first_chunk::<SALT_DIGITS>()?;
     let last = DIGITS[DIGITS.iter().position(|digit| digit == last)? & LAST_SALT_BITS];
-    let (salt, digest) = (str::from_utf8(salt).ok()?, rest.get(..DIGEST_DIGITS)?);
+    let salt = str::from_utf8(salt).ok()?;
+    let digest = rest.get(..DIGEST_DIGITS)?;
     let digest = str::from_utf8(digest).ok()?;
     format!("$2a${cost:02}${salt}{}{digest}", char::from(last)).parse().ok()
 }
@@ -48,7 +49,8 @@ mod tests {
 
     #[test]
     fn a_password_matches_the_same_hashes_as_in_go() {
-        let (mut hash, mut expected) = (Vec::new(), None);
+        let mut hash = Vec::new();
+        let mut expected = None;
         for line in FORMS.lines() {
             let matches = |hash: &[u8]| parse(hash) == expected;
             match line.split(' ').collect::<Vec<_>>()[..] {
@@ -59,7 +61,8 @@ mod tests {
                     assert_eq!(parse(&hash), expected);
                 }
                 ["byte", place, ref ranges @ ..] => {
-                    let (place, mut changed) = (numbers(&[place])[0], hash.clone());
+                    let place = numbers(&[place])[0];
+                    let mut changed = hash.clone();
                     let values = (0..=u8::MAX).filter(|value| {
                         changed[place] = *value;
                         matches(&changed)
@@ -72,7 +75,8 @@ mod tests {
                     assert!(lengths.eq(numbers(ranges)), "{line}");
                 }
                 ["costs", ref costs @ ..] => {
-                    let (place, mut changed) = (hash.len() - 56, hash.clone());
+                    let place = hash.len() - 56;
+                    let mut changed = hash.clone();
                     let found = (0..=u16::MAX).map(u16::to_be_bytes).filter_map(|digits| {
                         changed[place..place + 2].copy_from_slice(&digits);
                         let cost = parse(&changed)?.get_cost();

@@ -57,7 +57,8 @@ impl QueuedRequest {
 impl Call {
     pub(super) fn new(
         key: CallKey,
-        (head, credentials): (&Head, CredentialsId),
+        head: &Head,
+        credentials: CredentialsId,
         now: Instant,
         state: CallState,
     ) -> Self {

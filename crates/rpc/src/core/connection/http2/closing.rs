@@ -48,7 +48,8 @@ impl Http2 {
             self.engine.drain_now();
         }
         self.refill(core);
-        let (mut ended, mut health_watches) = (Vec::new(), Vec::new());
+        let mut ended = Vec::new();
+        let mut health_watches = Vec::new();
         for (stream, call) in &self.calls {
             if let Some(error) = core.reason_to_end(&call.info) {
                 ended.push((*stream, error));

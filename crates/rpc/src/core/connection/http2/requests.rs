@@ -41,7 +41,7 @@ impl Http2 {
         }
         core.load.calls += 1;
         self.engine.limit_streams(core.load.streams_max(&core.link.limits));
-        self.calls.insert(stream, Call::new(key, (head, credentials), core.now, state));
+        self.calls.insert(stream, Call::new(key, head, credentials, core.now, state));
         if let Err(error) = admitted {
             return self.finish(stream, error.into(), core);
         }

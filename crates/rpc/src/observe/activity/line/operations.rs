@@ -75,7 +75,8 @@ impl Line<'_> {
     pub(in crate::observe::activity) fn requested(&mut self, txn: &[u8]) {
         with_decoded(txn, |txns| {
             // `txns` may also have transactions that a later request in the same operation has replaced.
-            let (mut open, mut writes) = (vec![0], Vec::new());
+            let mut open = vec![0];
+            let mut writes = Vec::new();
             while let Some(txn) = open.pop().and_then(|at| txns.get(at)) {
                 for op in txn.success.iter().chain(&txn.failure) {
                     match op {
@@ -96,7 +97,8 @@ impl Line<'_> {
         let branch =
             |at: usize, succeeded| txns.get(at).map_or(&[][..], |txn| txn.branch(succeeded)).iter();
         let mut open = vec![branch(0, outcome.succeeded).zip(&outcome.responses)];
-        let (mut reads_room, mut deletions_room) = (READS_BYTES_MAX, EMPTY_DELETIONS_BYTES_MAX);
+        let mut reads_room = READS_BYTES_MAX;
+        let mut deletions_room = EMPTY_DELETIONS_BYTES_MAX;
         let mut more = 0;
         while let Some(ops) = open.last_mut() {
             let Some((op, done)) = ops.next() else {

@@ -10,7 +10,8 @@ use super::*;
 
 /// The line of a call, made from the kept request as the recorder does it.
 fn line(rpc: Rpc, request: &[u8], response: Option<&[u8]>) -> String {
-    let (mut kept, mut out) = (Vec::new(), String::new());
+    let mut kept = Vec::new();
+    let mut out = String::new();
     fields::keep(rpc, request, true, &mut kept);
     let mut line = Line::begin(&mut out, "", text::method(rpc));
     line.call(rpc, &kept, response);
@@ -177,7 +178,8 @@ proptest! {
 
     #[test]
     fn a_time_that_is_updated_equals_one_that_is_written_anew(steps: [u16; 8]) {
-        let (mut text, mut time) = (LogTime::default(), Timestamp::constant(1_800_000_000, 0));
+        let mut text = LogTime::default();
+        let mut time = Timestamp::constant(1_800_000_000, 0);
         for step in steps {
             time += jiff::SignedDuration::from_nanos(i64::from(step).pow(2) / 4);
             text.set(time);
@@ -205,7 +207,8 @@ proptest! {
         bytes in any::<Vec<u8>>(),
         zeros in prop_oneof![0_usize..3, 1000_usize..1030],
     ) {
-        let (key, mut out) = ([text.as_bytes(), &bytes, &vec![0; zeros]].concat(), String::new());
+        let key = [text.as_bytes(), &bytes, &vec![0; zeros]].concat();
+        let mut out = String::new();
         let mut line = Line::begin(&mut out, "", "");
         line.out.clear();
         line.quoted(&key);

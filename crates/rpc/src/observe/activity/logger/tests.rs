@@ -36,11 +36,13 @@ impl Fixture {
 
     /// Ends the call, as the recorder does it.
     fn end(&mut self, status: &Status) {
-        let (call, remote) = (&self.call, &Remote::default());
+        let call = &self.call;
+        let remote = &Remote::default();
         if self.logger.is_open(call.key) {
-            self.logger.hold((call, remote), self.request.clone(), status);
+            self.logger.hold(call, remote, self.request.clone(), status);
         } else {
-            let (request, result) = (&self.request.borrowed(), Some((Duration::ZERO, status)));
+            let request = &self.request.borrowed();
+            let result = Some((Duration::ZERO, status));
             self.logger.log(Subject { call, remote, request, result, is_late: false }, None);
         }
         self.logger.on_call_ended(call.key);
@@ -66,7 +68,8 @@ fn a_write_that_has_exceeded_the_quota_is_logged_as_applied() {
         (Some(SideEffect::OverQuota(PUT)), json!([["ResourceExhausted", "applied", 5, null]])),
         (None, json!([["ResourceExhausted", null, null, null]])),
     ] {
-        let (mut it, status) = (Fixture::new(), Error::NoSpace.into());
+        let mut it = Fixture::new();
+        let status = Error::NoSpace.into();
         if let Some(applied) = Applied::new(None, side_effect) {
             it.logger.note_outcome(it.call.key, applied);
         }
@@ -79,7 +82,8 @@ fn a_write_that_has_exceeded_the_quota_is_logged_as_applied() {
 #[test]
 fn a_write_that_has_timed_out_is_unknown_until_it_is_applied() {
     for error in TIMEOUTS {
-        let (mut it, status) = (Fixture::new(), Status::from(error));
+        let mut it = Fixture::new();
+        let status = Status::from(error);
         let begun = it.call.begun;
         it.logger.note_expired(9, it.call.key);
         it.logger.on_result(it.call.key, Err(&status), begun);
@@ -89,7 +93,7 @@ fn a_write_that_has_timed_out_is_unknown_until_it_is_applied() {
         it.logger.tick(begun + PATIENCE, PATIENCE);
         it.logger.tick(begun + 2 * PATIENCE, PATIENCE);
         assert_eq!(it.lines(), json!([[status.code.name(), "unknown", null, null]]));
-        it.logger.on_late_result(9, (Applied::new(Some(PUT), None), &Status::OK), begun);
+        it.logger.on_late_result(9, Applied::new(Some(PUT), None), &Status::OK, begun);
         it.logger.close(begun + 3 * PATIENCE);
         assert_eq!(it.lines(), json!([["OK", null, 5, true]]));
     }
