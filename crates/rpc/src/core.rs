@@ -147,6 +147,9 @@ impl EventLoop {
         self.core.begin_turn(Instant::now());
         self.take_messages(cx);
         self.take_task_messages(cx);
+        if self.core.pending.has_failures() {
+            self.end_failed_calls();
+        }
         self.read_connections(cx);
         self.tick_if_due();
         self.end_turn();
@@ -248,6 +251,7 @@ impl EventLoop {
             return;
         }
         self.core.pending.tick(&self.core.link, self.core.now, &mut self.core.observer);
+        self.end_failed_calls();
         for call in self.core.pending.leader.take_transferred() {
             let result = service::maintenance::on_leader_moved(&mut self.core);
             self.complete(call, result, None);
@@ -268,8 +272,8 @@ impl EventLoop {
     fn end_turn(&mut self) {
         self.end_incomplete();
         self.core.hand_over();
-        for Failure { call, status, request } in self.core.pending.take_failures() {
-            self.complete(call, Err(status), request);
+        if self.core.pending.has_failures() {
+            self.end_failed_calls();
         }
         let mut dirty_next_turn = std::mem::take(&mut self.dirty_next_turn);
         for key in dirty_next_turn.drain(..) {
@@ -295,6 +299,13 @@ impl EventLoop {
         let load = &self.core.load;
         if self.reporter.is_report_due(load.calls, load.incomplete_bytes, load.unwritten_bytes) {
             self.reporter.report(load.usage());
+        }
+    }
+
+    /// Ends the calls that have failed. Only their failures still have their requests, so nothing else may end them first.
+    fn end_failed_calls(&mut self) {
+        for Failure { call, status, request } in self.core.pending.take_failures() {
+            self.complete(call, Err(status), request);
         }
     }
 
