@@ -220,7 +220,8 @@ async fn a_range_that_begins_at_a_permitted_key_shows_no_other() {
         ("\0", "\0", "permission denied"),
         ("a", "l", "permission denied"),
     ] {
-        let (first, end): (bytes::Bytes, bytes::Bytes) = (key.into(), end.into());
+        let first: bytes::Bytes = key.into();
+        let end: bytes::Bytes = end.into();
         let range =
             pb::RangeRequest { key: first.clone(), range_end: end.clone(), ..Default::default() };
         let get = pb::request_op::Request::RequestRange(range.clone());
