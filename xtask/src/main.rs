@@ -10,6 +10,7 @@ mod known_bugs;
 mod known_bugs_sim;
 mod portable;
 mod programs;
+mod semver;
 mod sim;
 mod tidy;
 
@@ -20,6 +21,7 @@ const USAGE: &str = "usage: cargo xtask TASK
   ci [...]            what must be green, as CI runs it; `ci --help` has the options
   tidy                rules of this repository that neither rustc nor clippy knows
   portable            the code for macOS and Windows compiles without warnings
+  semver              the public crates against each release; needs cargo-semver-checks and git's history
   conformance [...]   the official clients, tools and files of etcd against ours
   cases [...]         situations of etcd's users as scripts, with our server and with etcd
   peers               a member of ours in a cluster with etcd: streams, snapshots and leadership both ways
@@ -53,6 +55,7 @@ fn main() -> ExitCode {
         "ci" => ci(rest),
         "tidy" => tidy(),
         "portable" => portable::run(&root(), rest),
+        "semver" => semver::run(&root(), rest),
         "cluster" => cluster::run(&root(), rest),
         "known-bugs" | "mutants" if rest.first().is_some_and(|word| word == "sim") => {
             known_bugs_sim::run(&root(), &rest[1..], &mut std::io::stdout())

@@ -1,0 +1,199 @@
+//! `cargo xtask semver`: compares the public crates with each release, by cargo-semver-checks.
+//!
+//! Left to itself, the tool would compile each crate of each release in a folder of its own, with the newest versions of the
+//! dependencies. So this task has rustdoc describe the crates, with their lock file and in one folder, and passes the
+//! descriptions to the tool.
+//!
+//! The tool sees neither the types of parameters and fields, nor items that a crate exports from another. The programs in
+//! `tests/released` check those.
+
+mod releases;
+mod report;
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use releases::Release;
+use report::Break;
+
+/// The public crates. The last two are public as a whole, because `wal` needs the one and `server` exports the other.
+const CRATES: [&str; 8] =
+    ["client", "raft", "raft-node", "server", "transport", "wal", "platform", "tls"];
+
+/// The version whose checks the list of accepted breaks names. It must read the JSON of the pinned toolchain's rustdoc.
+const TOOL: &str = "cargo-semver-checks@0.51.0";
+/// The tool's exit code if it has found breaks.
+const FOUND_BREAKS: i32 = 100;
+/// The flags with which the tool would run rustdoc.
+const RUSTDOC_FLAGS: &str = "-Z unstable-options --output-format=json --cap-lints=allow \
+                             --document-private-items --document-hidden-items";
+
+pub(crate) fn run(root: &Path, args: &[String]) -> Result<bool, String> {
+    if !args.is_empty() {
+        return Err("usage: cargo xtask semver".to_owned());
+    }
+    let mut releases = releases::parse(releases::LIST)?;
+    releases.retain(|release| is_in_history(root, release.commit));
+    let mut passed = 0;
+    let mut failed = 0;
+    if !releases.is_empty() {
+        require_tool()?;
+        let folder = root.join("target/semver");
+        let current = describe(root, &folder, "current")?;
+        for release in &releases {
+            let sources = extract(root, release.commit, &folder)?;
+            let released = describe(&sources, &folder, release.commit)?;
+            for name in crates_in(&sources) {
+                let breaks = compare(&description(&released, name), &description(&current, name))?;
+                if judge(release, name, &breaks) {
+                    passed += 1;
+                } else {
+                    failed += 1;
+                }
+            }
+        }
+    }
+    if failed > 0 {
+        println!(
+            "Programs of a release would no longer compile: see \"Public API\" in CONTRIBUTING.md."
+        );
+    }
+    println!("semver: {passed} passed, {failed} failed");
+    Ok(failed == 0)
+}
+
+/// Whether git has a commit. Says so if it has not.
+fn is_in_history(root: &Path, commit: &str) -> bool {
+    let mut git = Command::new("git");
+    git.current_dir(root).args(["cat-file", "-e", commit]).stderr(Stdio::null());
+    let is_there = succeed(&mut git).is_ok();
+    if !is_there {
+        println!(
+            "!! skipped: release {commit} is not checked, because this checkout lacks its commit; \
+             use a full clone, or run `git fetch --unshallow`"
+        );
+    }
+    is_there
+}
+
+fn require_tool() -> Result<(), String> {
+    succeed(crate::cargo().args(["semver-checks", "--version"]))
+        .map_err(|why| format!("{why}\ninstall the tool: cargo install --locked {TOOL}"))
+}
+
+/// The public crates that exist in these sources.
+fn crates_in(sources: &Path) -> impl Iterator<Item = &'static str> {
+    CRATES.into_iter().filter(|name| sources.join("crates").join(name).is_dir())
+}
+
+/// Writes the files of a commit below `folder`, and returns where they are.
+fn extract(root: &Path, commit: &str, folder: &Path) -> Result<PathBuf, String> {
+    let sources = folder.join("sources");
+    let archive = folder.join("sources.tar");
+    make_empty(&sources)?;
+    let mut git = Command::new("git");
+    succeed(git.current_dir(root).args(["archive", "--output"]).arg(&archive).arg(commit))?;
+    succeed(Command::new("tar").current_dir(&sources).arg("-xf").arg(&archive))?;
+    Ok(sources)
+}
+
+/// Has rustdoc describe the public crates of `sources`. Returns the folder with the descriptions, which is named `label`.
+fn describe(sources: &Path, folder: &Path, label: &str) -> Result<PathBuf, String> {
+    eprintln!("semver: describing the crates ({label})");
+    let build = folder.join("build");
+    let cargo = |task: &str| {
+        let mut cargo = crate::cargo();
+        cargo.current_dir(sources).args([task, "--locked", "--quiet", "--target-dir"]).arg(&build);
+        cargo
+    };
+
+    // Cargo tells the crates of two commits apart only by their versions and the times of their files, which is not enough.
+    let mut clean = cargo("clean");
+    let crates = sources.join("crates");
+    for entry in fs::read_dir(&crates).map_err(at(&crates))? {
+        let entry = entry.map_err(at(&crates))?;
+        if entry.path().join("Cargo.toml").exists() {
+            clean.arg("--package").arg(entry.file_name());
+        }
+    }
+    succeed(&mut clean)?;
+
+    let mut doc = cargo("doc");
+    doc.args(["--lib", "--no-deps"]);
+    // A stable rustdoc writes JSON only with this variable.
+    doc.env("RUSTC_BOOTSTRAP", "1").env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
+    for name in crates_in(sources) {
+        doc.args(["--package", name]);
+    }
+    succeed(&mut doc)?;
+
+    let descriptions = folder.join(label);
+    make_empty(&descriptions)?;
+    for name in crates_in(sources) {
+        let written = description(&build.join("doc"), name);
+        fs::rename(&written, description(&descriptions, name)).map_err(at(&written))?;
+    }
+    Ok(descriptions)
+}
+
+/// The file in which rustdoc describes a crate.
+fn description(folder: &Path, name: &str) -> PathBuf {
+    folder.join(format!("{}.json", name.replace('-', "_")))
+}
+
+/// Runs the tool on two descriptions of a crate.
+fn compare(released: &Path, current: &Path) -> Result<Vec<Break>, String> {
+    let mut tool = crate::cargo();
+    // By the version numbers alone, the tool would allow any break between 0.1 and 0.2.
+    tool.args(["semver-checks", "--release-type", "minor", "--color", "never"]);
+    tool.arg("--baseline-rustdoc").arg(released).arg("--current-rustdoc").arg(current);
+    let output = tool.output().map_err(|err| format!("cargo semver-checks: {err}"))?;
+    let report = String::from_utf8_lossy(&output.stdout);
+    let breaks = report::parse(&report);
+    let expected_code = if breaks.is_empty() { 0 } else { FOUND_BREAKS };
+    if output.status.code() != Some(expected_code) {
+        let errors = String::from_utf8_lossy(&output.stderr);
+        let status = output.status;
+        return Err(format!(
+            "{report}{errors}{tool:?} has ended with {status}; this task expects {TOOL}"
+        ));
+    }
+    Ok(breaks)
+}
+
+/// Prints the result for a crate, and returns whether all of its breaks are accepted.
+fn judge(release: &Release<'_>, name: &str, breaks: &[Break]) -> bool {
+    let commit = release.commit;
+    let new: Vec<&Break> = breaks.iter().filter(|it| !release.accepts(name, it)).collect();
+    if new.is_empty() {
+        println!("ok   {name} since {commit}, with {} accepted findings", breaks.len());
+        return true;
+    }
+    println!("FAIL {name} since {commit}");
+    for Break { check, item } in new {
+        println!("     {check}: {item}");
+    }
+    false
+}
+
+fn succeed(command: &mut Command) -> Result<(), String> {
+    match command.status() {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(format!("{command:?} has ended with {status}")),
+        Err(err) => Err(format!("{command:?} does not run: {err}")),
+    }
+}
+
+fn make_empty(folder: &Path) -> Result<(), String> {
+    if folder.exists() {
+        fs::remove_dir_all(folder).map_err(at(folder))?;
+    }
+    fs::create_dir_all(folder).map_err(at(folder))
+}
+
+/// Makes an error name its file.
+fn at(path: &Path) -> impl Fn(io::Error) -> String {
+    move |err| format!("{}: {err}", path.display())
+}
