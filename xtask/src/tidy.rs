@@ -63,7 +63,7 @@ pub(crate) fn run(root: &Path) -> io::Result<Vec<Finding>> {
     let mut findings = Vec::new();
     check_rust(&rust, &mut findings);
     check_manifests(&texts, &mut findings);
-    released::check(&rust, &mut findings);
+    released::check(&texts, &mut findings);
     let mut code = Code::default();
     for (text, _) in &rust {
         code.add(&text.path, &text.content);

@@ -26,6 +26,7 @@ const RANKS: &[&[&str]] = &[
         "kube",
         "peers",
         "raft-scripts",
+        "released",
         "robustness",
         "suite",
         "xtask",

@@ -1,197 +1,65 @@
-//! A rule for released crates: programs that use a public item must compile with every later release.
+//! The programs that were written for a release never change, because those of its users do not either.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
-
-use super::source::{Source, first_word, is_name};
 use super::{Finding, Text};
 
-/// The file that lists released items, as `crate::module::Item: member member`.
+/// The folder of the programs.
+const FOLDER: &str = "tests/released/frozen/";
+/// The file that lists them, as `CHECKSUM PATH`.
 const LIST: &str = "xtask/src/tidy/released.txt";
-const RELEASED: &str = include_str!("released.txt");
 
-/// What the sources of one crate declare as public.
-#[derive(Debug, Default)]
-struct Declared<'a> {
-    /// Items, under "", and members under the name of their type.
-    names: HashSet<(&'a str, &'a str)>,
-    /// Other names of types, such as deprecated ones.
-    aliases: HashMap<&'a str, &'a str>,
-    /// Names that macros declare, of which only the text is known.
-    in_macros: HashSet<&'a str>,
-}
-
-/// An item that has members.
-#[derive(Debug)]
-struct Item<'a> {
-    keyword: &'a str,
-    name: &'a str,
-    indent: usize,
-}
-
-/// Reports released names that the sources no longer declare.
-pub(super) fn check(rust: &[(&Text, Source)], findings: &mut Vec<Finding>) {
-    let crates: BTreeSet<String> = items(RELEASED).map(|(_, path, _)| crate_of(path)).collect();
-    for krate in crates {
-        let mut declared = Declared::default();
-        // Several released crates export types of `cluster`.
-        let folders = [format!("crates/{krate}/src/"), "crates/cluster/src/".to_owned()];
-        let is_source = |path: &str| folders.iter().any(|folder| path.starts_with(folder));
-        for (_, source) in rust.iter().filter(|(text, _)| is_source(&text.path)) {
-            declared.add(&source.production);
-        }
-        check_list(RELEASED, &krate, &declared, findings);
-    }
-}
-
-fn check_list(list: &str, krate: &str, declared: &Declared<'_>, findings: &mut Vec<Finding>) {
-    for (line, path, members) in items(list).filter(|(_, path, _)| crate_of(path) == krate) {
-        let item = path.rsplit("::").next().unwrap_or_default();
-        let mut complain = |name: &str| {
-            let what = format!("{name} was released: keep the old name as a deprecated alias");
-            findings.push(Finding::new(LIST, line, what));
-        };
-        if !declared.has("", item) {
-            complain(path);
+/// Reports programs that were changed, removed or not listed.
+pub(super) fn check(texts: &[Text], findings: &mut Vec<Finding>) {
+    let list = texts.iter().find(|text| text.path == LIST).map_or("", |text| &text.content);
+    let mut programs: Vec<&Text> =
+        texts.iter().filter(|text| text.path.starts_with(FOLDER)).collect();
+    for (number, line) in (1..).zip(list.lines()).filter(|(_, line)| !line.starts_with('#')) {
+        let (listed, path) = line.split_once(' ').unwrap_or_default();
+        let Some(at) = programs.iter().position(|program| program.path == path) else {
+            let what = format!("the frozen program {path} is missing: restore it");
+            findings.push(Finding::new(LIST, number, what));
             continue;
+        };
+        if checksum(&programs.remove(at).content) != listed {
+            let what = "a frozen program was edited: restore it, and make the crates fit it again";
+            findings.push(Finding::new(path, 1, what.to_owned()));
         }
-        for member in members.split_whitespace().filter(|member| !declared.has(item, member)) {
-            complain(&format!("{path}::{member}"));
-        }
+    }
+    for Text { path, content } in programs {
+        let what = format!("a new program: add `{} {path}` to {LIST}", checksum(content));
+        findings.push(Finding::new(path, 1, what));
     }
 }
 
-/// The lines of a list: number, path of the item, and names of its members.
-fn items(list: &str) -> impl Iterator<Item = (usize, &str, &str)> {
-    let lines = list.lines().enumerate().filter(|(_, line)| !line.starts_with('#'));
-    lines.map(|(at, line)| {
-        let (path, members) = line.split_once(": ").unwrap_or((line, ""));
-        (at + 1, path, members)
-    })
-}
-
-/// The folder of the crate to which an item belongs.
-fn crate_of(path: &str) -> String {
-    path.split("::").next().unwrap_or_default().replace('_', "-")
-}
-
-impl<'a> Declared<'a> {
-    fn has(&self, container: &str, name: &str) -> bool {
-        let mut container = container;
-        // Each step follows one alias, so a cycle ends after all of them.
-        for _ in 0..=self.aliases.len() {
-            if self.names.contains(&(container, name)) {
-                return true;
-            }
-            let Some(target) = self.aliases.get(container) else { break };
-            container = target;
-        }
-        self.in_macros.contains(name)
+/// FNV-1a of a text without its blanks and commas, so that another version of rustfmt may lay it out anew.
+fn checksum(text: &str) -> String {
+    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+    for byte in text.bytes().filter(|byte| !byte.is_ascii_whitespace() && *byte != b',') {
+        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     }
-
-    /// Adds what a source file declares. `code` is without comments, literals and tests, and formatted by rustfmt: each
-    /// declaration begins a line, and members are indented by four more than their item.
-    fn add(&mut self, code: &'a str) {
-        code.split("pub use ").skip(1).for_each(|exports| self.add_exports(exports));
-        let mut item: Option<Item<'_>> = None;
-        for line in code.lines() {
-            let text = line.trim_start();
-            let indent = line.len() - text.len();
-            if text.is_empty() || text.starts_with(['#', '{']) || text.starts_with("where") {
-                continue;
-            }
-            let declaration = text.strip_prefix("pub ");
-            let is_public = declaration.is_some();
-            let (keyword, name) = keyword_and_name(declaration.unwrap_or(text));
-            match &item {
-                Some(Item { keyword: "macro", indent: outer, .. }) if indent > *outer => {
-                    self.in_macros.extend(text.split(|c| !is_name(c)));
-                }
-                Some(item) if indent > item.indent => {
-                    let is_member = is_public || matches!(item.keyword, "enum" | "trait");
-                    if is_member && indent == item.indent + 4 {
-                        self.names.insert((item.name, name));
-                    }
-                }
-                _ => {
-                    if (is_public && keyword != "use") || keyword == "mod" {
-                        self.names.insert(("", name));
-                    }
-                    if let (true, "type", Some((_, target))) =
-                        (is_public, keyword, text.split_once(" = "))
-                    {
-                        let path = target.split(['<', ';']).next().unwrap_or_default();
-                        self.add_alias(name, path.rsplit("::").next().unwrap_or_default());
-                    }
-                    item = (keyword != "mod").then_some(Item { keyword, name, indent });
-                }
-            }
-        }
-    }
-
-    /// Adds what a `pub use` exports.
-    fn add_exports(&mut self, exports: &'a str) {
-        let exports = exports.split(';').next().unwrap_or_default();
-        for export in exports.split([',', '{', '}']) {
-            let (path, alias) = export.split_once(" as ").unwrap_or((export, ""));
-            let name = path.rsplit("::").next().unwrap_or_default().trim();
-            if alias.is_empty() {
-                self.names.insert(("", name));
-            } else {
-                self.add_alias(alias.trim(), name);
-            }
-        }
-    }
-
-    fn add_alias(&mut self, alias: &'a str, target: &'a str) {
-        self.names.insert(("", alias));
-        self.aliases.insert(alias, target);
-    }
-}
-
-/// The last keyword and the name of a declaration. A field or a variant has no keyword.
-fn keyword_and_name(declaration: &str) -> (&str, &str) {
-    if first_word(declaration) == "impl" {
-        let after = &declaration["impl".len()..];
-        let ty = after
-            .strip_prefix('<')
-            .map_or(after, |parameters| parameters.split_once("> ").map_or("", |(_, ty)| ty));
-        return ("impl", first_word(ty.trim_start()));
-    }
-    let end = declaration.find(|c| !is_name(c) && c != ' ').unwrap_or(declaration.len());
-    let words = declaration[..end].trim_end();
-    if declaration[end..].starts_with('!') {
-        return ("macro", words);
-    }
-    let (keywords, name) = words.rsplit_once(' ').unwrap_or(("", words));
-    (keywords.rsplit(' ').next().unwrap_or_default(), name)
+    format!("{hash:016x}")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Declared, check_list};
+    use super::{FOLDER, LIST, Text, check, checksum};
 
-    fn complaints(source: &str) -> Vec<String> {
-        let mut declared = Declared::default();
-        declared.add(source);
+    fn complaints(programs: &[(&str, &str)]) -> String {
+        let list = format!("# A comment.\n{} {FOLDER}a.rs\n", checksum("f(1, 2);"));
+        let mut texts = vec![Text { path: LIST.to_owned(), content: list }];
+        for (name, content) in programs {
+            texts.push(Text { path: format!("{FOLDER}{name}"), content: (*content).to_owned() });
+        }
         let mut findings = Vec::new();
-        check_list("a::Point: x new\nb::Other", "a", &declared, &mut findings);
+        check(&texts, &mut findings);
         findings.iter().map(ToString::to_string).collect()
     }
 
     #[test]
-    fn a_released_name_stays() {
-        let kept = "pub struct Point {\n    pub x: u8,\n}\nimpl Point {\n    pub fn new() {}\n}\n";
-        assert!(complaints(kept).is_empty());
-        let hidden = kept.replace("pub fn", "fn");
-        assert_eq!(
-            complaints(&hidden),
-            [
-                "xtask/src/tidy/released.txt:1: a::Point::new was released: keep the old name as a deprecated alias"
-            ]
-        );
-        let renamed = kept.replace("Point", "Place");
-        assert_eq!(complaints(&renamed).len(), 1);
-        assert!(complaints(&format!("{renamed}#[deprecated]\npub type Point = Place;")).is_empty());
-        assert!(complaints(&format!("{renamed}pub use self::Place as Point;")).is_empty());
+    fn a_frozen_program_stays_as_it_is() {
+        assert_eq!(complaints(&[("a.rs", "f(1, 2);")]), "");
+        assert_eq!(complaints(&[("a.rs", "f(\n    1,\n    2,\n);")]), "");
+        assert!(complaints(&[("a.rs", "f(1, 2, 3);")]).contains("was edited"));
+        assert!(complaints(&[]).contains("a.rs is missing"));
+        assert!(complaints(&[("a.rs", "f(1, 2);"), ("b.rs", "")]).contains("b.rs:1: a new"));
     }
 }

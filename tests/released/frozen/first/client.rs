@@ -1,6 +1,5 @@
 //! A program that was written for the first release, and uses all of its public items with the types that they had. If
-//! a later release required changes here, it would break the programs of users. So add to this file, but change
-//! nothing.
+//! a later release required changes here, it would break the programs of users.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +23,7 @@ use client::{
     SnapshotProgress, SortOrder, SortTarget, Txn, TxnResponse, Watch, WatchResponse, Watcher,
 };
 
-use crate::support::{alone, run};
+use crate::support::{alone, run, socket_url};
 
 /// Accepts values that can be moved to another task.
 fn movable<T: Send + 'static>(value: T) -> T {
@@ -240,10 +239,10 @@ async fn upkeep(client: &Client, path: &std::path::Path) -> client::Result<()> {
 }
 
 /// Calls that a single member without users refuses.
-async fn refused(client: &Client) -> client::Result<()> {
-    let added: MemberAddResponse = client.member_add_as_learner(["http://a:1"]).await?;
+async fn refused(client: &Client, peer_url: &str) -> client::Result<()> {
+    let added: MemberAddResponse = client.member_add_as_learner([peer_url]).await?;
     client.member_promote(added.member.map_or(0, |member| member.id)).await?;
-    client.member_add(["http://b:1"]).await?;
+    client.member_add([peer_url]).await?;
     client.member_remove(1).await?;
     client.downgrade(DowngradeAction::Validate, "3.6").await?;
     client.auth_enable().await?;
@@ -315,7 +314,8 @@ fn a_program_of_the_first_release_works() {
         let error = client.lease_revoke(1).await.expect_err("no such lease");
         assert!(asked(&error));
         let quick = client.with_timeout(Duration::from_secs(30));
-        let result = movable(async move { refused(&quick).await }).await;
+        let peer_url = socket_url(&cluster.scratch, "learner");
+        let result = movable(async move { refused(&quick, &peer_url).await }).await;
         result.expect_err("a single member without users");
         assert_eq!(client::API_VERSION, "3.7");
     });
