@@ -8,17 +8,18 @@ use client::{Client, Code, Config, Error, EtcdError, Get, OpResponse, Put};
 use testkit::Port;
 
 use crate::support::{
-    SHORT, Wire, alone, connect_to, eventually, quick, run, skip, start_with, with_member,
+    SHORT, Wire, alone, connect_to, eventually, quick, run, skip, start_with, timeout_with_reason,
+    with_member,
 };
 
 #[test]
 fn every_call_respects_its_timeout() {
-    run_with_paused_clock(async {
+    run(async {
         let closed = Port::reserve();
         let client = Client::connect(quick(Config::new([closed.address()])).timeout(SHORT)).await;
         let client = client.expect("a client");
         let errors = [
-            client.get("k").await.map(drop),
+            Err(timeout_with_reason(&client).await),
             client.put("k", "v").await.map(drop),
             client.get("k").stream().await.map(drop),
             client.watch("k").await.map(drop),
