@@ -72,7 +72,8 @@ impl Member {
     }
 
     pub fn named(name: &str, dir: PathBuf) -> Self {
-        let (client_port, peer_port) = (free_port(), free_port());
+        let client_port = free_port();
+        let peer_port = free_port();
         Self {
             name: name.to_owned(),
             dir,

@@ -50,7 +50,8 @@ fn a_lock_has_one_holder_at_a_time() {
 #[test]
 fn a_lock_is_tried_given_up_and_lost() {
     with_member(async |client| {
-        let (first, second) = (session(&client).await, session(&client).await);
+        let first = session(&client).await;
+        let second = session(&client).await;
         let mut held = Mutex::new(&first, "lock");
         let mut other = Mutex::new(&second, "lock");
         held.lock().await.expect("lock");
@@ -120,7 +121,8 @@ fn a_waiter_is_notified_when_its_session_ends() {
 #[test]
 fn an_election_has_one_leader() {
     with_member(async |client| {
-        let (first, second) = (session(&client).await, session(&client).await);
+        let first = session(&client).await;
+        let second = session(&client).await;
         let mut one = Election::new(&first, "lead");
         let mut two = Election::new(&second, "lead");
         let mut observer = one.observe();
@@ -184,8 +186,8 @@ fn stm_transactions_preserve_sums() {
                 tasks.push(tokio::spawn(async move {
                     for _ in 0..4 {
                         let transfer = stm.clone().run(|txn| async move {
-                            let (source, target) =
-                                (number(txn.get(from).await?), number(txn.get(to).await?));
+                            let source = number(txn.get(from).await?);
+                            let target = number(txn.get(to).await?);
                             txn.put(from, (source - 1).to_string());
                             txn.put(to, (target + 1).to_string());
                             Ok(())
@@ -222,7 +224,8 @@ async fn interrupted(client: &Client, isolation: Isolation, changed: &str) -> St
         if so_far.borrow().is_empty() {
             client.put(changed, "new").await?;
         }
-        let (again, other) = (text(txn.get("a").await?), text(txn.get("b").await?));
+        let again = text(txn.get("a").await?);
+        let other = text(txn.get("b").await?);
         so_far.borrow_mut().push(format!("{first} {again} {other}"));
         txn.put("c", "mine");
         Ok(())
@@ -384,10 +387,12 @@ fn readers_share_and_writers_do_not() {
     with_member(async |client| {
         let session = session(&client).await;
         let mutex = || RwMutex::new(&session, "rw");
-        let (mut first, mut second) = (mutex(), mutex());
+        let mut first = mutex();
+        let mut second = mutex();
         first.read_lock().await.expect("read");
         second.read_lock().await.expect("read");
-        let (mut writer, mut reader) = (mutex(), mutex());
+        let mut writer = mutex();
+        let mut reader = mutex();
         let writing = tokio::spawn(async move {
             writer.lock().await.expect("write");
             writer

@@ -206,7 +206,8 @@ fn a_member_that_stops_in_good_order_loses_no_write() {
         let client = Client::connect(quick(config_for(&cluster))).await.expect("a client");
         let (stop, stopped) = tokio::sync::watch::channel(false);
         let writers = [(); 8].map(|()| {
-            let (client, stopped) = (client.clone(), stopped.clone());
+            let client = client.clone();
+            let stopped = stopped.clone();
             tokio::spawn(async move {
                 let mut count = 0;
                 while !*stopped.borrow() {

@@ -160,7 +160,8 @@ impl Connection {
             match event {
                 Event::Headers { stream, head, .. } => {
                     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-                    let (path, token) = (text(head.path()), head.find("token").map(text));
+                    let path = text(head.path());
+                    let token = head.find("token").map(text);
                     self.calls.insert(stream, Call { path, token, ..Call::default() });
                 }
                 Event::Data { stream, data, .. } => {
@@ -186,7 +187,8 @@ impl Connection {
     }
 
     fn answer(&mut self, stream: StreamId, message: Bytes) {
-        let (shared, call) = (Arc::clone(&self.shared), &self.calls[&stream]);
+        let shared = Arc::clone(&self.shared);
+        let call = &self.calls[&stream];
         let mut state = shared.state.lock().expect("a state");
         let header =
             Some(ResponseHeader { revision: *shared.revision.borrow(), ..Default::default() });
@@ -281,7 +283,8 @@ impl Connection {
     }
 
     fn refuse(&mut self, stream: StreamId, error: Error) {
-        let (code, text) = ((error.code() as u32).to_string(), error.message());
+        let code = (error.code() as u32).to_string();
+        let text = error.message();
         let status = [
             Field::literal("grpc-status", code.as_bytes()),
             Field::literal("grpc-message", text.as_bytes()),

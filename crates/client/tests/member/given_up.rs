@@ -38,8 +38,9 @@ async fn is_there(client: &Client, key: &[u8], created: i64) -> bool {
 #[test]
 fn an_election_has_one_leader_after_cancelled_campaigns() {
     with_member(async |client| {
-        let (one, two, three) =
-            (session(&client).await, session(&client).await, session(&client).await);
+        let one = session(&client).await;
+        let two = session(&client).await;
+        let three = session(&client).await;
         for turns in TURNS {
             let name = format!("e{turns}");
             let mut first = Election::new(&one, &name);
@@ -73,8 +74,9 @@ fn an_election_has_one_leader_after_cancelled_campaigns() {
 #[test]
 fn a_lock_has_one_holder_after_attempts_that_were_given_up() {
     with_member(async |client| {
-        let (one, two, three) =
-            (session(&client).await, session(&client).await, session(&client).await);
+        let one = session(&client).await;
+        let two = session(&client).await;
+        let three = session(&client).await;
         for turns in TURNS {
             let name = format!("m{turns}");
             let mut first = Mutex::new(&one, &name);
@@ -104,7 +106,8 @@ fn a_lock_has_one_holder_after_attempts_that_were_given_up() {
 #[test]
 fn an_attempt_that_is_given_up_takes_nothing_from_others_of_its_session() {
     with_member(async |client| {
-        let (one, two) = (session(&client).await, session(&client).await);
+        let one = session(&client).await;
+        let two = session(&client).await;
         // This session is another one with the same lease.
         let same = client.session().lease(two.lease()).await.expect("a session");
         let mut first = Mutex::new(&one, "lock");
@@ -137,7 +140,8 @@ fn an_attempt_that_is_given_up_takes_nothing_from_others_of_its_session() {
 fn a_lock_that_is_released_twice_is_released_once() {
     with_member(async |client| {
         let session = session(&client).await;
-        let (mut one, mut two) = (Mutex::new(&session, "lock"), Mutex::new(&session, "lock"));
+        let mut one = Mutex::new(&session, "lock");
+        let mut two = Mutex::new(&session, "lock");
         one.lock().await.expect("lock");
         two.lock().await.expect("the session has it");
         one.unlock().await.expect("unlock");
@@ -177,7 +181,8 @@ fn a_participant_counts_once() {
     with_member(async |client| {
         for turns in TURNS {
             let name = format!("b{turns}");
-            let (one, two) = (session(&client).await, session(&client).await);
+            let one = session(&client).await;
+            let two = session(&client).await;
             let mut first = DoubleBarrier::new(&one, &name, 2);
             assert!(for_turns(turns, first.enter()).await.is_none());
             assert!(for_turns(turns, first.enter()).await.is_none(), "it is alone");

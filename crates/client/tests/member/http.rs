@@ -83,7 +83,8 @@ fn pages_of_a_member_are_read_whatever_their_status() {
     run(async {
         let (cluster, client) = alone().await;
         let endpoint = cluster.endpoint(0);
-        let (own, to) = (client.clone(), endpoint.clone());
+        let own = client.clone();
+        let to = endpoint.clone();
         // The future can be moved to a task.
         let metrics = tokio::spawn(async move { own.http(&to, "/metrics", None).await });
         let metrics = metrics.await.expect("a task").expect("a page");
@@ -178,7 +179,8 @@ fn an_invalid_path_or_token_is_not_sent() {
 #[test]
 fn unix_sockets_are_used_and_a_missing_one_is_unreachable() {
     run(async {
-        let (scratch, gate) = (Scratch::new("client"), Gate::new().await);
+        let scratch = Scratch::new("client");
+        let gate = Gate::new().await;
         let client = client(&gate, |config| config).await;
         let path = scratch.join("s");
         let endpoint = format!("unix://{}", path.display());
@@ -196,18 +198,22 @@ fn unix_sockets_are_used_and_a_missing_one_is_unreachable() {
 #[test]
 fn tls_offers_http_1_and_presents_the_certificate() {
     run(async {
-        let (scratch, gate, authority) =
-            (Scratch::new("client"), Gate::new().await, Authority::new("CA"));
+        let scratch = Scratch::new("client");
+        let gate = Gate::new().await;
+        let authority = Authority::new("CA");
         let write = |name: &str, text: &str| {
             fs::write(scratch.join(name), text).expect("a file");
             scratch.join(name)
         };
         let (cert, key) = authority.sign(&params("", &["127.0.0.1"]));
-        let (cert, key) = (write("cert", &cert), write("key", &key));
+        let cert = write("cert", &cert);
+        let key = write("key", &key);
         let trusted = write("ca", &authority.pem);
         let mut options = Options::default();
-        (options.cert, options.key) = (Some(cert.clone()), Some(key.clone()));
-        (options.client_cert_auth, options.trusted_ca) = (true, Some(trusted.clone()));
+        options.cert = Some(cert.clone());
+        options.key = Some(key.clone());
+        options.client_cert_auth = true;
+        options.trusted_ca = Some(trusted.clone());
         // The handshake fails if the client offers only `h2`.
         let acceptor = Acceptor::new(&options, &["http/1.1"]).expect("good files");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

@@ -173,7 +173,9 @@ fn a_large_range_comes_in_parts() {
             client.put(format!("k{number}"), value.clone()).await.expect("put");
         }
         let mut stream = client.get("k").prefix().stream().await.expect("a stream");
-        let (mut parts, mut found, mut count) = (0, 0, 0);
+        let mut parts = 0;
+        let mut found = 0;
+        let mut count = 0;
         while let Some(part) = stream.next().await.expect("a part") {
             parts += 1;
             found += part.kvs.len();

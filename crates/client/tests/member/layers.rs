@@ -58,7 +58,8 @@ fn no_read_is_older_than_a_write_elsewhere() {
         for round in 0..5 {
             for (writer, reader) in [(&one, &two), (&two, &one)] {
                 // Either client may have the lease when the other one writes.
-                let (first, second) = (value(reader, "k").await, value(writer, "k").await);
+                let first = value(reader, "k").await;
+                let second = value(writer, "k").await;
                 assert_eq!(first, second);
                 let expected = format!("{round}{}", first.len());
                 writer.put("k", expected.as_str()).await.expect("put");

@@ -148,7 +148,9 @@ fn candidates_and_observers_outlast_a_restart_and_a_compaction() {
         let (mut cluster, direct) = alone().await;
         let (wire, client) = Wire::with_client(&cluster).await;
         let session = async || client.session().ttl(60).await.expect("a session");
-        let (one, two, three) = (session().await, session().await, session().await);
+        let one = session().await;
+        let two = session().await;
+        let three = session().await;
         let mut first = Election::new(&one, "lead");
         first.campaign("one").await.expect("campaign");
         let mut observer = first.observe();
@@ -210,7 +212,8 @@ fn candidates_and_observers_outlast_a_restart_and_a_compaction() {
 fn a_candidate_whose_lease_was_revoked_does_not_lead() {
     with_member(async |client| {
         let session = async || client.session().ttl(60).await.expect("a session");
-        let (one, two) = (session().await, session().await);
+        let one = session().await;
+        let two = session().await;
         let mut first = Election::new(&one, "lead");
         first.campaign("one").await.expect("campaign");
         let lease = two.lease();

@@ -22,7 +22,8 @@ impl Listener {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
         let connections = Arc::new(Mutex::new(JoinSet::new()));
-        let (shared, accepted) = (Arc::clone(shared), Arc::clone(&connections));
+        let shared = Arc::clone(shared);
+        let accepted = Arc::clone(&connections);
         let acceptor = tokio::spawn(async move {
             loop {
                 let (socket, _) = listener.accept().await.expect("a connection");

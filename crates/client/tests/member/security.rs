@@ -46,7 +46,8 @@ impl Front {
         target: String,
     ) -> Self {
         let mut options = Options::default();
-        (options.cert, options.key) = (Some(cert), Some(key));
+        options.cert = Some(cert);
+        options.key = Some(key);
         options.client_cert_auth = trusted.is_some();
         options.trusted_ca = trusted;
         let acceptor = Acceptor::new(&options, &["h2"]).expect("good files");
@@ -55,7 +56,8 @@ impl Front {
         let task = tokio::spawn(async move {
             loop {
                 let (socket, _) = listener.accept().await.expect("a connection");
-                let (acceptor, target) = (acceptor.clone(), target.clone());
+                let acceptor = acceptor.clone();
+                let target = target.clone();
                 tokio::spawn(async move {
                     let Ok(mut socket) = acceptor.accept(socket).await else { return };
                     let mut member = TcpStream::connect(target).await.expect("the member");
@@ -100,7 +102,8 @@ async fn misunderstanding(endpoint: &str, tls: Option<Tls>) -> String {
 fn calls_watches_and_streams_go_over_tls() {
     run(async {
         let (cluster, direct) = alone().await;
-        let (authority, scratch) = (Authority::new("CA"), &cluster.scratch);
+        let authority = Authority::new("CA");
+        let scratch = &cluster.scratch;
         let trusted = write(scratch, &authority.pem);
         let server = sign(scratch, &authority, &["127.0.0.1"]);
         let front = Front::new(server, Some(trusted.clone()), cluster.address(0)).await;
@@ -132,10 +135,12 @@ fn calls_watches_and_streams_go_over_tls() {
 fn a_socket_speaks_tls_under_the_name_of_its_file() {
     run(async {
         let cluster = start(1).await;
-        let (authority, scratch) = (Authority::new("CA"), &cluster.scratch);
+        let authority = Authority::new("CA");
+        let scratch = &cluster.scratch;
         let (cert, key) = sign(scratch, &authority, &["localhost"]);
         let mut options = Options::default();
-        (options.cert, options.key) = (Some(cert), Some(key));
+        options.cert = Some(cert);
+        options.key = Some(key);
         let acceptor = Acceptor::new(&options, &["h2"]).expect("good files");
         let path = scratch.join("localhost:7");
         let listener = UnixListener::bind(&path).expect("a socket");
@@ -158,7 +163,8 @@ fn a_socket_speaks_tls_under_the_name_of_its_file() {
 fn a_refusal_names_its_cause() {
     run(async {
         let cluster = start(1).await;
-        let (authority, scratch) = (Authority::new("CA"), &cluster.scratch);
+        let authority = Authority::new("CA");
+        let scratch = &cluster.scratch;
         let target = cluster.address(0);
         let trusted = write(scratch, &authority.pem);
         let tls = || Some(Tls::new().authorities(&trusted));
@@ -184,7 +190,8 @@ fn a_refusal_names_its_cause() {
         Client::connect(config).await.expect("a client").get("k").await.expect("get");
 
         let mut old = params("", &["127.0.0.1"]);
-        (old.not_before, old.not_after) = (date_time_ymd(2001, 1, 1), date_time_ymd(2002, 1, 1));
+        old.not_before = date_time_ymd(2001, 1, 1);
+        old.not_after = date_time_ymd(2002, 1, 1);
         let old = front(write_pair(scratch, authority.sign(&old)), None).await;
         let reason = refusal(&old.endpoint(), tls()).await;
         assert!(reason.contains("certificate has expired or is not yet valid"), "{reason}");
@@ -201,7 +208,8 @@ fn a_refusal_names_its_cause() {
 fn unusable_tls_files_are_reported_immediately() {
     run(async {
         let scratch = Scratch::new("client");
-        let (authority, other) = (Authority::new("CA"), Authority::new("CA"));
+        let authority = Authority::new("CA");
+        let other = Authority::new("CA");
         let (cert, _) = sign(&scratch, &authority, &["ann"]);
         let (_, key) = sign(&scratch, &other, &["bob"]);
         let nowhere = scratch.join("none");
@@ -223,7 +231,8 @@ fn certificates_are_replaced_while_the_client_lives() {
     run(async {
         let cluster = start(1).await;
         let scratch = &cluster.scratch;
-        let (before, after) = (Authority::new("CA"), Authority::new("CA"));
+        let before = Authority::new("CA");
+        let after = Authority::new("CA");
         let target = cluster.address(0);
         let trusted = write(scratch, &before.pem);
         let old = Front::new(sign(scratch, &before, &["127.0.0.1"]), None, target.clone()).await;

@@ -69,10 +69,14 @@ const IDLE: End = End::SentAway(CALM, "too many frames that make no progress");
 
 /// Runs an attack until the honest client has had its calls and each attacker has done all of it at least once.
 fn withstand(server: &Server, attack: &Attack) {
-    let (name, address) = (attack.name, &*server.address);
-    let (before, begun) = (usage(server.pid()), Instant::now());
-    let (calls_done, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let (frames, bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let name = attack.name;
+    let address = &*server.address;
+    let before = usage(server.pid());
+    let begun = Instant::now();
+    let calls_done = AtomicUsize::new(0);
+    let is_over = AtomicBool::new(false);
+    let frames = AtomicUsize::new(0);
+    let bytes = AtomicUsize::new(0);
     let mut peak_mib = before.memory_mib;
     thread::scope(|scope| {
         let honest = scope.spawn(|| be_honest(address, &calls_done, &is_over));
@@ -102,7 +106,8 @@ fn withstand(server: &Server, attack: &Attack) {
         let (started, handled) = calls(server);
         usage(server.pid()).descriptors <= before.descriptors && started == handled
     });
-    let (frames, bytes) = (frames.into_inner() as u32, bytes.into_inner() as u32);
+    let frames = frames.into_inner() as u32;
+    let bytes = bytes.into_inner() as u32;
     let cpu = usage(server.pid()).cpu.saturating_sub(before.cpu);
     let grown_mib = peak_mib - before.memory_mib;
     let took = begun.elapsed();
@@ -249,7 +254,8 @@ fn floods_of_frames_that_make_no_progress() {
             }),
             flood!("answers to no SETTINGS", IDLE, |_| frame(SETTINGS, ACK, 0, &[])),
             flood!("PRIORITY of streams that depend on each other", IDLE, |turn| {
-                let (stream, parent) = (turn % 3 * 2 + 1, (turn + 1) % 3 * 2 + 1);
+                let stream = turn % 3 * 2 + 1;
+                let parent = (turn + 1) % 3 * 2 + 1;
                 frame(PRIORITY, 0, stream, &[&parent.to_be_bytes()[..], &[255]].concat())
             }),
             flood!("PRIORITY of a stream that depends on itself", IDLE, |_| {
@@ -625,7 +631,8 @@ fn a_twentieth_of_a_processor_is_enough() {
     // With so little time, requests may take long.
     let times = ["--heartbeat-interval", "5000", "--election-timeout", "50000"];
     let server = Launch::new(&scratch.data()).flags(&times).start();
-    let (calls_done, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let calls_done = AtomicUsize::new(0);
+    let is_over = AtomicBool::new(false);
     let pid = Pid::from_raw(server.pid() as i32).expect("a process");
     let address = &*server.address;
     thread::scope(|scope| {

@@ -25,9 +25,11 @@ struct Cost {
 /// Attacks a server while an honest client makes calls, some of them after the attack has built up.
 /// Then the attackers leave, and the server must have released everything.
 fn beside_the_honest(server: &Server, name: &str, act: impl FnOnce(&str) -> Vec<Attacker>) -> Cost {
-    let (pid, address) = (server.pid(), &*server.address);
+    let pid = server.pid();
+    let address = &*server.address;
     let before = usage(pid);
-    let (done, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let done = AtomicUsize::new(0);
+    let is_over = AtomicBool::new(false);
     let peak_mib = thread::scope(|scope| {
         let honest = scope.spawn(|| be_honest(address, &done, &is_over));
         let peak = scope.spawn(move || {

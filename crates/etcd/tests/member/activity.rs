@@ -231,7 +231,8 @@ fn a_promotion_on_the_peer_port_is_logged_with_its_caller() {
     let added: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &add);
     let id = added.member.expect("a member").id;
     cluster.run(1, 2);
-    let (url, promote) = (cluster.peer_url(0), format!("POST /members/promote/{id}"));
+    let url = cluster.peer_url(0);
+    let promote = format!("POST /members/promote/{id}");
     let is_promoted = || http(url.trim_start_matches("http://"), &promote).0 == 200;
     eventually("a promotion", || is_promoted().then_some(()));
     cluster.take(0).terminate();

@@ -74,8 +74,8 @@ fn all_members_know_a_user_and_none_tells_a_secret() {
     let mut tokens = Vec::new();
     for through in 0..3 {
         // A token is valid at once on all members, even if its entry has yet to arrive there.
-        let (alice, root) =
-            (login(cluster.server(through), "alice"), login(cluster.server(through), "root"));
+        let alice = login(cluster.server(through), "alice");
+        let root = login(cluster.server(through), "root");
         for number in 0..3 {
             let server = cluster.server(number);
             let client = server.client().with(&alice);
@@ -133,7 +133,8 @@ fn all_members_know_a_user_and_none_tells_a_secret() {
 fn a_member_that_caught_up_enforces_permissions() {
     let flags = ["--bcrypt-cost=4", "--snapshot-count=10", "--snapshot-catchup-entries=5"];
     let mut cluster = Cluster::start("behind-users", 3, &flags);
-    let (leader, behind) = (cluster.leader(), cluster.follower());
+    let leader = cluster.leader();
+    let behind = cluster.follower();
     cluster.put(leader, "secret");
     add_users(&cluster.server(leader).client());
     drop(cluster.take(behind).kill());
@@ -159,7 +160,8 @@ fn a_member_that_caught_up_enforces_permissions() {
 #[test]
 fn promotion_requires_root_on_every_member() {
     let mut cluster = Cluster::start("promote-users", 3, &FLAGS);
-    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let leader = cluster.leader();
+    let follower = cluster.follower();
     let add = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(3)], is_learner: true };
     let added: pb::MemberAddResponse = cluster.change(leader, "Cluster/MemberAdd", &add);
     let id = added.member.expect("a member").id;

@@ -57,7 +57,8 @@ fn acknowledged_writes_survive_kills_under_load() {
         let address = server.address.clone();
         thread::scope(|scope| {
             for writer in 0..WRITERS {
-                let (sender, address) = (sender.clone(), &address);
+                let sender = sender.clone();
+                let address = &address;
                 scope.spawn(move || write(address, writer, round, &sender));
             }
             drop(sender);

@@ -119,7 +119,8 @@ fn rights_count_as_they_are_when_the_request_is_complete() {
     exchange(SET_LEVEL, "HTTP/1.1 401");
 
     let token = login(&server, "root");
-    let (root, header) = (server.client().with(&token), format!("Authorization: {token}\r\n"));
+    let root = server.client().with(&token);
+    let header = format!("Authorization: {token}\r\n");
     assert_eq!(status(&server.address, &header), 200);
     // Root may name a file, so the answer is about the file.
     assert_eq!(http_with(&server.address, POST, &header, SET_PATH).0, 400);

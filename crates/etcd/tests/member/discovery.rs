@@ -53,7 +53,8 @@ fn members_find_each_other_in_srv_records() {
     let host = cluster.host.to_string();
     let ports = [0, 1].map(|number| cluster.place(number).peer_port());
     let records = ports.map(|port| ("_etcd-server-b._tcp.a.test", record(&host, port)));
-    let (dns, empty) = (serve(records).expect("a server"), serve([]).expect("a server"));
+    let dns = serve(records).expect("a server");
+    let empty = serve([]).expect("a server");
     let launch = |number, dns| member(&cluster, number).env(srv::SERVERS_VARIABLE, dns);
     assert_refused(&launch(0, &empty).end(), "no such host");
     assert_refused(&launch(2, &dns).end(), "cannot find local etcd member \"n2\" in SRV records");
@@ -68,7 +69,8 @@ fn members_find_each_other_in_srv_records() {
 
 #[test]
 fn a_token_admits_as_many_members_as_its_size_says() {
-    let (scratch, cluster) = (Scratch::new("service"), Cluster::start("token", 0, &[]));
+    let scratch = Scratch::new("service");
+    let cluster = Cluster::start("token", 0, &[]);
     let service = service(&scratch, "2");
     let [first, second, third] = [0, 1, 2].map(|number| candidate(&cluster, number, &service));
     // A member that is killed while it waits does not take a second place.
@@ -91,7 +93,8 @@ fn a_token_admits_as_many_members_as_its_size_says() {
 
 #[test]
 fn a_member_that_registered_too_late_is_refused() {
-    let (scratch, cluster) = (Scratch::new("service"), Cluster::start("late", 0, &[]));
+    let scratch = Scratch::new("service");
+    let cluster = Cluster::start("late", 0, &[]);
     let service = service(&scratch, "3");
     // This key sorts after those of members, but is older.
     let early = format!("early={}", cluster.peer_url(1));
@@ -104,7 +107,8 @@ fn a_member_that_registered_too_late_is_refused() {
 
 #[test]
 fn a_wrong_registry_is_refused() {
-    let (scratch, cluster) = (Scratch::new("service"), Cluster::start("wrong", 0, &[]));
+    let scratch = Scratch::new("service");
+    let cluster = Cluster::start("wrong", 0, &[]);
     let service = service(&scratch, "2");
     let launch = candidate(&cluster, 0, &service);
     let other = &b"/_etcd/registry/t/members/1"[..];
@@ -123,7 +127,8 @@ fn a_wrong_registry_is_refused() {
 
 #[test]
 fn a_member_waits_for_a_service_that_is_down() {
-    let (scratch, cluster) = (Scratch::new("service"), Cluster::start("down", 0, &[]));
+    let scratch = Scratch::new("service");
+    let cluster = Cluster::start("down", 0, &[]);
     service(&scratch, "1").kill();
     let address = cluster.host.address(2379);
     let flags = [

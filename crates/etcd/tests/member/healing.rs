@@ -64,7 +64,8 @@ fn a_member_with_other_data_is_replaced_and_its_alarm_ends() {
 #[test]
 fn a_damaged_log_is_replaced_and_so_is_a_copy_that_fails_verification() {
     let mut cluster = filled("heal-log", 3);
-    let (old, member) = (cluster.id(2), cluster.data(2).join("member"));
+    let old = cluster.id(2);
+    let member = cluster.data(2).join("member");
     cluster.take(2).kill();
     let segment = member.join("wal/0000000000000000-0000000000000000.wal");
     fs::write(segment, [0xa5; 4096]).expect("overwritten");

@@ -28,7 +28,8 @@ fn threads(server: &Server) -> Vec<(String, String)> {
 /// Checks that the server has this many front-door threads, and that each gets the answers to its own requests.
 fn assert_front_door_threads(server: &Server, count: usize) {
     for turn in 0..=count {
-        let (client, value) = (server.client(), turn.to_string());
+        let client = server.client();
+        let value = turn.to_string();
         client.put(b"key", value.as_bytes()).expect("a put");
         assert_eq!(client.get(b"key"), Ok(Some(value.into())));
     }

@@ -155,7 +155,8 @@ fn members_of_old_releases_are_made_right() {
     let server = serves(&Launch::new(&scratch.data()));
     let member = members(&server).remove(0);
     server.terminate();
-    let (id, key) = (member.id, format!("{:x}", member.id));
+    let id = member.id;
+    let key = format!("{:x}", member.id);
     let learner =
         format!("{{\"id\":{id},\"peerURLs\":[\"http://localhost:2380\"],\"isLearner\":true}}");
     let zombie = "{\"id\":5,\"peerURLs\":[\"http://10.0.0.5:2380\"],\"name\":\"gone\"}";

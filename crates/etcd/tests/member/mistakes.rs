@@ -21,7 +21,8 @@ fn founder(scratch: &Scratch, name: &str, advertised: &str, initial: &str) -> La
 #[test]
 fn the_list_of_members_must_fit_the_member() {
     let scratch = Scratch::new("lists");
-    let (one, other) = ("http://127.0.0.1:1", "http://127.0.0.1:2");
+    let one = "http://127.0.0.1:1";
+    let other = "http://127.0.0.1:2";
     for (name, advertised, initial, expected) in [
         (
             // Another member has this name.
@@ -195,7 +196,8 @@ fn two_members_of_one_name_are_told_by_their_ids() {
     drop(cluster.take(1).kill());
     fs::remove_dir_all(cluster.data(1)).expect("its data");
     let launch = cluster.launch(1, 3, "new").flags(&["--name", "n0", "--initial-cluster", &twice]);
-    let (first, second) = (cluster.peer_url(0), cluster.peer_url(1));
+    let first = cluster.peer_url(0);
+    let second = cluster.peer_url(1);
     assert_eq!(
         refused(&launch.end()),
         format!(

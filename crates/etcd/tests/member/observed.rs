@@ -40,7 +40,8 @@ fn worries(ends: &[End]) -> Vec<String> {
 #[test]
 fn a_foreign_file_in_the_data_directory_is_logged_and_kept() {
     let scratch = Scratch::new("foreign");
-    let (launch, foreign) = (Launch::new(&scratch.data()), scratch.data().join("notes.txt"));
+    let launch = Launch::new(&scratch.data());
+    let foreign = scratch.data().join("notes.txt");
     launch.start().terminate();
     std::fs::write(&foreign, "mine").expect("a file");
     let warnings = worries(&[launch.start().terminate()]);
@@ -135,7 +136,8 @@ fn all_members_are_known_peers_until_they_are_removed() {
     let mut cluster = Cluster::start("known", 3, &[]);
     let leader = cluster.leader();
     let removed = cluster.follower();
-    let (local, remote) = (cluster.id(leader), cluster.id(removed));
+    let local = cluster.id(leader);
+    let remote = cluster.id(removed);
     let sample = |remote: u64| {
         format!("etcd_network_known_peers{{Local=\"{local:x}\",Remote=\"{remote:x}\"}}")
     };

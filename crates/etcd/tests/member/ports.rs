@@ -11,7 +11,8 @@ use testkit::{Scratch, eventually, http};
 /// An address of this machine that no other test uses, so that ports are known in advance.
 pub(crate) fn own_host() -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
-    let (process, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+    let process = std::process::id();
+    let number = NEXT.fetch_add(1, Ordering::Relaxed);
     format!("127.{}.{}.{}", 32 + number, process >> 8 & 255, process & 255)
 }
 
@@ -30,7 +31,9 @@ fn answer(address: &str, request: &[u8]) -> String {
 fn status(address: &str, request: &str) -> String {
     let mut words = request.splitn(3, ' ');
     let mut word = || words.next().unwrap_or_default();
-    let (method, path, body) = (word(), word(), word());
+    let method = word();
+    let path = word();
+    let body = word();
     let length = body.len();
     let head = format!("{method} {path} HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n");
     let request = format!("{head}Content-Length: {length}\r\n\r\n{body}");
@@ -91,7 +94,8 @@ fn each_port_serves_its_own_pages() {
 fn probes_are_answered_before_there_is_a_quorum() {
     let scratch = Scratch::new("probes");
     let host = own_host();
-    let (metrics, clients) = (format!("{host}:4001"), format!("{host}:1001"));
+    let metrics = format!("{host}:4001");
+    let clients = format!("{host}:1001");
     let members = ["n0", "n1", "n2"].map(|name| format!("{name}=http://{host}:238{}", &name[1..]));
     let server = Launch::at(&scratch.data(), &clients)
         .flags(&["--name=n0", &format!("--initial-cluster={}", members.join(","))])

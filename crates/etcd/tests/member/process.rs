@@ -382,7 +382,8 @@ fn line_about_sigbus(log: &str) -> Value {
 #[test]
 fn a_link_to_standard_output_is_not_rotated() {
     let scratch = Scratch::new("log-link");
-    let (link, file) = (scratch.join("link.log"), scratch.join("output"));
+    let link = scratch.join("link.log");
+    let file = scratch.join("output");
     std::os::unix::fs::symlink("/dev/stdout", &link).expect("a link");
     fs::write(&file, vec![b'\n'; 1 << 20]).expect("a full file");
     let outputs = format!("--log-outputs=stderr,{}", link.display());

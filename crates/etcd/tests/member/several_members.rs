@@ -110,7 +110,8 @@ fn members_do_not_wait_for_a_leader_that_is_gone() {
 #[test]
 fn leadership_moves() {
     let cluster = Cluster::start("move", 3, &[]);
-    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let leader = cluster.leader();
+    let follower = cluster.follower();
     let request = pb::MoveLeaderRequest { target_id: cluster.id(follower) };
     let move_leader = |through: usize| {
         let client = cluster.server(through).client();
@@ -171,7 +172,8 @@ fn members_come_and_go() {
 #[test]
 fn any_member_is_asked_for_a_promotion() {
     let mut cluster = Cluster::start("promotion", 3, &[]);
-    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let leader = cluster.leader();
+    let follower = cluster.follower();
     let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(3)], is_learner: true };
     let added: pb::MemberAddResponse = cluster.change(leader, "Cluster/MemberAdd", &request);
     let learner = added.member.expect("the new member").id;

@@ -82,7 +82,8 @@ fn members_take_turns_with_the_leader_last() {
     let flags = ["--auto-defrag-ratio=50%", "--unsafe-no-fsync", outputs];
     let cluster = Cluster::start("turns", 3, &flags);
     fragment(&cluster, &[0, 1, 2]);
-    let (leader, term) = (cluster.leader(), cluster.server(0).client().status().raft_term);
+    let leader = cluster.leader();
+    let term = cluster.server(0).client().status().raft_term;
     compact_until_defragmented(&cluster, &[0, 1, 2]);
 
     let log = std::fs::read_to_string(log).expect("the log");

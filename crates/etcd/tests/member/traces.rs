@@ -109,7 +109,8 @@ fn start(scratch: &Scratch, collector: &str, rate: &str) -> Server {
 
 #[test]
 fn calls_have_etcds_spans() {
-    let (scratch, mut collector) = (Scratch::new("spans"), Collector::start("127.0.0.1:0"));
+    let scratch = Scratch::new("spans");
+    let mut collector = Collector::start("127.0.0.1:0");
     let server = start(&scratch, &collector.address, "1000000");
     let client = server.client();
     let create = pb::WatchCreateRequest { key: "w".into(), ..Default::default() };
@@ -129,7 +130,8 @@ fn calls_have_etcds_spans() {
     renewals.next::<()>().expect("renewed");
     client.call::<()>("Lease/LeaseRevoke", &pb::LeaseRevokeRequest { id: 8 }).expect_err("unknown");
 
-    let (call, put) = (collector.take("etcdserverpb.KV/Put"), collector.take("put"));
+    let call = collector.take("etcdserverpb.KV/Put");
+    let put = collector.take("put");
     assert_eq!(collector.resource, "service.instance.id=a service.name=store");
     let address = server.address.replace(':', " server.port=");
     assert_eq!(
@@ -163,7 +165,8 @@ fn calls_have_etcds_spans() {
 fn the_clients_decision_counts_more_than_the_rate() {
     let parent = |flags| format!("00-{}-{}-{flags}", "01".repeat(16), "02".repeat(8));
     for (rate, not_sampled) in [("0", "invalid".to_owned()), ("1000000", parent("00"))] {
-        let (scratch, mut collector) = (Scratch::new("parent"), Collector::start("127.0.0.1:0"));
+        let scratch = Scratch::new("parent");
+        let mut collector = Collector::start("127.0.0.1:0");
         let server = start(&scratch, &collector.address, rate);
         server.client().with_metadata("traceparent", &not_sampled).get(b"k").expect("read");
         let client = server.client().with_metadata("traceparent", &parent("01"));
@@ -193,7 +196,8 @@ fn a_member_serves_without_a_collector_and_finds_it_later() {
 
 #[test]
 fn a_partial_success_is_logged_and_not_repeated() {
-    let (scratch, mut collector) = (Scratch::new("partial"), Collector::start("127.0.0.1:0"));
+    let scratch = Scratch::new("partial");
+    let mut collector = Collector::start("127.0.0.1:0");
     let mut server = start(&scratch, &collector.address, "1000000");
     server.client().put(REJECTED, b"v").expect("written");
     server.wait_for("OTLP partial success");
@@ -206,8 +210,8 @@ fn a_partial_success_is_logged_and_not_repeated() {
 
 #[test]
 fn a_silent_collector_does_not_keep_a_member_from_stopping() {
-    let (scratch, silent) =
-        (Scratch::new("silent"), TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let scratch = Scratch::new("silent");
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let server = start(&scratch, &silent.local_addr().expect("an address").to_string(), "1000000");
     server.client().put(b"k", b"v").expect("written");
     assert!(server.terminate().log().contains("closed etcd server"));

@@ -97,7 +97,8 @@ fn a_restricted_user_sees_what_the_roles_allow() {
                 client,
             )
         };
-        let ((page, _), (root_page, root)) = (login(USER).await, login("root").await);
+        let (page, _) = login(USER).await;
+        let (root_page, root) = login("root").await;
 
         for (prefix, names, restricted) in [
             ("", json!(["/"]), true),

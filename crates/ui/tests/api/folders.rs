@@ -111,8 +111,9 @@ fn a_write_during_a_rename_is_never_lost() {
     run(1, async |cluster| {
         let (page, client) = open_page(cluster).await;
         for (round, key) in ["a/02999", "a/02998x", "b/02999"].into_iter().enumerate() {
-            let (source, target, key) =
-                (format!("{round}a/"), format!("{round}b/"), format!("{round}{key}"));
+            let source = format!("{round}a/");
+            let target = format!("{round}b/");
+            let key = format!("{round}{key}");
             fill(&client, &source, 3000).await;
             let preview = page.preview("rename", &source, &target).await;
             let mut watcher = client.watch(format!("{target}00000")).await.expect("a watch");

@@ -38,8 +38,8 @@ fn files_need_no_token_and_carry_the_policy() {
         let (page, _) = open_page(cluster).await;
         for (path, status) in [("/", 200), ("/../Cargo.toml", 404), ("/api/session", 401)] {
             let mut request = page.request("", "");
-            (*request.method_mut(), *request.uri_mut()) =
-                (Method::GET, path.parse().expect("a path"));
+            *request.method_mut() = Method::GET;
+            *request.uri_mut() = path.parse().expect("a path");
             request.headers_mut().remove("authorization");
             let response = page.send(request).await;
             assert_eq!(response.status(), status, "{path}");

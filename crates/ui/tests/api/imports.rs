@@ -25,8 +25,8 @@ fn an_export_round_trips_binary_keys_and_values() {
         ] {
             client.put(key, value).await.expect("a put");
         }
-        let (original, seen) =
-            (contents(&client, "a/").await, page.preview("export", "a/", "").await);
+        let original = contents(&client, "a/").await;
+        let seen = page.preview("export", "a/", "").await;
         client.delete("a/").prefix().await.expect("a deletion");
         let file = page
             .bytes("export", json!({ "prefix": b64("a/"), "revision": seen["revision"] }))

@@ -8,7 +8,8 @@ use crate::support::{b64, each, open_page, run};
 fn a_large_value_is_cut_and_downloaded_whole() {
     run(1, async |cluster| {
         let (page, client) = open_page(cluster).await;
-        let (key, value) = (b"<script>\xff\n", Vec::from_iter((0..=255).cycle().take(1 << 20)));
+        let key = b"<script>\xff\n";
+        let value = Vec::from_iter((0..=255).cycle().take(1 << 20));
         client.put(key, value.clone()).await.expect("a put");
         let shown = page.call("value", json!({ "key": b64(key) })).await;
         assert_eq!(
@@ -56,7 +57,8 @@ fn history_goes_back_to_the_creation_or_the_compaction() {
             client.put("other", "").await.expect("a put");
         }
         let all = async || {
-            let (mut request, mut versions) = (json!({ "key": b64("a"), "limit": 3 }), Vec::new());
+            let mut request = json!({ "key": b64("a"), "limit": 3 });
+            let mut versions = Vec::new();
             loop {
                 let history = page.call("history", request.clone()).await;
                 assert_eq!(history["deleted"], json!(versions.is_empty().then_some(42)));
