@@ -1,9 +1,9 @@
-//! The client side of gRPC as a state machine on top of [`http2::Client`]: it takes calls and returns messages and
-//! statuses.
+//! gRPC on top of [`http2`], without sockets, clocks, tasks or locks. The module [`server`] has the server's half; the
+//! rest is the client's.
 //!
-//! A [`Connection`] is plain data and belongs to the task that owns the socket. Its calls have [`CallId`]s; [`Next`] is
-//! the next item of a call, and [`End`] tells how the call ended. The crate has no sockets, clocks, tasks or locks. It
-//! does not retry calls or interpret messages.
+//! The client is a state machine that takes calls and returns messages and statuses. A [`Connection`] is plain data and
+//! belongs to the task that owns the socket. Its calls have [`CallId`]s; [`Next`] is the next item of a call, and [`End`]
+//! tells how the call ended. It does not retry calls or interpret messages.
 //!
 //! ```text
 //!   start, send, half_close --> frames --output()--> socket bytes
@@ -18,12 +18,13 @@
 //! call was started, and messages that were not taken yet by [`UNTAKEN_MAX`] plus one flow-control window. A unary call
 //! accepts only one message.
 //!
-//! Not supported: compression (the client does not offer it, so no server uses it), and deadlines in requests (a caller
+//! The client supports neither compression (it does not offer it, so no server uses it) nor deadlines in requests (a caller
 //! cancels the call instead).
 
 mod assembly;
 mod call;
 mod connection;
+pub mod server;
 mod status;
 
 pub use call::{End, Kind, Next};

@@ -54,7 +54,7 @@ struct Proxy {
     snapshots: streams::Snapshots,
     /// `None` if the member list shows the real members.
     registry: Option<Registry>,
-    ping_policy: rpc::Limits,
+    ping_policy: grpc::server::KeepalivePolicy,
     streams_max: u32,
     logs_payloads: bool,
 }

@@ -4,11 +4,11 @@ pub(crate) mod users;
 
 use api::service::{Kind, Rpc};
 use api::{Code, Status};
+use grpc::server::Head;
 use http2::StreamId;
 use tokio::time::Instant;
 
 use crate::Limits;
-use crate::grpc::Head;
 use users::CredentialsId;
 
 /// How a call ends whose client has cancelled it, or is gone.

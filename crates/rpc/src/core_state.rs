@@ -9,11 +9,11 @@ use std::sync::atomic::Ordering;
 use api::Error;
 use api::etcdserverpb::ResponseHeader;
 use api::service::Kind;
+use grpc::server::Head;
 use tokio::time::Instant;
 
 use crate::call::CallInfo;
 use crate::call::users::Users;
-use crate::grpc::Head;
 use crate::message::Frame;
 use crate::observe::Observer;
 use crate::task::Tasks;

@@ -58,13 +58,10 @@
 mod call;
 mod core;
 mod core_state;
-mod grpc;
 mod http;
-mod keepalive;
 mod limits;
 mod member;
 mod message;
-mod metadata;
 mod metrics;
 mod observe;
 mod service;
@@ -73,8 +70,6 @@ mod task;
 mod transport;
 
 pub use core::{Core, FIELDS_TARGET};
-pub use grpc::decode_timeout;
-pub use keepalive::{Keepalive, KeepaliveAction};
 pub use limits::Limits;
 pub use member::debug_pages::DebugPages;
 pub use member::id::{PEER_CORE, RequestIds, SERVER_CORE, Token, core_of};

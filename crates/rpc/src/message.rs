@@ -1,6 +1,4 @@
-//! Writes messages in their gRPC frames; [`MessageReader`] reads them.
-
-mod reader;
+//! Writes messages in their gRPC frames.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -13,8 +11,6 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use mvcc::Row;
-
-pub(crate) use reader::MessageReader;
 
 /// The capacity in bytes that a buffer may keep between messages.
 const SPARE_MAX: usize = 64 << 10;
@@ -260,6 +256,7 @@ mod tests {
     use super::*;
     use api::etcdserverpb::RangeResponse;
     use backend::{Backend, Bucket};
+    use grpc::server::MessageReader;
     use platform::MemDisk;
     use prost::Message as _;
 

@@ -220,12 +220,12 @@ pub(crate) fn job(
 #[cfg(test)]
 mod tests {
     use api::service::Rpc;
+    use grpc::server::Head;
     use http2::StreamId;
     use tokio::runtime::Builder;
 
     use super::*;
     use crate::call::users::CredentialsId;
-    use crate::grpc::Head;
 
     /// Runs a test on a runtime with one worker thread.
     fn run(test: impl Future<Output = ()>) {

@@ -45,6 +45,7 @@ const DETERMINISTIC_MAY_USE: &[&str] = &[
     "bcrypt",
     "bytes",
     "crc32c",
+    "flate2",
     "prost",
     "rustc-hash",
     "serde",

@@ -10,8 +10,8 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Buf as _;
+use grpc::server::{Keepalive, KeepaliveAction};
 use http2::{ErrorCode, Event, HeaderList, StreamId};
-use rpc::{Keepalive, KeepaliveAction};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::{Instant, Interval};
@@ -55,7 +55,7 @@ struct Connection<'a, S> {
     remote: SocketAddr,
     exchanges: Rc<RefCell<Exchanges>>,
     opened: Instant,
-    keepalive: Keepalive,
+    keepalive: Keepalive<Instant>,
     timer: Interval,
 }
 

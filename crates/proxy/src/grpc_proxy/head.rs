@@ -33,7 +33,7 @@ impl Head {
             Some(other) => return Err(transport::decompressor_not_installed(other)),
         };
         let timeout = headers.get(Name::GrpcTimeout).map(|value| {
-            rpc::decode_timeout(value).map_err(|why| transport::malformed_timeout(&why))
+            grpc::server::decode_timeout(value).map_err(|why| transport::malformed_timeout(&why))
         });
         let token = headers.get(Name::Token).or_else(|| headers.get(Name::Authorization));
         let caller = Caller {

@@ -3,27 +3,29 @@
 use std::time::Duration;
 
 use cobra::Input;
-use rpc::Limits;
+use grpc::server::KeepalivePolicy;
 use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::flags;
 
 const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// grpc-go's defaults.
+const INTERVAL_FOR_ZERO: Duration = Duration::from_secs(2 * 60 * 60);
+const TIMEOUT_FOR_ZERO: Duration = Duration::from_secs(20);
 
 /// Reads the flags. An interval or timeout of zero means the default.
-pub(super) fn policy(input: &Input) -> Limits {
-    let (flag, default) = (|name| flags::duration(input, name), Limits::default());
-    Limits {
-        keepalive_min_time: flag("grpc-keepalive-min-time").unwrap_or_default(),
-        keepalive_interval: flag("grpc-keepalive-interval").unwrap_or(default.keepalive_interval),
-        keepalive_timeout: flag("grpc-keepalive-timeout").unwrap_or(default.keepalive_timeout),
-        ..default
+pub(super) fn policy(input: &Input) -> KeepalivePolicy {
+    let flag = |name| flags::duration(input, name);
+    KeepalivePolicy {
+        min_time: flag("grpc-keepalive-min-time").unwrap_or_default(),
+        interval: flag("grpc-keepalive-interval").unwrap_or(INTERVAL_FOR_ZERO),
+        timeout: flag("grpc-keepalive-timeout").unwrap_or(TIMEOUT_FOR_ZERO),
     }
 }
 
 /// The timer on which a connection checks whether its client is silent.
-pub(super) fn timer(policy: &Limits) -> Interval {
-    let shortest = policy.keepalive_interval.min(policy.keepalive_timeout);
+pub(super) fn timer(policy: &KeepalivePolicy) -> Interval {
+    let shortest = policy.interval.min(policy.timeout);
     let mut timer = tokio::time::interval((shortest / 2).max(CHECK_INTERVAL_MIN));
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     timer

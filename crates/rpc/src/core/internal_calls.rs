@@ -4,6 +4,7 @@
 use api::service::Rpc;
 use api::{Code, Error, Status};
 use bytes::Bytes;
+use grpc::server::Head;
 use mvcc::watch::Response;
 use rustc_hash::FxHashMap;
 use tokio::sync::{mpsc, oneshot};
@@ -12,7 +13,6 @@ use super::call_owner::CallOwner;
 use crate::call::users::CredentialsId;
 use crate::call::{CANCELED, CallInfo, CallKey};
 use crate::core_state::{CoreState, PendingRead};
-use crate::grpc::Head;
 use crate::message::Frame;
 use crate::observe::{EndedCall, Kept, Source, Stage};
 use crate::service::{self, CallState, CallStream, watch};

@@ -1,8 +1,8 @@
 //! How the response of a call is written: its head, its messages, and its trailers if the call succeeds.
 
+use grpc::server::{Head, TRAILERS_OK};
 use http2::{Field, Server, StreamId};
 
-use crate::grpc::{self, Head, TRAILERS_OK};
 use crate::message::Frame;
 #[cfg(feature = "interop")]
 use crate::service::interop::Echo;
@@ -28,7 +28,7 @@ impl ResponseWriter {
     }
 
     pub(crate) fn content_type(&self) -> Field<'static> {
-        grpc::content_type(self.proto_subtype)
+        grpc::server::content_type(self.proto_subtype)
     }
 
     /// Whether messages are compressed, each by itself.
@@ -38,7 +38,7 @@ impl ResponseWriter {
 
     /// Sends the head of a response that has messages.
     pub(crate) fn send_head(&self, engine: &mut Server, stream: StreamId) {
-        let fields = [self.content_type(), grpc::GZIP];
+        let fields = [self.content_type(), grpc::server::GZIP];
         let count = if self.compresses { 2 } else { 1 };
         let fields = fields.get(..count).unwrap_or_default();
         #[cfg(feature = "interop")]

@@ -8,12 +8,12 @@ use std::task::{Context, Poll};
 use api::service::Rpc;
 use api::{Error, Status};
 use bytes::Bytes;
+use grpc::server::Head;
 use http2::StreamId;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::call::users::Credentials;
 use crate::call::{CallKey, ConnectionKey};
-use crate::grpc::Head;
 use crate::observe::trace;
 use crate::task::TaskMessage;
 use crate::transport::Remote;

@@ -17,15 +17,16 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use bytes::Buf as _;
+use grpc::server::{Keepalive, KeepalivePolicy};
 use http2::{Output, Server, StreamId};
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
+use crate::Limits;
 use crate::call::ConnectionKey;
 use crate::call::users::ConnectionCredentials;
 use crate::core_state::CoreState;
 use crate::http::page_streams::PageStreams;
-use crate::keepalive::Keepalive;
 use crate::transport::Remote;
 use call::Call;
 pub use events::FIELDS_TARGET;
@@ -39,6 +40,14 @@ const HEADER_LIST_MAX: u32 = 16 << 20;
 /// The size of a PING frame.
 const PING_BYTES: usize = 17;
 
+fn keepalive_policy(limits: &Limits) -> KeepalivePolicy {
+    KeepalivePolicy {
+        min_time: limits.keepalive_min_time,
+        interval: limits.keepalive_interval,
+        timeout: limits.keepalive_timeout,
+    }
+}
+
 /// An HTTP/2 connection.
 #[derive(Debug)]
 pub(crate) struct Http2 {
@@ -51,7 +60,7 @@ pub(crate) struct Http2 {
     engine: Server,
     calls: FxHashMap<StreamId, Call>,
     credentials: ConnectionCredentials,
-    keepalive: Keepalive,
+    keepalive: Keepalive<Instant>,
 
     // Back-pressure: what waits until the client has read more, or until another thread keeps up.
     /// Watch streams to continue when output was written: more responses may be sent on them, or the watch hub must be

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use api::service::Rpc;
 use api::{Code, Status, json};
+use grpc::server::Head;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method};
 
 use crate::call::users::Credentials;
-use crate::grpc::Head;
 use crate::observe::trace::Context;
 use crate::task::internal_client::Origin;
 use crate::transport::Remote;

@@ -1,13 +1,12 @@
 //! One call on one stream of an HTTP/2 connection.
 
+use grpc::server::{Head, MessageReader};
 use tokio::time::Instant;
 
 use crate::call::users::CredentialsId;
 use crate::call::{CallInfo, CallKey};
 use crate::core::response_writer::ResponseWriter;
 use crate::core_state::{CoreState, PendingRead};
-use crate::grpc::Head;
-use crate::message::MessageReader;
 use crate::observe::Kept;
 use crate::service::CallState;
 use crate::task::Job;

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use api::Error;
+use grpc::server::KeepaliveAction;
 use http2::StreamId;
 
 use super::super::NextAction;
-use super::Http2;
 use super::call::Call;
+use super::{Http2, keepalive_policy};
 use crate::call::CANCELED;
 use crate::core::call_owner::CallOwner as _;
 use crate::core_state::CoreState;
-use crate::keepalive::KeepaliveAction;
 use crate::service::{CallState, CallStream};
 
 /// How long a client may take to answer the PING of a graceful shutdown before it gets the final GOAWAY anyway.
@@ -23,7 +23,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 impl Http2 {
     /// Checks deadlines, keep-alive and whether the leader is lost. Called about once a second.
     pub(crate) fn tick(&mut self, core: &mut CoreState) -> NextAction {
-        match self.keepalive.next_action(core.now, &core.link.limits) {
+        match self.keepalive.next_action(core.now, &keepalive_policy(&core.link.limits)) {
             KeepaliveAction::None => {}
             KeepaliveAction::Ping => self.engine.ping(*b"quorate\0"),
             KeepaliveAction::Close => return NextAction::Close,

@@ -2,12 +2,11 @@
 
 use http2::{ErrorCode, Event, HeaderList, Name, StreamId};
 
-use super::Http2;
 use super::back_pressure::RESPONSES_MAX;
+use super::{Http2, keepalive_policy};
 use crate::call::{CANCELED, CallKey};
 use crate::core::call_owner::CallOwner as _;
 use crate::core_state::CoreState;
-use crate::grpc;
 use crate::http::page_streams::PageStreams;
 use crate::observe::trace::Context;
 #[cfg(feature = "interop")]
@@ -38,13 +37,14 @@ impl Http2 {
                         self.open_page(stream, &head, end, core);
                         continue;
                     }
-                    let accepted = match grpc::accept(head, core.link.limits.enable_reflection) {
-                        Ok(accepted) => accepted,
-                        Err(refusal) => {
-                            self.refuse(stream, &refusal, core);
-                            continue;
-                        }
-                    };
+                    let accepted =
+                        match grpc::server::accept(head, core.link.limits.enable_reflection) {
+                            Ok(accepted) => accepted,
+                            Err(refusal) => {
+                                self.refuse(stream, &refusal, core);
+                                continue;
+                            }
+                        };
                     let key = CallKey { connection: self.key, stream };
                     core.observer.begin_call(key, accepted.rpc, self.local, || trace_parent(head));
                     let admitted = core.admit(&accepted, head.get(Name::ClientApiVersion));
@@ -88,7 +88,7 @@ impl Http2 {
     fn on_ping(&mut self, core: &CoreState) {
         self.pings_this_turn += 1;
         let has_calls = self.engine.open_streams() > 0;
-        if self.keepalive.on_ping(core.now, has_calls, &core.link.limits) {
+        if self.keepalive.on_ping(core.now, has_calls, &keepalive_policy(&core.link.limits)) {
             self.engine.go_away(ErrorCode::ENHANCE_YOUR_CALM, b"too_many_pings");
         }
     }

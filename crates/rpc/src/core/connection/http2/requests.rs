@@ -2,6 +2,7 @@
 
 use api::service::Rpc;
 use api::{Code, Error, Status};
+use grpc::server::{Head, MessageReader, Refusal, StatusFields};
 use http2::{Account, Field, StreamId};
 
 use super::Http2;
@@ -11,8 +12,6 @@ use crate::call::CallKey;
 use crate::call::users::CredentialsId;
 use crate::core::call_owner::CallOwner as _;
 use crate::core_state::CoreState;
-use crate::grpc::{self, Head, Refusal, StatusFields};
-use crate::message::MessageReader;
 use crate::service::{self, CallState, Next};
 
 /// A reflection stream with more unsent bytes than this is ended.
@@ -55,8 +54,11 @@ impl Http2 {
         if let Some(rpc) = refusal.rpc {
             core.observer.refuse_call(rpc, refusal.status.code);
         }
-        let content_type =
-            if refusal.in_words { grpc::PLAIN_TEXT } else { grpc::content_type(false) };
+        let content_type = if refusal.in_words {
+            grpc::server::PLAIN_TEXT
+        } else {
+            grpc::server::content_type(false)
+        };
         let status = StatusFields::new(&refusal.status);
         let fields: Vec<Field<'_>> = std::iter::once(content_type).chain(status.fields()).collect();
         self.keepalive.on_send();

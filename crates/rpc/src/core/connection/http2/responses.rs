@@ -2,6 +2,7 @@
 
 use api::service::Rpc;
 use api::{Code, Status};
+use grpc::server::StatusFields;
 use http2::{Account, Field, StreamId};
 use mvcc::watch::Response;
 
@@ -11,7 +12,6 @@ use super::{Http2, UNSENT_MAX};
 use crate::call::CallInfo;
 use crate::core::call_owner::CallOwner;
 use crate::core_state::{CoreState, PendingRead};
-use crate::grpc::StatusFields;
 use crate::observe::{EndedCall, Kept, Source};
 use crate::service::{self, CallState, CallStream, Next};
 use crate::task::Job;

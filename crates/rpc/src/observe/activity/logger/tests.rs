@@ -1,5 +1,6 @@
 use api::etcdserverpb as pb;
 use apply::{Outcome, PutOutcome, SideEffect};
+use grpc::server::Head;
 use http2::StreamId;
 use prost::Message as _;
 use serde_json::{Value, json};
@@ -8,7 +9,6 @@ use super::*;
 use crate::Lines;
 use crate::call::users::CredentialsId;
 use crate::call::{CANCELED, ConnectionKey};
-use crate::grpc::Head;
 use crate::observe::KeptMessage;
 
 const PATIENCE: Duration = Duration::from_secs(7);

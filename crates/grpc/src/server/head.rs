@@ -7,26 +7,28 @@ use api::service::{self, Rpc, Unknown};
 use api::{Code, Error, Status};
 use http2::{Field, HeaderList, Name};
 
-use crate::metadata;
+use super::metadata;
 
 /// What a call needs from the head of its request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Head {
+pub struct Head {
     /// The requested method.
-    pub(crate) rpc: Rpc,
+    pub rpc: Rpc,
     /// How long the client waits.
-    pub(crate) timeout: Option<Duration>,
+    pub timeout: Option<Duration>,
     /// Whether the call must fail when there is no leader.
-    pub(crate) requires_leader: bool,
+    pub requires_leader: bool,
     /// Whether `content-type` was `application/grpc+proto`, which the response repeats.
-    pub(crate) proto_subtype: bool,
+    pub proto_subtype: bool,
     /// Whether the request names gzip. Then its messages may be compressed, and those of the response are.
-    pub(crate) allows_gzip: bool,
+    pub allows_gzip: bool,
 }
 
 impl Head {
     /// The head of a call without any options.
-    pub(crate) fn new(rpc: Rpc) -> Self {
+    #[inline]
+    #[must_use]
+    pub fn new(rpc: Rpc) -> Self {
         Self {
             rpc,
             timeout: None,
@@ -39,15 +41,15 @@ impl Head {
 
 /// Why a request is refused because of its head.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refusal {
+pub struct Refusal {
     /// The `:status` of the response.
-    pub(crate) http_status: u16,
+    pub http_status: u16,
     /// The gRPC status of the response.
-    pub(crate) status: Status,
+    pub status: Status,
     /// The method, if the request counts as a call in the metrics.
-    pub(crate) rpc: Option<Rpc>,
+    pub rpc: Option<Rpc>,
     /// Whether the request is not a gRPC request. Then its client can read a text in the body, but not a gRPC status.
-    pub(crate) in_words: bool,
+    pub in_words: bool,
 }
 
 impl Refusal {
@@ -61,7 +63,11 @@ const REFLECTION_ALPHA: &[u8] = b"/grpc.reflection.v1alpha.ServerReflection/Serv
 
 /// Checks a head in grpc-go's order: host, content type, timeout and metadata, verb, time left, path, encoding.
 /// `reflects` says whether the reflection service is enabled.
-pub(crate) fn accept(head: &HeaderList, reflects: bool) -> Result<Head, Refusal> {
+///
+/// # Errors
+/// The response to a request that must not become a call.
+#[inline]
+pub fn accept(head: &HeaderList, reflects: bool) -> Result<Head, Refusal> {
     let hosts = head.fields().filter(|(name, ..)| *name == Name::Host).count();
     if hosts > 1 {
         let authorities = usize::from(head.has_authority());
@@ -114,6 +120,7 @@ pub(crate) fn accept(head: &HeaderList, reflects: bool) -> Result<Head, Refusal>
 }
 
 /// What follows `application/grpc` in a content type; `None` for any other type.
+#[inline]
 fn content_subtype(content_type: &[u8]) -> Option<&[u8]> {
     const BASE: &[u8] = b"application/grpc";
     let (base, rest) = content_type.split_at_checked(BASE.len())?;
@@ -131,6 +138,7 @@ fn content_subtype(content_type: &[u8]) -> Option<&[u8]> {
 ///
 /// # Errors
 /// grpc-go's text for a malformed value.
+#[inline]
 pub fn decode_timeout(value: &[u8]) -> Result<Duration, String> {
     const HOURS_MAX: u64 = i64::MAX.unsigned_abs() / 3_600_000_000_000;
     let quoted = || transport::quote(value);
@@ -166,35 +174,40 @@ pub fn decode_timeout(value: &[u8]) -> Result<Duration, String> {
 }
 
 /// The `content-type` of a response.
-pub(crate) const fn content_type(proto_subtype: bool) -> Field<'static> {
+#[inline]
+#[must_use]
+pub const fn content_type(proto_subtype: bool) -> Field<'static> {
     let value: &[u8] = if proto_subtype { b"application/grpc+proto" } else { b"application/grpc" };
     Field::indexed("content-type", value)
 }
 
 /// The field that announces compressed messages.
-pub(crate) const GZIP: Field<'static> = Field::indexed("grpc-encoding", b"gzip");
+pub const GZIP: Field<'static> = Field::indexed("grpc-encoding", b"gzip");
 
 /// The `content-type` of a response to a client that does not speak gRPC.
-pub(crate) const PLAIN_TEXT: Field<'static> =
-    Field::indexed("content-type", b"text/plain; charset=utf-8");
+pub const PLAIN_TEXT: Field<'static> = Field::indexed("content-type", b"text/plain; charset=utf-8");
 
 /// The trailers of a call that succeeded.
-pub(crate) const TRAILERS_OK: [Field<'static>; 1] = [Field::indexed("grpc-status", b"0")];
+pub const TRAILERS_OK: [Field<'static>; 1] = [Field::indexed("grpc-status", b"0")];
 
 /// The header fields of a status. This owns the encoded text.
 #[derive(Debug)]
-pub(crate) struct StatusFields {
+pub struct StatusFields {
     code: Code,
     message: String,
 }
 
 impl StatusFields {
-    pub(crate) fn new(status: &Status) -> Self {
+    /// Encodes the text of `status`.
+    #[inline]
+    #[must_use]
+    pub fn new(status: &Status) -> Self {
         Self { code: status.code, message: percent_encode(&status.message) }
     }
 
     /// `grpc-status` and `grpc-message`. An empty text is left out, as in grpc-go.
-    pub(crate) fn fields(&self) -> impl Iterator<Item = Field<'_>> {
+    #[inline]
+    pub fn fields(&self) -> impl Iterator<Item = Field<'_>> {
         let code = Field::indexed("grpc-status", self.code.digits().as_bytes());
         let text = Field::literal("grpc-message", self.message.as_bytes());
         [Some(code), (!self.message.is_empty()).then_some(text)].into_iter().flatten()

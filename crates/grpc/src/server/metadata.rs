@@ -6,7 +6,8 @@ use gotext::base64::{self, Alphabet};
 use http2::{HeaderList, Name};
 
 /// Refuses a head with invalid base64, as grpc-go does before it looks up the method.
-pub(crate) fn check(head: &HeaderList) -> Result<(), Status> {
+#[inline]
+pub(super) fn check(head: &HeaderList) -> Result<(), Status> {
     for (name, text, value) in head.fields() {
         if name == Name::Other
             && text.ends_with("-bin")

@@ -6,11 +6,12 @@ use api::frame::PREFIX_BYTES;
 use api::{Status, error::transport};
 use flate2::read::MultiGzDecoder;
 
-use super::SPARE_MAX;
+/// The capacity in bytes that a buffer may keep between messages.
+const SPARE_MAX: usize = 64 << 10;
 
 /// Cuts a request's body into messages. A message that arrives in one piece is not copied.
 #[derive(Debug, Default)]
-pub(crate) struct MessageReader {
+pub struct MessageReader {
     /// The frame that has not arrived in full, with its prefix.
     partial: Vec<u8>,
     /// Whether the frame in `partial` was returned already.
@@ -22,12 +23,19 @@ pub(crate) struct MessageReader {
 }
 
 impl MessageReader {
-    pub(crate) fn new(allows_gzip: bool) -> Self {
+    /// A reader for a call whose head has this [`Head::allows_gzip`](super::Head::allows_gzip).
+    #[inline]
+    #[must_use]
+    pub fn new(allows_gzip: bool) -> Self {
         Self { allows_gzip, ..Self::default() }
     }
 
     /// Returns the next message, and removes what was read from `data`. `None` means that `data` is used up.
-    pub(crate) fn next<'a, 'd: 'a>(
+    ///
+    /// # Errors
+    /// The status with which the call must end: a message is longer than `max` bytes, or malformed.
+    #[inline]
+    pub fn next<'a, 'd: 'a>(
         &'a mut self,
         data: &mut &'d [u8],
         max: usize,
@@ -74,6 +82,7 @@ impl MessageReader {
         }
     }
 
+    #[inline]
     fn prefix(&self, prefix: &[u8; PREFIX_BYTES], max: usize) -> Result<(usize, Format), Status> {
         let (len, format) = message_prefix(prefix, max)?;
         if format == Format::Gzip && !self.allows_gzip {
@@ -83,11 +92,14 @@ impl MessageReader {
     }
 
     /// The bytes of a message that has not arrived in full.
-    pub(crate) fn pending(&self) -> usize {
+    #[inline]
+    #[must_use]
+    pub fn pending(&self) -> usize {
         if self.used { 0 } else { self.partial.len() }
     }
 
     /// Moves bytes from `data` until the frame has `len` bytes.
+    #[inline]
     fn fill(&mut self, data: &mut &[u8], len: usize) {
         let missing = len.saturating_sub(self.partial.len()).min(data.len());
         let (taken, rest) = data.split_at(missing);
@@ -103,6 +115,7 @@ enum Format {
     Gzip,
 }
 
+#[inline]
 fn message_prefix(prefix: &[u8; PREFIX_BYTES], max: usize) -> Result<(usize, Format), Status> {
     let [format, len @ ..] = *prefix;
     let len = u32::from_be_bytes(len);

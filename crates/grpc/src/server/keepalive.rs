@@ -1,0 +1,153 @@
+//! The keep-alive policy of a connection, which is that of grpc-go's server.
+
+use std::ops::Add;
+use std::time::Duration;
+
+/// How many PINGs that come too early are tolerated.
+const STRIKES_MAX: u32 = 2;
+/// The least time between two PINGs of a client without open calls.
+const IDLE_PING_MIN: Duration = Duration::from_secs(2 * 60 * 60);
+
+/// How often a client may send PINGs, and when the server sends one itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeepalivePolicy {
+    /// A client that sends PINGs more often than this is disconnected.
+    pub min_time: Duration,
+    /// A client that is silent for this long gets a PING; zero means never.
+    pub interval: Duration,
+    /// A client that does not answer that PING in this time is disconnected.
+    pub timeout: Duration,
+}
+
+/// Remembers when the client was last heard, and how often its PINGs came too early. `Time` is a reading of the caller's
+/// monotonic clock.
+#[derive(Debug)]
+pub struct Keepalive<Time> {
+    last_read: Time,
+    /// When the server's own PING was sent, if no byte of the client has arrived since.
+    pinged: Option<Time>,
+    last_client_ping: Option<Time>,
+    strikes: u32,
+    /// Whether something was sent since the client's last PING, which makes the next one legitimate.
+    sent: bool,
+}
+
+/// What the policy demands of the connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeepaliveAction {
+    /// Nothing.
+    None,
+    /// Ping the client.
+    Ping,
+    /// Close the connection, because the client has not answered the PING.
+    Close,
+}
+
+impl<Time: Copy + Ord + Add<Duration, Output = Time>> Keepalive<Time> {
+    /// The state of a connection that was opened at `now`.
+    #[must_use]
+    pub fn new(now: Time) -> Self {
+        Self { last_read: now, pinged: None, last_client_ping: None, strikes: 0, sent: false }
+    }
+
+    /// Notes that bytes have arrived.
+    pub fn on_read(&mut self, now: Time) {
+        self.last_read = now;
+        self.pinged = None;
+    }
+
+    /// Notes that a head or data was sent.
+    pub fn on_send(&mut self) {
+        self.sent = true;
+    }
+
+    /// Notes a PING of the client. Returns whether too many came too early, so that the client must be disconnected.
+    pub fn on_ping(&mut self, now: Time, has_calls: bool, policy: &KeepalivePolicy) -> bool {
+        let last = self.last_client_ping.replace(now);
+        if std::mem::take(&mut self.sent) {
+            self.strikes = 0;
+            return false;
+        }
+        let min = if has_calls { policy.min_time } else { IDLE_PING_MIN };
+        if last.is_some_and(|last| now < last + min) {
+            self.strikes += 1;
+        }
+        self.strikes > STRIKES_MAX
+    }
+
+    /// What to do now. The caller asks at regular intervals.
+    pub fn next_action(&mut self, now: Time, policy: &KeepalivePolicy) -> KeepaliveAction {
+        if policy.interval.is_zero() {
+            return KeepaliveAction::None;
+        }
+        match self.pinged {
+            Some(pinged) if now >= pinged + policy.timeout => KeepaliveAction::Close,
+            Some(_) => KeepaliveAction::None,
+            None if now >= self.last_read + policy.interval => {
+                self.pinged = Some(now);
+                KeepaliveAction::Ping
+            }
+            None => KeepaliveAction::None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// etcd's defaults.
+    const POLICY: KeepalivePolicy = KeepalivePolicy {
+        min_time: Duration::from_secs(5),
+        interval: Duration::from_secs(2 * 60 * 60),
+        timeout: Duration::from_secs(20),
+    };
+
+    fn at(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn the_fourth_hasty_ping_is_too_many() {
+        let mut keepalive = Keepalive::new(at(0));
+        let pings: Vec<bool> =
+            (0..4).map(|second| keepalive.on_ping(at(second), true, &POLICY)).collect();
+        assert_eq!(pings, [false, false, false, true]);
+    }
+
+    #[test]
+    fn pings_at_the_allowed_pace_are_fine() {
+        let mut keepalive = Keepalive::new(at(0));
+        assert!((0..100).all(|n| !keepalive.on_ping(at(n * 5), true, &POLICY)));
+    }
+
+    #[test]
+    fn a_response_between_pings_resets_the_strikes() {
+        let mut keepalive = Keepalive::new(at(0));
+        for second in 0..100 {
+            keepalive.on_send();
+            assert!(!keepalive.on_ping(at(second), true, &POLICY));
+        }
+    }
+
+    #[test]
+    fn without_a_call_even_slow_pings_are_too_many() {
+        let mut keepalive = Keepalive::new(at(0));
+        let pings: Vec<bool> =
+            (0..4).map(|n| keepalive.on_ping(at(n * 60), false, &POLICY)).collect();
+        assert_eq!(pings, [false, false, false, true]);
+    }
+
+    #[test]
+    fn a_silent_client_is_pinged_and_then_closed() {
+        let mut keepalive = Keepalive::new(at(0));
+        assert_eq!(keepalive.next_action(at(7199), &POLICY), KeepaliveAction::None);
+        assert_eq!(keepalive.next_action(at(7200), &POLICY), KeepaliveAction::Ping);
+        assert_eq!(keepalive.next_action(at(7219), &POLICY), KeepaliveAction::None);
+        let mut heard = Keepalive::new(at(0));
+        assert_eq!(heard.next_action(at(7200), &POLICY), KeepaliveAction::Ping);
+        heard.on_read(at(7210));
+        assert_eq!(heard.next_action(at(7220), &POLICY), KeepaliveAction::None);
+        assert_eq!(keepalive.next_action(at(7220), &POLICY), KeepaliveAction::Close);
+    }
+}
