@@ -62,7 +62,6 @@ mod http;
 mod limits;
 mod member;
 mod message;
-mod metrics;
 mod observe;
 mod service;
 mod settings;
@@ -78,8 +77,7 @@ pub use member::link::{AskLeader, LeaderAnswer, LeaderRequest, Link, WatchInput}
 pub use member::login::{Login, LoginError, LoginOptions};
 pub use member::port::Port;
 pub use member::state::State;
-pub use metrics::process::Collector as ProcessCollector;
-pub use metrics::{ExpiryCollector, Metrics};
+pub use metrics::Metrics;
 pub use observe::activity::{AccessLog, Activity, Lines, Requester};
 pub use observe::trace::Tracer;
 pub use service::cluster::may_promote;

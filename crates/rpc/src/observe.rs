@@ -23,11 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::service::Rpc;
+use metrics::CallCounters;
 use tokio::time::Instant;
 
 use crate::call::users::Users;
 use crate::call::{CallInfo, CallKey};
-use crate::metrics::CallCounters;
 use crate::{Limits, Link, Metrics};
 pub(crate) use activity::KeptMessage;
 use activity::Recorder;

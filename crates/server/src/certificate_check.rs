@@ -3,7 +3,7 @@
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 
-use rpc::{ExpiryCollector, Metrics};
+use metrics::{ExpiryCollector, Metrics};
 use tls::InUse;
 
 use crate::error::StartError;

@@ -6,6 +6,7 @@
 
 mod admission;
 mod audit;
+mod metrics;
 pub(crate) mod monitor;
 mod record;
 mod survey;

@@ -7,7 +7,7 @@ const RANKS: &[&[&str]] = &[
     &["platform", "failpoints", "gotext", "hotspots", "known-bugs", "stdio"],
     &["api", "cobra", "dial", "http2", "raft", "x509"],
     &["bolt", "env", "grpc", "http2-fuzz", "jwt", "raft-node", "tls", "wal"],
-    &["backend"],
+    &["backend", "metrics"],
     &["auth", "mvcc", "lease", "cluster"],
     &["apply"],
     &["replica"],

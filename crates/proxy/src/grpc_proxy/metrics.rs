@@ -36,7 +36,7 @@ pub(super) struct Metrics {
 impl Metrics {
     pub(super) fn new() -> Self {
         let registry = Registry::new();
-        let process = rpc::ProcessCollector::new();
+        let process = metrics::ProcessCollector::new();
         process.and_then(|process| registry.register(Box::new(process))).expect("valid names");
         let total = |prefix: &str, name: &str, what: &str| {
             Opts::new(format!("{prefix}_{name}_total"), format!("Total number of {what}"))
@@ -69,7 +69,7 @@ impl Metrics {
 
     /// Adds the metric with the end of each certificate's validity.
     pub(super) fn show_expiry(&self, certificates: tls::InUse) {
-        let collector = rpc::ExpiryCollector::new(certificates);
+        let collector = metrics::ExpiryCollector::new(certificates);
         self.registry.register(Box::new(collector)).expect("a unique name");
     }
 

@@ -76,7 +76,7 @@ pub(crate) fn start(
     let monitor = Monitor::new(files.clone(), options, start);
     let monitor = monitor.map_err(|err| super::disk_error(&files, &err))?;
     shared.state.set_self_heal(monitor.status());
-    shared.metrics.show_self_heal(&shared.state);
+    super::metrics::show(&shared.metrics, &shared.state);
     let (queue, inputs) = mpsc::channel();
     let thread = MonitorThread {
         monitor,

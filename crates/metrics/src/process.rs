@@ -3,20 +3,19 @@
 use platform::{Resources, Usage};
 use prometheus::core::Desc;
 use prometheus::proto::MetricFamily;
-use rustix::process::{Resource, getrlimit};
 
-use super::family::About;
-use super::go;
+use crate::family::About;
+use crate::go;
 
 /// Collects the metrics of this process. It asks the system at every scrape.
 #[derive(Debug)]
-pub struct Collector {
+pub struct ProcessCollector {
     descs: Vec<Desc>,
 }
 
 /// A value that describes the process.
 #[derive(Clone, Copy)]
-pub(super) enum Fact {
+pub(crate) enum Fact {
     CpuSeconds,
     ResidentBytes,
     VirtualBytes,
@@ -48,7 +47,7 @@ const VALUES: [(Fact, About); 11] = [
     (Fact::MaxFiles, About::gauge("os_fd_limit", "The file descriptor limit.")),
 ];
 
-impl Collector {
+impl ProcessCollector {
     /// Describes the metrics, for a registry.
     pub fn new() -> Result<Self, prometheus::Error> {
         let values = VALUES.iter().chain(&go::VALUES).map(|(_, about)| about);
@@ -57,24 +56,26 @@ impl Collector {
     }
 }
 
-impl prometheus::core::Collector for Collector {
+impl prometheus::core::Collector for ProcessCollector {
     fn desc(&self) -> Vec<&Desc> {
         self.descs.iter().collect()
     }
 
     #[expect(clippy::cast_precision_loss, reason = "Prometheus counts in floating point")]
     fn collect(&self) -> Vec<MetricFamily> {
-        let (usage, resources) = (Usage::read(), Resources::read());
+        let usage = Usage::read();
+        let resources = Resources::read();
+        let limits = Limits::read();
         // Without a limit Go shows the largest number.
-        let limit = |resource| getrlimit(resource).current.unwrap_or(u64::MAX) as f64;
+        let limit = |limit: Option<u64>| limit.unwrap_or(u64::MAX) as f64;
         let value = |fact| match fact {
             Fact::CpuSeconds => usage.cpu_seconds,
             Fact::ResidentBytes => usage.resident_bytes as f64,
             Fact::VirtualBytes => usage.virtual_bytes as f64,
-            Fact::VirtualMaxBytes => limit(Resource::As),
+            Fact::VirtualMaxBytes => limit(limits.virtual_bytes),
             Fact::StartTime => usage.start_time,
             Fact::OpenFiles => usage.open_files as f64,
-            Fact::MaxFiles => limit(Resource::Nofile),
+            Fact::MaxFiles => limit(limits.open_files),
             Fact::ReceivedBytes => usage.received_bytes as f64,
             Fact::SentBytes => usage.sent_bytes as f64,
             Fact::Threads => usage.threads as f64,
@@ -84,5 +85,27 @@ impl prometheus::core::Collector for Collector {
         };
         let values = VALUES.iter().chain(&go::VALUES);
         values.map(|(fact, about)| about.value(value(*fact))).chain([go::pauses()]).collect()
+    }
+}
+
+/// The limits that the system sets for this process; `None` means no limit.
+struct Limits {
+    virtual_bytes: Option<u64>,
+    open_files: Option<u64>,
+}
+
+impl Limits {
+    #[cfg(unix)]
+    fn read() -> Self {
+        use rustix::process::{Resource, getrlimit};
+        Self {
+            virtual_bytes: getrlimit(Resource::As).current,
+            open_files: getrlimit(Resource::Nofile).current,
+        }
+    }
+
+    #[cfg(not(unix))]
+    fn read() -> Self {
+        Self { virtual_bytes: None, open_files: None }
     }
 }

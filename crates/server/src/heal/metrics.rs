@@ -2,25 +2,23 @@
 
 use std::sync::Arc;
 
+use metrics::Metrics;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts};
 use replica::heal::{Status, Verdict};
+use rpc::State;
 
-use crate::{Metrics, State};
-
-impl Metrics {
-    /// Adds the metrics `etcd_server_self_heal_*`, which show [`State::self_heal`]. A member without self-healing does not have
-    /// them.
-    ///
-    /// # Panics
-    /// If it is called twice.
-    // DIFF(etcd): etcd has no such metrics.
-    pub fn show_self_heal(&self, state: &Arc<State>) {
-        let described = collectors(&Status::default());
-        let descriptions = described.iter().flat_map(|it| it.desc()).cloned().collect();
-        self.show(vec![Box::new(SelfHealCollector { state: Arc::clone(state), descriptions })]);
-    }
+/// Adds the metrics `etcd_server_self_heal_*`, which show [`State::self_heal`]. A member without self-healing does not have
+/// them.
+///
+/// # Panics
+/// If it is called twice.
+// DIFF(etcd): etcd has no such metrics.
+pub(super) fn show(metrics: &Metrics, state: &Arc<State>) {
+    let described = collectors(&Status::default());
+    let descriptions = described.iter().flat_map(|it| it.desc()).cloned().collect();
+    metrics.show(vec![Box::new(SelfHealCollector { state: Arc::clone(state), descriptions })]);
 }
 
 /// Reads the status once for each scrape, so that all values belong to the same audit.

@@ -5,28 +5,28 @@ use prometheus::proto::{Counter, Gauge, Metric, MetricFamily, MetricType};
 
 /// Name, help text and type of a metric.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct About {
-    pub(super) name: &'static str,
-    pub(super) help: &'static str,
-    pub(super) kind: MetricType,
+pub(crate) struct About {
+    pub(crate) name: &'static str,
+    pub(crate) help: &'static str,
+    pub(crate) kind: MetricType,
 }
 
 impl About {
-    pub(super) const fn counter(name: &'static str, help: &'static str) -> Self {
+    pub(crate) const fn counter(name: &'static str, help: &'static str) -> Self {
         Self { name, help, kind: MetricType::COUNTER }
     }
 
-    pub(super) const fn gauge(name: &'static str, help: &'static str) -> Self {
+    pub(crate) const fn gauge(name: &'static str, help: &'static str) -> Self {
         Self { name, help, kind: MetricType::GAUGE }
     }
 
-    pub(super) fn desc(&self, labels: &[&str]) -> Result<Desc, prometheus::Error> {
+    pub(crate) fn desc(&self, labels: &[&str]) -> Result<Desc, prometheus::Error> {
         let labels = labels.iter().map(|label| (*label).to_owned()).collect();
         Desc::new(self.name.to_owned(), self.help.to_owned(), labels, [].into())
     }
 
     /// Returns the family with these metrics.
-    pub(super) fn family(&self, metrics: Vec<Metric>) -> MetricFamily {
+    pub(crate) fn family(&self, metrics: Vec<Metric>) -> MetricFamily {
         let mut family = MetricFamily::default();
         family.set_name(self.name.to_owned());
         family.set_help(self.help.to_owned());
@@ -36,7 +36,7 @@ impl About {
     }
 
     /// Returns the family of a metric without labels.
-    pub(super) fn value(&self, value: f64) -> MetricFamily {
+    pub(crate) fn value(&self, value: f64) -> MetricFamily {
         let mut metric = Metric::default();
         if self.kind == MetricType::COUNTER {
             let mut counter = Counter::default();

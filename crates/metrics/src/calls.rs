@@ -9,15 +9,24 @@ use parking_lot::Mutex;
 use prometheus::core::Desc;
 use prometheus::proto::{Counter, LabelPair, Metric, MetricFamily};
 
-use super::family::About;
-use super::{RPC_COUNT, row};
+use crate::family::About;
 
+/// The number of methods that are counted.
+const RPC_COUNT: usize = METHODS.len();
 const CODES: usize = Code::ALL.len();
+
+/// The row of a method in the counters.
+#[inline]
+fn row(rpc: Rpc) -> usize {
+    rpc as usize
+}
+
 /// A counter that one thread writes and any thread reads, so that it needs no locked instruction to add.
 #[derive(Debug, Default)]
 struct SingleWriterCounter(AtomicU64);
 
 impl SingleWriterCounter {
+    #[inline]
     fn add(&self, count: u64) {
         self.0.store(self.0.load(Ordering::Relaxed).wrapping_add(count), Ordering::Relaxed);
     }
@@ -37,38 +46,42 @@ struct Row {
 
 /// What one core counts about its calls. Only that core's thread may write.
 #[derive(Debug)]
-pub(crate) struct CallCounters {
+pub struct CallCounters {
     rows: Vec<Row>,
 }
 
 impl CallCounters {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { rows: std::iter::repeat_with(Row::default).take(RPC_COUNT).collect() }
     }
 
     /// Counts a call that has begun.
-    pub(crate) fn started(&self, rpc: Rpc) {
+    #[inline]
+    pub fn started(&self, rpc: Rpc) {
         self.rows[row(rpc)].started.add(1);
     }
 
     /// Counts a message that was received.
-    pub(crate) fn received(&self, rpc: Rpc) {
+    #[inline]
+    pub fn received(&self, rpc: Rpc) {
         self.rows[row(rpc)].received.add(1);
     }
 
     /// Counts a message that was queued for sending.
-    pub(crate) fn sent(&self, rpc: Rpc) {
+    #[inline]
+    pub fn sent(&self, rpc: Rpc) {
         self.rows[row(rpc)].sent.add(1);
     }
 
     /// Counts a call that has ended with this code.
-    pub(crate) fn handled(&self, rpc: Rpc, code: Code) {
+    #[inline]
+    pub fn handled(&self, rpc: Rpc, code: Code) {
         self.rows[row(rpc)].handled[code as usize].add(1);
     }
 }
 
 /// Adds up the counters of all cores for Prometheus.
-pub(super) struct Collector {
+pub(crate) struct Collector {
     cores: Arc<Mutex<Vec<Arc<CallCounters>>>>,
     descs: Vec<Desc>,
 }
@@ -89,7 +102,7 @@ const HANDLED: About = About::counter(
 );
 
 impl Collector {
-    pub(super) fn new(
+    pub(crate) fn new(
         cores: Arc<Mutex<Vec<Arc<CallCounters>>>>,
     ) -> Result<Self, prometheus::Error> {
         let plain = ["grpc_method", "grpc_service", "grpc_type"];
@@ -145,14 +158,14 @@ fn is_shown(method: &Method, total: u64) -> bool {
 
 /// Whether the metrics of a method appear only with its first call. etcd registers locks and elections after it has
 /// created its counters, and reflection is not one of etcd's own services.
-pub(super) fn is_late(method: &Method) -> bool {
+pub(crate) fn is_late(method: &Method) -> bool {
     const LATE: [&str; 3] =
         ["v3lockpb.Lock", "v3electionpb.Election", "grpc.reflection.v1.ServerReflection"];
     LATE.contains(&method.service)
 }
 
 /// The values of the labels for method, service and type.
-pub(super) fn label_values(method: &Method) -> [&'static str; 3] {
+pub(crate) fn label_values(method: &Method) -> [&'static str; 3] {
     let kind = match method.kind {
         Kind::Unary => "unary",
         Kind::ServerStream => "server_stream",

@@ -1,16 +1,5 @@
 //! The member's metrics under etcd's names, registered once and updated through plain handles.
 
-mod calls;
-mod expiry;
-mod family;
-mod go;
-pub(crate) mod process;
-mod self_heal;
-mod text;
-
-pub(crate) use calls::CallCounters;
-pub use expiry::ExpiryCollector;
-
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -20,6 +9,9 @@ use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
     Registry, exponential_buckets,
 };
+
+use crate::calls::{self, CallCounters};
+use crate::{ProcessCollector, text};
 
 /// Declares [`Metrics`] with one row for each metric, whose name is the prefix of its group and the field's name.
 macro_rules! metrics {
@@ -40,7 +32,7 @@ macro_rules! metrics {
                 let registry = Registry::new();
                 let calls = Arc::new(Mutex::new(Vec::new()));
                 registry.register(Box::new(calls::Collector::new(Arc::clone(&calls))?))?;
-                registry.register(Box::new(process::Collector::new()?))?;
+                registry.register(Box::new(ProcessCollector::new()?))?;
                 $($(
                     let $field = metrics!(@make $kind $args, concat!($prefix, stringify!($field)), $help);
                     registry.register(Box::new($field.clone()))?;
@@ -283,7 +275,8 @@ impl Metrics {
     }
 
     /// Records how long a call took, if that is measured.
-    pub(crate) fn call_took(&self, rpc: Rpc, took: Duration) {
+    #[inline]
+    pub fn call_took(&self, rpc: Rpc, took: Duration) {
         if let Some(handling) = self.handling.get() {
             let labels = calls::label_values(rpc.method());
             handling.with_label_values(&labels).observe(took.as_secs_f64());
@@ -291,12 +284,14 @@ impl Metrics {
     }
 
     /// All metrics in Prometheus' text format.
-    pub(crate) fn render(&self) -> Vec<u8> {
+    #[must_use]
+    pub fn render(&self) -> Vec<u8> {
         text::encode(&self.registry.gather()).into_bytes()
     }
 
     /// Creates the counters of a new core. A scrape adds up those of all cores.
-    pub(crate) fn core(&self) -> Arc<CallCounters> {
+    #[must_use]
+    pub fn core(&self) -> Arc<CallCounters> {
         let counters = Arc::new(CallCounters::new());
         self.calls.lock().push(Arc::clone(&counters));
         counters
@@ -307,12 +302,4 @@ impl Default for Metrics {
     fn default() -> Self {
         Self::new()
     }
-}
-
-/// The number of methods that are counted.
-const RPC_COUNT: usize = METHODS.len();
-
-/// The row of a method in the counters.
-fn row(rpc: Rpc) -> usize {
-    rpc as usize
 }

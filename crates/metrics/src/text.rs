@@ -6,7 +6,8 @@ use std::fmt::{self, Display, Write as _};
 use prometheus::proto::{LabelPair, Metric, MetricFamily, MetricType};
 
 /// Encodes the families in the given order, each with its help text and type.
-pub(super) fn encode(families: &[MetricFamily]) -> String {
+#[must_use]
+pub fn encode(families: &[MetricFamily]) -> String {
     let mut text = String::with_capacity(256 << 10);
     for family in families {
         let (name, kind) = (family.name(), family.get_field_type());

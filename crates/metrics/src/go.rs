@@ -5,17 +5,17 @@
 
 use prometheus::proto::{Metric, MetricFamily, MetricType, Quantile, Summary};
 
-use super::family::About;
-use super::process::Fact;
+use crate::family::About;
+use crate::process::Fact;
 
-pub(super) const PAUSES: About = About {
+pub(crate) const PAUSES: About = About {
     name: "go_gc_duration_seconds",
     help: "A summary of the wall-time pause (stop-the-world) duration in garbage collection cycles.",
     kind: MetricType::SUMMARY,
 };
 
 #[rustfmt::skip]
-pub(super) const VALUES: [(Fact, About); 27] = [
+pub(crate) const VALUES: [(Fact, About); 27] = [
     (Fact::None, About::gauge("go_gc_gogc_percent", "Heap size target percentage configured by the user, otherwise 100. This value is set by the GOGC environment variable, and the runtime/debug.SetGCPercent function. Sourced from /gc/gogc:percent.")),
     (Fact::MemoryLimit, About::gauge("go_gc_gomemlimit_bytes", "Go runtime memory limit configured by the user, otherwise math.MaxInt64. This value is set by the GOMEMLIMIT environment variable, and the runtime/debug.SetMemoryLimit function. Sourced from /gc/gomemlimit:bytes.")),
     (Fact::Threads, About::gauge("go_goroutines", "Number of goroutines that currently exist.")),
@@ -46,7 +46,7 @@ pub(super) const VALUES: [(Fact, About); 27] = [
 ];
 
 /// An empty summary with the same quantiles as Go's.
-pub(super) fn pauses() -> MetricFamily {
+pub(crate) fn pauses() -> MetricFamily {
     let quantiles = [0.0, 0.25, 0.5, 0.75, 1.0].map(|at| {
         let mut quantile = Quantile::default();
         quantile.set_quantile(at);

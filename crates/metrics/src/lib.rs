@@ -1,0 +1,18 @@
+//! etcd's metrics under their names, and Prometheus' [`text`] format.
+//!
+//! The threads of a member share one [`Metrics`], and update its fields directly. Each thread that serves clients counts
+//! its calls in [`CallCounters`] of its own. Other programs add a [`ProcessCollector`] and an [`ExpiryCollector`] to their
+//! own registry.
+
+mod calls;
+mod expiry;
+mod family;
+mod go;
+mod member;
+mod process;
+pub mod text;
+
+pub use calls::CallCounters;
+pub use expiry::ExpiryCollector;
+pub use member::Metrics;
+pub use process::ProcessCollector;
