@@ -2,18 +2,20 @@
 //! use it, so that both answer alike.
 //!
 //! [`accept`] turns the head of a request into a [`Head`] or a [`Refusal`]. A [`MessageReader`] cuts the body into
-//! messages, and [`StatusFields`] end the response. [`Keepalive`] decides about the PINGs of a connection.
+//! messages as it arrives, and [`ReceivedFrame`] takes them from a buffer. A response begins with [`head_fields`] and ends
+//! with [`StatusFields`]. [`Keepalive`] decides about the PINGs of a connection.
 //!
 //! The caller keeps the state of its calls, because it decides how much memory they may take and whose turn it is.
 
+mod gzip;
 mod head;
 mod keepalive;
 mod metadata;
 mod reader;
+mod response;
 
-pub use head::{
-    GZIP, Head, PLAIN_TEXT, Refusal, StatusFields, TRAILERS_OK, accept, content_type,
-    decode_timeout,
-};
+pub use gzip::compress;
+pub use head::{Head, Refusal, accept, is_grpc};
 pub use keepalive::{Keepalive, KeepaliveAction, KeepalivePolicy};
-pub use reader::MessageReader;
+pub use reader::{MessageReader, ReceivedFrame, incomplete_request, missing_request};
+pub use response::{StatusFields, TRAILERS_OK, content_type, head_fields};

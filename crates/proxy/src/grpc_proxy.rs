@@ -13,7 +13,6 @@ mod cache;
 mod call;
 mod connection;
 mod exchanges;
-mod head;
 mod key_range;
 mod kv;
 mod leasing;

@@ -1,6 +1,5 @@
 //! Writes messages in their gRPC frames.
 
-use std::io::Write as _;
 use std::time::Duration;
 
 use api::etcdserverpb::ResponseHeader;
@@ -8,8 +7,6 @@ use api::frame::{PREFIX_BYTES, TooLarge, prefix};
 use api::splice::{SPLICE_MIN, Splices};
 use api::wire::{Encode, append_varint};
 use bytes::Bytes;
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use mvcc::Row;
 
 /// The capacity in bytes that a buffer may keep between messages.
@@ -153,19 +150,10 @@ impl Frame {
 
     /// Compresses the single message in the frame. An empty message stays as it is, as in grpc-go.
     pub(crate) fn compress(&mut self) {
-        if self.message_len == 0 {
-            return;
-        }
-        let mut encoder = GzEncoder::new(vec![1, 0, 0, 0, 0], Compression::default());
-        for piece in self.splices.pieces(&self.bytes, self.start + PREFIX_BYTES) {
-            encoder.write_all(piece).expect("writing to memory cannot fail");
-        }
-        let mut packed = encoder.finish().expect("writing to memory cannot fail");
-        // A message that is too long for the prefix even when compressed is sent as it is.
-        let Ok(announced) = u32::try_from(packed.len() - PREFIX_BYTES) else { return };
-        packed[1..PREFIX_BYTES].copy_from_slice(&announced.to_be_bytes());
+        let pieces = self.splices.pieces(&self.bytes, self.start + PREFIX_BYTES);
+        let Some(compressed) = grpc::server::compress(pieces) else { return };
         self.clear();
-        self.bytes = packed;
+        self.bytes = compressed;
     }
 
     /// The single message in the frame, without the long rows that belong inside it.

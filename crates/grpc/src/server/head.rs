@@ -1,11 +1,11 @@
-//! gRPC's rules for a request's head and for statuses, as grpc-go applies them.
+//! Checks the head of a request as grpc-go does.
 
 use std::time::Duration;
 
 use api::error::transport;
 use api::service::{self, Rpc, Unknown};
-use api::{Code, Error, Status};
-use http2::{Field, HeaderList, Name};
+use api::{Error, Status};
+use http2::{HeaderList, Name};
 
 use super::metadata;
 
@@ -43,18 +43,18 @@ impl Head {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// The `:status` of the response.
-    pub http_status: u16,
+    pub(super) http_status: u16,
     /// The gRPC status of the response.
     pub status: Status,
     /// The method, if the request counts as a call in the metrics.
     pub rpc: Option<Rpc>,
-    /// Whether the request is not a gRPC request. Then its client can read a text in the body, but not a gRPC status.
-    pub in_words: bool,
+    /// Whether the body repeats the status as text, for a client that does not speak gRPC.
+    pub(super) has_body: bool,
 }
 
 impl Refusal {
-    fn early(http_status: u16, status: Status) -> Self {
-        Self { http_status, status, rpc: None, in_words: false }
+    fn new(http_status: u16, status: Status) -> Self {
+        Self { http_status, status, rpc: None, has_body: false }
     }
 }
 
@@ -62,53 +62,55 @@ impl Refusal {
 const REFLECTION_ALPHA: &[u8] = b"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo";
 
 /// Checks a head in grpc-go's order: host, content type, timeout and metadata, verb, time left, path, encoding.
-/// `reflects` says whether the reflection service is enabled.
+/// A method for which `is_served` is false is refused as one of an unknown service.
 ///
 /// # Errors
 /// The response to a request that must not become a call.
 #[inline]
-pub fn accept(head: &HeaderList, reflects: bool) -> Result<Head, Refusal> {
+pub fn accept(head: &HeaderList, is_served: impl Fn(Rpc) -> bool) -> Result<Head, Refusal> {
     let hosts = head.fields().filter(|(name, ..)| *name == Name::Host).count();
     if hosts > 1 {
         let authorities = usize::from(head.has_authority());
-        return Err(Refusal::early(400, transport::too_many_hosts(authorities, hosts)));
+        return Err(Refusal::new(400, transport::too_many_hosts(authorities, hosts)));
     }
     let content_type = head.get(Name::ContentType).unwrap_or_default();
     let Some(subtype) = content_subtype(content_type) else {
         let status = transport::invalid_content_type(content_type);
         // A response to HEAD has no body.
-        let in_words = head.method() != b"HEAD";
-        return Err(Refusal { in_words, ..Refusal::early(415, status) });
+        let has_body = head.method() != b"HEAD";
+        return Err(Refusal { has_body, ..Refusal::new(415, status) });
     };
     let timeout = match head.get(Name::GrpcTimeout).map(decode_timeout) {
         None => None,
         Some(Ok(timeout)) => Some(timeout),
-        Some(Err(why)) => return Err(Refusal::early(400, transport::malformed_timeout(&why))),
+        Some(Err(why)) => return Err(Refusal::new(400, transport::malformed_timeout(&why))),
     };
-    metadata::check(head).map_err(|status| Refusal::early(400, status))?;
+    metadata::check(head).map_err(|status| Refusal::new(400, status))?;
     if hosts == 0 && !head.has_authority() {
-        return Err(Refusal::early(400, transport::no_authority()));
+        return Err(Refusal::new(400, transport::no_authority()));
     }
     if head.method() != b"POST" {
-        return Err(Refusal::early(405, transport::method_not_post(head.method())));
+        return Err(Refusal::new(405, transport::method_not_post(head.method())));
     }
     if timeout.is_some_and(|timeout| timeout.is_zero()) {
-        return Err(Refusal::early(200, Error::ContextDeadlineExceeded.into()));
+        return Err(Refusal::new(200, Error::ContextDeadlineExceeded.into()));
     }
     let rpc = match service::lookup(head.path()) {
-        Ok(Rpc::ServerReflectionInfo) if !reflects => {
-            let service = Rpc::ServerReflectionInfo.method().service.as_bytes();
-            return Err(Refusal::early(200, Unknown::Service { service }.into()));
+        Ok(rpc) if is_served(rpc) => rpc,
+        Ok(rpc) => {
+            let service = rpc.method().service.as_bytes();
+            return Err(Refusal::new(200, Unknown::Service { service }.into()));
         }
-        Ok(rpc) => rpc,
-        Err(_) if reflects && head.path() == REFLECTION_ALPHA => Rpc::ServerReflectionInfo,
-        Err(unknown) => return Err(Refusal::early(200, unknown.into())),
+        Err(_) if is_served(Rpc::ServerReflectionInfo) && head.path() == REFLECTION_ALPHA => {
+            Rpc::ServerReflectionInfo
+        }
+        Err(unknown) => return Err(Refusal::new(200, unknown.into())),
     };
     if let Some(encoding) = head.get(Name::GrpcEncoding)
         && !matches!(encoding, b"" | b"identity" | b"gzip")
     {
         let status = transport::decompressor_not_installed(encoding);
-        return Err(Refusal { rpc: Some(rpc), ..Refusal::early(200, status) });
+        return Err(Refusal { rpc: Some(rpc), ..Refusal::new(200, status) });
     }
     Ok(Head {
         rpc,
@@ -119,15 +121,16 @@ pub fn accept(head: &HeaderList, reflects: bool) -> Result<Head, Refusal> {
     })
 }
 
-/// What follows `application/grpc` in a content type; `None` for any other type.
+/// Whether a request has the content type of gRPC.
+#[must_use]
+pub fn is_grpc(head: &HeaderList) -> bool {
+    head.get(Name::ContentType).and_then(content_subtype).is_some()
+}
+
+/// What follows `application/grpc` in a content type; `None` for any other type. As in grpc-go, case matters.
 #[inline]
 fn content_subtype(content_type: &[u8]) -> Option<&[u8]> {
-    const BASE: &[u8] = b"application/grpc";
-    let (base, rest) = content_type.split_at_checked(BASE.len())?;
-    if !base.eq_ignore_ascii_case(BASE) {
-        return None;
-    }
-    match rest.split_first() {
+    match content_type.strip_prefix(b"application/grpc")?.split_first() {
         None => Some(b""),
         Some((b'+' | b';', subtype)) => Some(subtype),
         Some(_) => None,
@@ -139,7 +142,7 @@ fn content_subtype(content_type: &[u8]) -> Option<&[u8]> {
 /// # Errors
 /// grpc-go's text for a malformed value.
 #[inline]
-pub fn decode_timeout(value: &[u8]) -> Result<Duration, String> {
+fn decode_timeout(value: &[u8]) -> Result<Duration, String> {
     const HOURS_MAX: u64 = i64::MAX.unsigned_abs() / 3_600_000_000_000;
     let quoted = || transport::quote(value);
     match value.len() {
@@ -173,64 +176,6 @@ pub fn decode_timeout(value: &[u8]) -> Result<Duration, String> {
     Ok(Duration::from_nanos(nanos))
 }
 
-/// The `content-type` of a response.
-#[inline]
-#[must_use]
-pub const fn content_type(proto_subtype: bool) -> Field<'static> {
-    let value: &[u8] = if proto_subtype { b"application/grpc+proto" } else { b"application/grpc" };
-    Field::indexed("content-type", value)
-}
-
-/// The field that announces compressed messages.
-pub const GZIP: Field<'static> = Field::indexed("grpc-encoding", b"gzip");
-
-/// The `content-type` of a response to a client that does not speak gRPC.
-pub const PLAIN_TEXT: Field<'static> = Field::indexed("content-type", b"text/plain; charset=utf-8");
-
-/// The trailers of a call that succeeded.
-pub const TRAILERS_OK: [Field<'static>; 1] = [Field::indexed("grpc-status", b"0")];
-
-/// The header fields of a status. This owns the encoded text.
-#[derive(Debug)]
-pub struct StatusFields {
-    code: Code,
-    message: String,
-}
-
-impl StatusFields {
-    /// Encodes the text of `status`.
-    #[inline]
-    #[must_use]
-    pub fn new(status: &Status) -> Self {
-        Self { code: status.code, message: percent_encode(&status.message) }
-    }
-
-    /// `grpc-status` and `grpc-message`. An empty text is left out, as in grpc-go.
-    #[inline]
-    pub fn fields(&self) -> impl Iterator<Item = Field<'_>> {
-        let code = Field::indexed("grpc-status", self.code.digits().as_bytes());
-        let text = Field::literal("grpc-message", self.message.as_bytes());
-        [Some(code), (!self.message.is_empty()).then_some(text)].into_iter().flatten()
-    }
-}
-
-/// Encodes a text for `grpc-message`: printable ASCII except `%` is kept, and any other byte becomes `%` and two hex
-/// digits.
-fn percent_encode(text: &str) -> String {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if matches!(byte, b' '..=b'~') && byte != b'%' {
-            out.push(char::from(byte));
-        } else {
-            out.push('%');
-            out.push(char::from(HEX[usize::from(byte >> 4)]));
-            out.push(char::from(HEX[usize::from(byte & 0xf)]));
-        }
-    }
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -262,16 +207,10 @@ mod tests {
         assert_eq!(read("application/grpc"), some(""));
         assert_eq!(read("application/grpc+proto"), some("proto"));
         assert_eq!(read("application/grpc;x"), some("x"));
-        assert_eq!(read("Application/GRPC"), some(""));
+        assert_eq!(read("Application/GRPC"), None);
+        assert_eq!(read("application/grpcfoo"), None);
         assert_eq!(read("application/grpc-web"), None);
         assert_eq!(read("application/json"), None);
         assert_eq!(read(""), None);
-    }
-
-    #[test]
-    fn messages_are_percent_encoded() {
-        assert_eq!(percent_encode("a b~"), "a b~");
-        assert_eq!(percent_encode("100%\n"), "100%25%0A");
-        assert_eq!(percent_encode("é"), "%C3%A9");
     }
 }

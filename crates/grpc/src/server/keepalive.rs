@@ -25,11 +25,11 @@ pub struct KeepalivePolicy {
 pub struct Keepalive<Time> {
     last_read: Time,
     /// When the server's own PING was sent, if no byte of the client has arrived since.
-    pinged: Option<Time>,
+    pinged_at: Option<Time>,
     last_client_ping: Option<Time>,
     strikes: u32,
     /// Whether something was sent since the client's last PING, which makes the next one legitimate.
-    sent: bool,
+    has_sent: bool,
 }
 
 /// What the policy demands of the connection.
@@ -47,24 +47,30 @@ impl<Time: Copy + Ord + Add<Duration, Output = Time>> Keepalive<Time> {
     /// The state of a connection that was opened at `now`.
     #[must_use]
     pub fn new(now: Time) -> Self {
-        Self { last_read: now, pinged: None, last_client_ping: None, strikes: 0, sent: false }
+        Self {
+            last_read: now,
+            pinged_at: None,
+            last_client_ping: None,
+            strikes: 0,
+            has_sent: false,
+        }
     }
 
     /// Notes that bytes have arrived.
     pub fn on_read(&mut self, now: Time) {
         self.last_read = now;
-        self.pinged = None;
+        self.pinged_at = None;
     }
 
     /// Notes that a head or data was sent.
     pub fn on_send(&mut self) {
-        self.sent = true;
+        self.has_sent = true;
     }
 
     /// Notes a PING of the client. Returns whether too many came too early, so that the client must be disconnected.
     pub fn on_ping(&mut self, now: Time, has_calls: bool, policy: &KeepalivePolicy) -> bool {
         let last = self.last_client_ping.replace(now);
-        if std::mem::take(&mut self.sent) {
+        if std::mem::take(&mut self.has_sent) {
             self.strikes = 0;
             return false;
         }
@@ -80,11 +86,11 @@ impl<Time: Copy + Ord + Add<Duration, Output = Time>> Keepalive<Time> {
         if policy.interval.is_zero() {
             return KeepaliveAction::None;
         }
-        match self.pinged {
-            Some(pinged) if now >= pinged + policy.timeout => KeepaliveAction::Close,
+        match self.pinged_at {
+            Some(pinged_at) if now >= pinged_at + policy.timeout => KeepaliveAction::Close,
             Some(_) => KeepaliveAction::None,
             None if now >= self.last_read + policy.interval => {
-                self.pinged = Some(now);
+                self.pinged_at = Some(now);
                 KeepaliveAction::Ping
             }
             None => KeepaliveAction::None,

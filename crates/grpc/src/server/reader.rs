@@ -1,13 +1,19 @@
 //! Reads messages from their gRPC frames, which arrive in pieces.
 
-use std::io::{self, Read as _};
-
+use api::error::transport;
 use api::frame::PREFIX_BYTES;
-use api::{Status, error::transport};
-use flate2::read::MultiGzDecoder;
+use api::service::Kind;
+use api::{Code, Status};
+use bytes::{Buf as _, Bytes, BytesMut};
+
+use super::gzip::inflate;
 
 /// The capacity in bytes that a buffer may keep between messages.
 const SPARE_MAX: usize = 64 << 10;
+
+/// The formats of a message, in the first byte of its frame.
+const PLAIN: u8 = 0;
+const COMPRESSED: u8 = 1;
 
 /// Cuts a request's body into messages. A message that arrives in one piece is not copied.
 #[derive(Debug, Default)]
@@ -15,7 +21,7 @@ pub struct MessageReader {
     /// The frame that has not arrived in full, with its prefix.
     partial: Vec<u8>,
     /// Whether the frame in `partial` was returned already.
-    used: bool,
+    is_returned: bool,
     /// Whether messages may be compressed, because the request names gzip.
     allows_gzip: bool,
     /// The last message that was decompressed.
@@ -40,23 +46,18 @@ impl MessageReader {
         data: &mut &'d [u8],
         max: usize,
     ) -> Result<Option<&'a [u8]>, Status> {
-        if std::mem::take(&mut self.used) {
+        if std::mem::take(&mut self.is_returned) {
             self.partial.clear();
             self.partial.shrink_to(SPARE_MAX);
         }
         if self.partial.is_empty()
             && let Some((prefix, rest)) = data.split_first_chunk()
         {
-            let (len, format) = self.prefix(prefix, max)?;
-            if let Some((message, rest)) = rest.split_at_checked(len) {
+            let Prefix { format, len } = Prefix::read(prefix, max)?;
+            if let Some((payload, rest)) = rest.split_at_checked(len) {
                 *data = rest;
-                return match format {
-                    Format::Plain => Ok(Some(message)),
-                    Format::Gzip => {
-                        inflate(message, &mut self.inflated, max)?;
-                        Ok(Some(&self.inflated))
-                    }
-                };
+                return unpack(format, payload, self.allows_gzip, &mut self.inflated, max)
+                    .map(Some);
             }
         }
         // A stream that waits must not keep its last message, which no limit counts.
@@ -65,37 +66,22 @@ impl MessageReader {
         }
         self.fill(data, PREFIX_BYTES);
         let Some(prefix) = self.partial.first_chunk() else { return Ok(None) };
-        let (len, format) = self.prefix(prefix, max)?;
-        let len = PREFIX_BYTES + len;
-        self.fill(data, len);
-        if self.partial.len() < len {
+        let Prefix { format, len } = Prefix::read(prefix, max)?;
+        let frame_len = PREFIX_BYTES + len;
+        self.fill(data, frame_len);
+        if self.partial.len() < frame_len {
             return Ok(None);
         }
-        self.used = true;
-        let message = self.partial.get(PREFIX_BYTES..).unwrap_or_default();
-        match format {
-            Format::Plain => Ok(Some(message)),
-            Format::Gzip => {
-                inflate(message, &mut self.inflated, max)?;
-                Ok(Some(&self.inflated))
-            }
-        }
-    }
-
-    #[inline]
-    fn prefix(&self, prefix: &[u8; PREFIX_BYTES], max: usize) -> Result<(usize, Format), Status> {
-        let (len, format) = message_prefix(prefix, max)?;
-        if format == Format::Gzip && !self.allows_gzip {
-            return Err(transport::compressed_without_encoding());
-        }
-        Ok((len, format))
+        self.is_returned = true;
+        let payload = self.partial.get(PREFIX_BYTES..).unwrap_or_default();
+        unpack(format, payload, self.allows_gzip, &mut self.inflated, max).map(Some)
     }
 
     /// The bytes of a message that has not arrived in full.
     #[inline]
     #[must_use]
     pub fn pending(&self) -> usize {
-        if self.used { 0 } else { self.partial.len() }
+        if self.is_returned { 0 } else { self.partial.len() }
     }
 
     /// Moves bytes from `data` until the frame has `len` bytes.
@@ -108,66 +94,134 @@ impl MessageReader {
     }
 }
 
-/// The encoding of a message in its frame.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Format {
-    Plain,
-    Gzip,
+/// A complete frame whose message may still be compressed. It is for a caller that buffers a body and takes messages when
+/// it is ready for them; a [`MessageReader`] returns them as they arrive.
+#[derive(Debug)]
+pub struct ReceivedFrame {
+    format: u8,
+    payload: Bytes,
 }
 
+impl ReceivedFrame {
+    /// Removes the first frame from `body`, without a copy. `None` if it has not arrived in full.
+    ///
+    /// # Errors
+    /// The status with which the call must end, because the frame announces more than `max` bytes.
+    #[inline]
+    pub fn take(body: &mut BytesMut, max: usize) -> Result<Option<Self>, Status> {
+        let Some(prefix) = body.first_chunk() else { return Ok(None) };
+        let Prefix { format, len } = Prefix::read(prefix, max)?;
+        if body.len() - PREFIX_BYTES < len {
+            return Ok(None);
+        }
+        body.advance(PREFIX_BYTES);
+        Ok(Some(Self { format, payload: body.split_to(len).freeze() }))
+    }
+
+    /// Returns the message, for a call whose head has this [`Head::allows_gzip`](super::Head::allows_gzip).
+    ///
+    /// # Errors
+    /// The status with which the call must end: the message is longer than `max` bytes, or malformed.
+    #[inline]
+    pub fn into_message(self, allows_gzip: bool, max: usize) -> Result<Bytes, Status> {
+        if self.format == PLAIN {
+            return Ok(self.payload);
+        }
+        let mut message = Vec::new();
+        decompress(self.format, &self.payload, allows_gzip, &mut message, max)?;
+        // Callers count the length of a message, so it must not keep spare capacity.
+        Ok(message.into_boxed_slice().into())
+    }
+}
+
+/// The status of a call that takes exactly one request, if its body ends without any.
+#[must_use]
+pub fn missing_request(kind: Kind) -> Status {
+    match kind {
+        Kind::Unary => Status::fixed(Code::Unknown, "EOF"),
+        Kind::ServerStream | Kind::ClientStream | Kind::Bidi => Status::fixed(
+            Code::Internal,
+            "cardinality violation: received no request message from non-client-streaming RPC",
+        ),
+    }
+}
+
+/// The status of a call whose body ends in the middle of a frame.
+#[must_use]
+pub fn incomplete_request(kind: Kind) -> Status {
+    let code = if kind == Kind::Unary { Code::Unknown } else { Code::Internal };
+    Status::fixed(code, "unexpected EOF")
+}
+
+/// The bytes before a message. As in grpc-go, the length is checked at once, and the format when the frame is complete.
+struct Prefix {
+    format: u8,
+    len: usize,
+}
+
+impl Prefix {
+    #[inline]
+    fn read(prefix: &[u8; PREFIX_BYTES], max: usize) -> Result<Self, Status> {
+        let [format, len @ ..] = *prefix;
+        let len = u32::from_be_bytes(len);
+        match usize::try_from(len) {
+            Ok(len) if len <= max => Ok(Self { format, len }),
+            _ => Err(transport::received_message_larger_than_max(u64::from(len), max as u64)),
+        }
+    }
+}
+
+/// Returns the message of a frame: its payload, or what that decompresses to in `buffer`.
 #[inline]
-fn message_prefix(prefix: &[u8; PREFIX_BYTES], max: usize) -> Result<(usize, Format), Status> {
-    let [format, len @ ..] = *prefix;
-    let len = u32::from_be_bytes(len);
-    let format = match format {
-        0 => Format::Plain,
-        1 => Format::Gzip,
-        other => return Err(transport::unexpected_payload_format(other)),
-    };
-    match usize::try_from(len) {
-        Ok(len) if len <= max => Ok((len, format)),
-        _ => Err(transport::received_message_larger_than_max(u64::from(len), max as u64)),
+fn unpack<'a>(
+    format: u8,
+    payload: &'a [u8],
+    allows_gzip: bool,
+    buffer: &'a mut Vec<u8>,
+    max: usize,
+) -> Result<&'a [u8], Status> {
+    if format == PLAIN {
+        return Ok(payload);
     }
+    buffer.clear();
+    buffer.shrink_to(SPARE_MAX);
+    decompress(format, payload, allows_gzip, buffer, max)?;
+    Ok(buffer)
 }
 
-/// Decompresses a message. Reads at most `max + 1` decompressed bytes, which is enough to detect an oversized message
-/// without inflating it (zip bomb).
-fn inflate(message: &[u8], into: &mut Vec<u8>, max: usize) -> Result<(), Status> {
-    into.clear();
-    into.shrink_to(SPARE_MAX);
-    let limit = max as u64 + 1;
-    let read = MultiGzDecoder::new(message).take(limit).read_to_end(into);
-    if let Err(err) = read {
-        let why = if err.kind() == io::ErrorKind::UnexpectedEof {
-            "unexpected EOF".to_owned()
-        } else if message.starts_with(&[0x1f, 0x8b]) {
-            format!("gzip: {err}")
-        } else {
-            "gzip: invalid header".to_owned()
-        };
-        return Err(transport::failed_to_decompress(&why));
+/// Handles the payload of a frame whose format is not [`PLAIN`].
+fn decompress(
+    format: u8,
+    payload: &[u8],
+    allows_gzip: bool,
+    into: &mut Vec<u8>,
+    max: usize,
+) -> Result<(), Status> {
+    match format {
+        COMPRESSED if allows_gzip => inflate(payload, into, max),
+        COMPRESSED => Err(transport::compressed_without_encoding()),
+        other => Err(transport::unexpected_payload_format(other)),
     }
-    if into.len() > max {
-        return Err(transport::decompressed_message_larger_than_max(limit, max as u64));
-    }
-    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
-
-    use flate2::Compression;
-    use flate2::write::GzEncoder;
-
     use super::*;
+    use crate::server::compress;
 
-    fn feed(pieces: &[&[u8]], max: usize) -> Result<Vec<Vec<u8>>, Status> {
-        let mut input = MessageReader::default();
+    /// The messages of a body, or the text of the first error.
+    type Outcome = Result<Vec<Vec<u8>>, String>;
+
+    fn read_arriving(
+        pieces: &[&[u8]],
+        allows_gzip: bool,
+        max: usize,
+    ) -> Result<Vec<Vec<u8>>, Status> {
+        let mut reader = MessageReader::new(allows_gzip);
         let mut messages = Vec::new();
         for piece in pieces {
             let mut data = *piece;
-            while let Some(message) = input.next(&mut data, max)? {
+            while let Some(message) = reader.next(&mut data, max)? {
                 messages.push(message.to_vec());
             }
             assert!(data.is_empty());
@@ -175,76 +229,77 @@ mod tests {
         Ok(messages)
     }
 
+    fn read_buffered(
+        pieces: &[&[u8]],
+        allows_gzip: bool,
+        max: usize,
+    ) -> Result<Vec<Vec<u8>>, Status> {
+        let mut body = BytesMut::new();
+        let mut messages = Vec::new();
+        for piece in pieces {
+            body.extend_from_slice(piece);
+            while let Some(frame) = ReceivedFrame::take(&mut body, max)? {
+                messages.push(frame.into_message(allows_gzip, max)?.to_vec());
+            }
+        }
+        Ok(messages)
+    }
+
+    /// Reads a body in both ways: cut in two at each place, and byte by byte. All must agree.
+    fn read(body: &[u8], allows_gzip: bool, max: usize) -> Outcome {
+        let whole = read_arriving(&[body], allows_gzip, max);
+        let halves = (0..=body.len()).map(|cut| vec![&body[..cut], &body[cut..]]);
+        for pieces in halves.chain([body.chunks(1).collect()]) {
+            assert_eq!(read_arriving(&pieces, allows_gzip, max), whole);
+            assert_eq!(read_buffered(&pieces, allows_gzip, max), whole);
+        }
+        whole.map_err(|status| status.message.into_owned())
+    }
+
+    fn refused(text: &str) -> Outcome {
+        Err(format!("grpc: {text}"))
+    }
+
     #[test]
     fn messages_come_out_however_the_body_is_cut() {
         let body = b"\0\0\0\0\x03abc\0\0\0\0\0\0\0\0\0\x01z";
-        let whole = feed(&[body], 3).expect("valid");
-        assert_eq!(whole, [b"abc".to_vec(), b"".to_vec(), b"z".to_vec()]);
-        for cut in 0..=body.len() {
-            let (left, right) = body.split_at(cut);
-            assert_eq!(feed(&[left, right], 3).as_ref(), Ok(&whole));
-        }
-        let bytes: Vec<&[u8]> = body.chunks(1).collect();
-        assert_eq!(feed(&bytes, 3), Ok(whole));
+        assert_eq!(read(body, false, 3), Ok(vec![b"abc".to_vec(), Vec::new(), b"z".to_vec()]));
     }
 
     #[test]
-    fn bad_frames_are_refused_by_their_prefix() {
-        let text = |body: &[u8]| feed(&[body], 3).map_err(|status| status.message.into_owned());
+    fn the_length_is_checked_at_once_and_the_format_at_the_end() {
+        let read = |body: &[u8]| read(body, false, 3);
+        assert_eq!(read(b"\0\0\0\0\x04"), refused("received message larger than max (4 vs. 3)"));
         assert_eq!(
-            text(b"\0\0\0\0\x04"),
-            Err("grpc: received message larger than max (4 vs. 3)".to_owned())
+            read(b"\x07\xff\xff\xff\xff"),
+            refused("received message larger than max (4294967295 vs. 3)")
         );
         assert_eq!(
-            text(b"\0\xff\xff\xff\xff"),
-            Err("grpc: received message larger than max (4294967295 vs. 3)".to_owned())
+            read(b"\x01\0\0\0\0"),
+            refused("compressed flag set with identity or empty encoding")
         );
-        assert_eq!(
-            text(b"\x01\0\0\0\0"),
-            Err("grpc: compressed flag set with identity or empty encoding".to_owned())
-        );
-        assert_eq!(
-            text(b"\x07\0\0\0\0"),
-            Err("grpc: received unexpected payload format 7".to_owned())
-        );
-    }
-
-    fn gzipped(message: &[u8]) -> Vec<u8> {
-        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-        encoder.write_all(message).expect("memory");
-        encoder.finish().expect("memory")
-    }
-
-    fn inflated(packed: &[u8], max: usize) -> Result<Vec<u8>, String> {
-        let mut body = vec![1];
-        body.extend_from_slice(&u32::try_from(packed.len()).expect("short").to_be_bytes());
-        body.extend_from_slice(packed);
-        let mut results = (0..=body.len()).map(|cut| {
-            let (mut left, mut right) = body.split_at(cut);
-            let mut input = MessageReader::new(true);
-            let mut message = input.next(&mut left, max).map(|found| found.map(<[u8]>::to_vec));
-            if let Ok(None) = message {
-                message = input.next(&mut right, max).map(|found| found.map(<[u8]>::to_vec));
-            }
-            message.map_err(|status| status.message.into_owned()).map(Option::unwrap_or_default)
-        });
-        let first = results.next().expect("a cut");
-        assert!(results.all(|other| other == first), "cuts make no difference");
-        first
+        assert_eq!(read(b"\x07\0\0\0\x01"), Ok(Vec::new()));
+        assert_eq!(read(b"\x07\0\0\0\x01z"), refused("received unexpected payload format 7"));
     }
 
     #[test]
     fn gzip_is_undone_up_to_the_limit() {
-        let packed = gzipped(&[7; 1000]);
-        assert_eq!(inflated(&packed, 1000), Ok(vec![7; 1000]));
+        let frame = compress([&[][..], &[7; 400], &[7; 600]]).expect("not empty");
+        assert_eq!(read(&frame, true, 1000), Ok(vec![vec![7; 1000]]));
         assert_eq!(
-            inflated(&packed, 999),
-            Err("grpc: message after decompression larger than max (1000 vs. 999)".to_owned())
+            read(&frame, true, 999),
+            refused("message after decompression larger than max (1000 vs. 999)")
         );
-        let refused =
-            |why: &str| Err(format!("grpc: failed to decompress the received message: {why}"));
-        assert_eq!(inflated(b"no gzip at all", 99), refused("gzip: invalid header"));
-        let cut = packed.get(..packed.len() - 9).expect("longer");
-        assert_eq!(inflated(cut, 2000), refused("unexpected EOF"));
+        let failed =
+            |why: &str| refused(&format!("failed to decompress the received message: {why}"));
+        assert_eq!(read(b"\x01\0\0\0\x0eno gzip at all", true, 99), failed("gzip: invalid header"));
+        let mut cut = frame[..frame.len() - 9].to_vec();
+        cut[PREFIX_BYTES - 1] -= 9;
+        assert_eq!(read(&cut, true, 2000), failed("unexpected EOF"));
+    }
+
+    #[test]
+    fn an_empty_message_is_not_compressed() {
+        assert_eq!(compress([&[][..]]), None);
     }
 }

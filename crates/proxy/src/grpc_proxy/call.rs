@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::future::poll_fn;
-use std::io::Read as _;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::{Poll, Waker, ready};
@@ -13,12 +12,12 @@ use api::service::Rpc;
 use api::wire::Encode;
 use api::{Code, Status};
 use bytes::Bytes;
-use flate2::read::MultiGzDecoder;
+use grpc::server::{Head, compress, missing_request};
 use http2::Account;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::exchanges::{Charge, Exchange, MESSAGE_MAX};
-use super::head::Head;
+use super::exchanges::{Charge, Exchange};
+use super::members::Caller;
 use super::metrics::{CallCounters, Metrics};
 use super::payload_log;
 
@@ -28,9 +27,13 @@ pub(super) const NOT_READING: Status =
 
 /// The size after which no further requests are taken in one go.
 const BATCH_BYTES: usize = 16 << 10;
+/// The largest response that is compressed for a client that names gzip. All clients wait meanwhile.
+// DIFF(etcd): etcd's proxy compresses responses of any size.
+const COMPRESSED_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Call {
     pub(super) head: Head,
+    pub(super) caller: Caller,
     exchange: Exchange,
     metrics: Rc<Metrics>,
     /// The client's address, if messages are logged.
@@ -47,12 +50,14 @@ impl Call {
     pub(super) fn new(
         exchange: Exchange,
         head: Head,
+        caller: Caller,
         metrics: &Rc<Metrics>,
         logged_peer: Option<SocketAddr>,
     ) -> Self {
         metrics.of(head.rpc).started.inc();
         Self {
             head,
+            caller,
             exchange,
             metrics: Rc::clone(metrics),
             logged_peer,
@@ -113,7 +118,7 @@ impl Call {
     /// Waits for the request of a method that has only one.
     pub(super) async fn request(&self) -> Result<Bytes, Status> {
         let request = poll_fn(|context| self.poll_request(context.waker())).await?;
-        request.ok_or(Status::fixed(Code::Internal, "received no request message"))
+        request.ok_or_else(|| missing_request(self.head.rpc.method().kind))
     }
 
     /// Waits for requests of a stream, and takes those that have arrived. Returns none after the last. If the future is
@@ -142,13 +147,7 @@ impl Call {
     }
 
     fn poll_request(&self, waker: &Waker) -> Poll<Result<Option<Bytes>, Status>> {
-        let unpack = |format, payload: Bytes| match format {
-            0 => Ok(payload),
-            1 if self.head.allows_gzip => inflate(&payload),
-            1 => Err(transport::compressed_without_encoding()),
-            other => Err(transport::unexpected_payload_format(other)),
-        };
-        let request = ready!(self.exchange.poll_message(waker, unpack))?;
+        let request = ready!(self.exchange.poll_message(&self.head, waker))?;
         if let Some(request) = &request {
             self.counters().received.inc();
             if let Some(peer) = self.logged_peer {
@@ -190,14 +189,16 @@ impl Call {
     }
 
     pub(super) fn send_frames(&self, frames: Vec<u8>) {
-        if !frames.is_empty() {
-            self.exchange.send_frames(frames);
+        if frames.is_empty() {
+            return;
         }
+        let frames = if self.head.allows_gzip { compress_each(&frames) } else { frames };
+        self.exchange.send_frames(&self.head, frames);
     }
 
     pub(super) fn finish(mut self, status: &Status) {
         self.code = status.code;
-        self.exchange.send_status(status);
+        self.exchange.send_status(&self.head, status);
         if let Some(peer) = self.logged_peer.filter(|_| status.code != Code::Ok) {
             payload_log::failure(self.head.rpc, peer, status);
         }
@@ -234,11 +235,16 @@ fn too_large(TooLarge { len }: TooLarge) -> Status {
     transport::sending_message_larger_than_max(len as u64, frame::MESSAGE_BYTES_MAX as u64)
 }
 
-fn inflate(payload: &[u8]) -> Result<Bytes, Status> {
-    let (mut message, max) = (Vec::new(), MESSAGE_MAX as u64);
-    match MultiGzDecoder::new(payload).take(max + 1).read_to_end(&mut message) {
-        Ok(..=MESSAGE_MAX) => Ok(message.into_boxed_slice().into()),
-        Ok(_) => Err(transport::decompressed_message_larger_than_max(max + 1, max)),
-        Err(error) => Err(transport::failed_to_decompress(&error.to_string())),
+/// Compresses each message in these frames, which the proxy has encoded itself.
+fn compress_each(frames: &[u8]) -> Vec<u8> {
+    let mut compressed = Vec::new();
+    let mut rest = frames;
+    while let Some(&[_, len @ ..]) = rest.first_chunk::<PREFIX_BYTES>() {
+        let (frame, after) = rest.split_at(PREFIX_BYTES + u32::from_be_bytes(len) as usize);
+        let message = &frame[PREFIX_BYTES..];
+        let packed = if message.len() <= COMPRESSED_BYTES_MAX { compress([message]) } else { None };
+        compressed.extend_from_slice(packed.as_deref().unwrap_or(frame));
+        rest = after;
     }
+    compressed
 }

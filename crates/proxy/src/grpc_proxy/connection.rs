@@ -9,16 +9,17 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
+use api::service::{Rpc, lookup};
 use bytes::Buf as _;
-use grpc::server::{Keepalive, KeepaliveAction};
-use http2::{ErrorCode, Event, HeaderList, StreamId};
+use grpc::server::{Keepalive, KeepaliveAction, accept, is_grpc};
+use http2::{ErrorCode, Event, HeaderList, Name, StreamId};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::{Instant, Interval};
 
 use super::call::Call;
 use super::exchanges::{Exchange, Exchanges};
-use super::head::{self, Head};
+use super::members::Caller;
 use super::pings;
 use super::{Proxy, pages, service};
 
@@ -133,8 +134,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                     if exchanges.take_has_responded() {
                         self.keepalive.on_send();
                     }
-                    // An idle client may ping as often as one with open calls.
-                    if self.keepalive.on_ping(now, true, &self.proxy.ping_policy) {
+                    let has_calls = exchanges.http2.open_streams() > 0;
+                    if self.keepalive.on_ping(now, has_calls, &self.proxy.ping_policy) {
                         exchanges.http2.go_away(ErrorCode::ENHANCE_YOUR_CALM, b"too_many_pings");
                     }
                 }
@@ -148,7 +149,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     /// Starts the task that answers a request.
     fn spawn(&self, stream: StreamId, headers: &HeaderList) -> AbortHandle {
         let (proxy, exchange) = (Rc::clone(self.proxy), Exchange::new(&self.exchanges, stream));
-        if !(self.serves_grpc && head::is_grpc(headers)) {
+        if !self.serves_grpc || is_for_page(headers) {
             let method = http::Method::from_bytes(headers.method()).unwrap_or(http::Method::POST);
             let uri = http::Uri::try_from(headers.path()).unwrap_or_default();
             let task = spawn_local(async move {
@@ -158,17 +159,32 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             });
             return task.abort_handle();
         }
-        let task = match Head::read(headers) {
+        let task = match accept(headers, is_served) {
             Ok(head) => {
+                let token = headers.get(Name::Token).or_else(|| headers.get(Name::Authorization));
+                let caller = Caller {
+                    token: token.map(|token| String::from_utf8_lossy(token).into()),
+                    requires_leader: head.requires_leader,
+                };
                 let logged_peer = proxy.logs_payloads.then_some(self.remote);
-                let call = Call::new(exchange, head, &proxy.metrics, logged_peer);
+                let call = Call::new(exchange, head, caller, &proxy.metrics, logged_peer);
                 spawn_local(service::serve(proxy, call))
             }
-            Err(status) => spawn_local(async move {
+            Err(refusal) => spawn_local(async move {
                 exchange.room().await;
-                exchange.send_status(&status);
+                exchange.send_refusal(&refusal);
             }),
         };
         task.abort_handle()
     }
+}
+
+/// Whether a request is for a page. One for the path of a method is not, so that a wrong content type is reported.
+fn is_for_page(headers: &HeaderList) -> bool {
+    !is_grpc(headers) && lookup(headers.path()).is_err()
+}
+
+/// As in etcd, the proxy has neither health checks nor reflection.
+fn is_served(rpc: Rpc) -> bool {
+    !rpc.method().service.starts_with("grpc.")
 }

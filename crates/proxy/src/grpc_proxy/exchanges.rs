@@ -6,10 +6,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker, ready};
 
-use api::error::transport;
-use api::frame::PREFIX_BYTES;
-use api::{Code, Status};
-use bytes::{Buf as _, Bytes, BytesMut};
+use api::Status;
+use api::service::Kind;
+use bytes::{Bytes, BytesMut};
+use grpc::server::{
+    Head, ReceivedFrame, Refusal, StatusFields, content_type, head_fields, incomplete_request,
+};
 use http2::{Account, ErrorCode, Field, Server, StreamId};
 use rustc_hash::FxHashMap;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -18,7 +20,7 @@ use tokio::task::AbortHandle;
 use super::memory::Memory;
 
 /// The largest request message (grpc-go's default).
-pub(super) const MESSAGE_MAX: usize = 4 << 20;
+const MESSAGE_MAX: usize = 4 << 20;
 /// The most open requests of a connection.
 const OPEN_MAX: usize = 1 << 15;
 /// The most reads that a connection may have at the members. Their responses arrive whether the client reads or not.
@@ -39,8 +41,6 @@ const STREAM_UNSENT_MAX: usize = 64 << 10;
 const UNSENT_PAUSE: usize = 32 << 20;
 /// While a connection has this many unsent bytes, responses that arrive for it are dropped.
 const UNSENT_MAX: usize = 256 << 20;
-
-const CONTENT_TYPE: Field<'static> = Field::indexed("content-type", b"application/grpc");
 
 /// The open requests of a connection.
 pub(super) struct Exchanges {
@@ -83,30 +83,26 @@ impl Request {
         self.received.len() + self.in_use + self.charged
     }
 
-    /// Takes the next gRPC frame, and returns its format byte and payload; `None` after the last.
-    fn poll_frame(&mut self, waker: &Waker) -> Poll<Result<Option<(u8, Bytes)>, Status>> {
+    /// Takes the next gRPC frame of a method of this kind; `None` after the last.
+    fn poll_frame(
+        &mut self,
+        kind: Kind,
+        waker: &Waker,
+    ) -> Poll<Result<Option<ReceivedFrame>, Status>> {
         self.in_use = 0;
-        if let Some(&[format, a, b, c, d]) = self.received.first_chunk() {
-            let length = u32::from_be_bytes([a, b, c, d]) as usize;
-            if length > MESSAGE_MAX {
-                let status =
-                    transport::received_message_larger_than_max(length as u64, MESSAGE_MAX as u64);
-                return Poll::Ready(Err(status));
+        let before = self.received.len();
+        if let Some(frame) = ReceivedFrame::take(&mut self.received, MESSAGE_MAX)? {
+            self.taken += before - self.received.len();
+            if self.taken > self.received.len() {
+                self.received = self.received[..].into();
+                self.taken = 0;
             }
-            if self.received.len() >= PREFIX_BYTES + length {
-                self.received.advance(PREFIX_BYTES);
-                let payload = self.received.split_to(length).freeze();
-                self.taken += PREFIX_BYTES + length;
-                if self.taken > self.received.len() {
-                    (self.received, self.taken) = (self.received[..].into(), 0);
-                }
-                self.has_begun = true;
-                return Poll::Ready(Ok(Some((format, payload))));
-            }
+            self.has_begun = true;
+            return Poll::Ready(Ok(Some(frame)));
         }
         match self.is_complete {
             true if self.received.is_empty() => Poll::Ready(Ok(None)),
-            true => Poll::Ready(Err(Status::fixed(Code::Internal, "unexpected EOF"))),
+            true => Poll::Ready(Err(incomplete_request(kind))),
             false => {
                 self.reader = Some(waker.clone());
                 Poll::Pending
@@ -279,11 +275,11 @@ impl Exchange {
         Self { all: Rc::clone(all), stream, has_sent_headers: Cell::new(false) }
     }
 
-    /// Takes the next gRPC message; `None` after the last. `unpack` gets the frame's format byte and payload.
+    /// Takes the next message of the call with this head; `None` after the last.
     pub(super) fn poll_message(
         &self,
+        head: &Head,
         waker: &Waker,
-        unpack: impl FnOnce(u8, Bytes) -> Result<Bytes, Status>,
     ) -> Poll<Result<Option<Bytes>, Status>> {
         let frame = {
             let mut all = self.all.borrow_mut();
@@ -292,12 +288,12 @@ impl Exchange {
                 waker.wake_by_ref();
                 return Poll::Pending;
             }
-            all.update(self.stream, |request| request.poll_frame(waker))
+            all.update(self.stream, |request| request.poll_frame(head.rpc.method().kind, waker))
         };
-        let Some((format, payload)) = ready!(frame.unwrap_or(Poll::Ready(Ok(None))))? else {
+        let Some(frame) = ready!(frame.unwrap_or(Poll::Ready(Ok(None))))? else {
             return Poll::Ready(Ok(None));
         };
-        let message = unpack(format, payload)?;
+        let message = frame.into_message(head.allows_gzip, MESSAGE_MAX)?;
         self.grow(message.len(), |request| &mut request.in_use)?;
         Poll::Ready(Ok(Some(message)))
     }
@@ -381,11 +377,12 @@ impl Exchange {
         self.all.borrow().http2.unwritten() >= UNSENT_MAX
     }
 
-    /// Queues gRPC frames.
-    pub(super) fn send_frames(&self, frames: Vec<u8>) {
+    /// Queues gRPC frames for the call with this head.
+    pub(super) fn send_frames(&self, head: &Head, frames: Vec<u8>) {
         self.send(|http2| {
             if !self.has_sent_headers.replace(true) {
-                http2.send_headers(self.stream, 200, &[CONTENT_TYPE], false);
+                let fields = head_fields(head.proto_subtype, head.allows_gzip);
+                http2.send_headers(self.stream, 200, fields, false);
             }
             // Copying a short piece into the output is cheaper than queueing it.
             if frames.len() < 4096 {
@@ -396,20 +393,20 @@ impl Exchange {
         });
     }
 
-    /// Ends a gRPC response.
-    pub(super) fn send_status(&self, status: &Status) {
-        let escape = |byte| match byte {
-            b' '..=b'~' if byte != b'%' => char::from(byte).to_string(),
-            _ => format!("%{byte:02X}"),
-        };
-        let text: String = status.message.bytes().map(escape).collect();
-        let code = Field::indexed("grpc-status", status.code.digits().as_bytes());
-        let fields = [CONTENT_TYPE, code, Field::literal("grpc-message", text.as_bytes())];
-        let fields = if text.is_empty() { &fields[..2] } else { &fields };
-        self.send(|http2| match self.has_sent_headers.get() {
-            true => http2.send_trailers(self.stream, &fields[1..]),
-            false => http2.send_headers(self.stream, 200, fields, true),
+    /// Ends the response to the call with this head.
+    pub(super) fn send_status(&self, head: &Head, status: &Status) {
+        let status = StatusFields::new(status);
+        let has_sent_headers = self.has_sent_headers.get();
+        let content_type = (!has_sent_headers).then(|| content_type(head.proto_subtype));
+        let fields: Vec<Field<'_>> = content_type.into_iter().chain(status.fields()).collect();
+        self.send(|http2| match has_sent_headers {
+            true => http2.send_trailers(self.stream, &fields),
+            false => http2.send_headers(self.stream, 200, &fields, true),
         });
+    }
+
+    pub(super) fn send_refusal(&self, refusal: &Refusal) {
+        self.send(|http2| refusal.send(http2, self.stream));
     }
 
     pub(super) fn send_page(&self, page: http::Response<Bytes>, omits_body: bool) {

@@ -99,7 +99,7 @@ impl Kv {
     }
 
     async fn read(&self, call: &Call, request: Bytes) -> Result<Bytes, Status> {
-        let caller = &call.head.caller;
+        let caller = &call.caller;
         let _permits = call.copy_permits(self.copy_bytes(&request, 0)).await;
         if !self.uses_cache {
             return self.forward(Rpc::KvRange, Retry::IfUnavailable, caller, request).await;
@@ -121,7 +121,7 @@ impl Kv {
 
     /// Serves a put, a deletion or a transaction.
     pub(super) async fn change(&self, call: &Call, request: Bytes) -> Result<Bytes, Status> {
-        let (rpc, caller) = (call.head.rpc, &call.head.caller);
+        let (rpc, caller) = (call.head.rpc, &call.caller);
         let outline = Outline::read(rpc, &request)?;
         if !self.passes_bytes && (outline.ops > TXN_OPS_MAX || outline.depths > TXN_DEPTHS_MAX) {
             return Err(Error::TooManyOps.into());

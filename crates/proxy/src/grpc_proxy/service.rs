@@ -35,7 +35,7 @@ pub(super) async fn serve(proxy: Rc<Proxy>, call: Call) {
 
 /// The futures of rare calls are boxed, which keeps the task of a put or a range small.
 async fn dispatch(proxy: &Proxy, call: &Call) -> Result<(), Status> {
-    let token_bytes = call.head.caller.token.as_deref().map_or(0, str::len);
+    let token_bytes = call.caller.token.as_deref().map_or(0, str::len);
     let _token = call.charge(token_bytes.saturating_sub(TOKEN_BYTES_FREE))?;
     call.admit().await;
     let members = &proxy.members;
@@ -61,7 +61,7 @@ async fn dispatch(proxy: &Proxy, call: &Call) -> Result<(), Status> {
 }
 
 async fn unary(proxy: &Proxy, call: &Call) -> Result<Bytes, Status> {
-    let (rpc, caller, request) = (call.head.rpc, &call.head.caller, call.request().await?);
+    let (rpc, caller, request) = (call.head.rpc, &call.caller, call.request().await?);
     match (rpc, &proxy.registry) {
         (Rpc::KvRange, _) => proxy.kv.range(call, request).await,
         (Rpc::KvPut | Rpc::KvDeleteRange | Rpc::KvTxn, _) => proxy.kv.change(call, request).await,

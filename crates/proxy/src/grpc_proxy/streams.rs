@@ -86,9 +86,7 @@ async fn renew(
             requests.for_each(|request| stream.send(request));
             stream
         }
-        None => {
-            members.for_streams(&call.head.caller).stream(Rpc::LeaseKeepAlive, requests).await?
-        }
+        None => members.for_streams(&call.caller).stream(Rpc::LeaseKeepAlive, requests).await?,
     };
     while !unanswered.is_empty() {
         call.room().await;
@@ -108,7 +106,7 @@ async fn renew(
 /// A member ends this stream with OK after any error: when it refuses the client, but also when it stops. So the stream
 /// is opened again only if it had been working, and otherwise ends as it did at the member.
 pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status> {
-    let (relay, request) = (members.for_streams(&call.head.caller), call.request().await?);
+    let (relay, request) = (members.for_streams(&call.caller), call.request().await?);
     let _copy = call.charge(request.len())?;
     let mut failover = Failover { members, refusals: 0 };
     let (mut last, mut was_ended): (Option<KeyValue>, _) = (None, false);
@@ -156,7 +154,7 @@ impl Snapshots {
 
     /// Forwards a snapshot as fast as the client reads. It can't continue at another member, whose file differs.
     pub(super) async fn serve(&self, members: &Members, call: &Call) -> Result<(), Status> {
-        let (relay, request) = (members.for_streams(&call.head.caller), call.request().await?);
+        let (relay, request) = (members.for_streams(&call.caller), call.request().await?);
         let _copy = call.charge(request.len())?;
         let _permit = self.0.try_acquire().map_err(|_| Error::TooManyRequests)?;
         let mut stream = relay.download(Rpc::MaintenanceSnapshot, request).await?;

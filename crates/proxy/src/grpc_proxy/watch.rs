@@ -66,7 +66,7 @@ pub(super) async fn serve(hub: &Rc<Hub>, members: &Members, call: &Call) -> Resu
         hub,
         members,
         call,
-        inbox: Rc::new(Inbox::new(call.head.caller.token.clone())),
+        inbox: Rc::new(Inbox::new(call.caller.token.clone())),
         watchers: RefCell::default(),
         charges: RefCell::default(),
         next_id: Cell::new(0),
@@ -212,7 +212,7 @@ impl Stream<'_> {
 
     /// Counts the keys with the client's token. That checks its permission, and gives the current revision.
     async fn check(&self, range: &KeyRange) -> Result<ResponseHeader, Status> {
-        let relay = self.members.for_calls(&self.call.head.caller);
+        let relay = self.members.for_calls(&self.call.caller);
         let count = |serializable| {
             let KeyRange { key, end: range_end } = range.clone();
             let request = RangeRequest {

@@ -3,6 +3,7 @@
 mod calls;
 mod gateway;
 mod limits;
+mod protocol;
 mod refusals;
 mod security;
 mod support;

@@ -38,9 +38,7 @@ impl ResponseWriter {
 
     /// Sends the head of a response that has messages.
     pub(crate) fn send_head(&self, engine: &mut Server, stream: StreamId) {
-        let fields = [self.content_type(), grpc::server::GZIP];
-        let count = if self.compresses { 2 } else { 1 };
-        let fields = fields.get(..count).unwrap_or_default();
+        let fields = grpc::server::head_fields(self.proto_subtype, self.compresses);
         #[cfg(feature = "interop")]
         let fields = &self.echo.head(fields);
         engine.send_headers(stream, 200, fields, false);

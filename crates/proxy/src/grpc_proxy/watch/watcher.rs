@@ -87,7 +87,7 @@ impl Watcher {
                 return Ok(Some(WatchResponse { compact_revision, ..self.canceled() }));
             }
             Phase::Compacted(_) => self.subscription.renew(),
-            Phase::Leaderless if call.head.caller.requires_leader => {
+            Phase::Leaderless if call.caller.requires_leader => {
                 return Err(Error::NoLeader.into());
             }
             Phase::Paused => self.feed().demand.notify_one(),

@@ -1,5 +1,6 @@
 //! Events of the HTTP/2 engine: heads and data of requests, resets, PINGs and free windows.
 
+use api::service::Rpc;
 use http2::{ErrorCode, Event, HeaderList, Name, StreamId};
 
 use super::back_pressure::RESPONSES_MAX;
@@ -37,14 +38,15 @@ impl Http2 {
                         self.open_page(stream, &head, end, core);
                         continue;
                     }
-                    let accepted =
-                        match grpc::server::accept(head, core.link.limits.enable_reflection) {
-                            Ok(accepted) => accepted,
-                            Err(refusal) => {
-                                self.refuse(stream, &refusal, core);
-                                continue;
-                            }
-                        };
+                    let reflects = core.link.limits.enable_reflection;
+                    let is_served = |rpc| reflects || rpc != Rpc::ServerReflectionInfo;
+                    let accepted = match grpc::server::accept(head, is_served) {
+                        Ok(accepted) => accepted,
+                        Err(refusal) => {
+                            self.refuse(stream, &refusal, core);
+                            continue;
+                        }
+                    };
                     let key = CallKey { connection: self.key, stream };
                     core.observer.begin_call(key, accepted.rpc, self.local, || trace_parent(head));
                     let admitted = core.admit(&accepted, head.get(Name::ClientApiVersion));

@@ -2,8 +2,8 @@
 
 use api::service::Rpc;
 use api::{Code, Error, Status};
-use grpc::server::{Head, MessageReader, Refusal, StatusFields};
-use http2::{Account, Field, StreamId};
+use grpc::server::{Head, MessageReader, Refusal, incomplete_request, missing_request};
+use http2::{Account, StreamId};
 
 use super::Http2;
 use super::back_pressure::{Room, begin_congested};
@@ -54,20 +54,8 @@ impl Http2 {
         if let Some(rpc) = refusal.rpc {
             core.observer.refuse_call(rpc, refusal.status.code);
         }
-        let content_type = if refusal.in_words {
-            grpc::server::PLAIN_TEXT
-        } else {
-            grpc::server::content_type(false)
-        };
-        let status = StatusFields::new(&refusal.status);
-        let fields: Vec<Field<'_>> = std::iter::once(content_type).chain(status.fields()).collect();
         self.keepalive.on_send();
-        self.engine.send_headers(stream, refusal.http_status, &fields, !refusal.in_words);
-        // DIFF(etcd): grpc-go's response has no body.
-        if refusal.in_words {
-            let text = format!("{}\n", refusal.status.message);
-            self.engine.send_data(stream, text.as_bytes(), true);
-        }
+        refusal.send(&mut self.engine, stream);
     }
 
     /// Handles a piece of a request's body; with `end`, the last one.
@@ -159,11 +147,12 @@ impl Http2 {
     /// Handles the end of the client's messages on a stream.
     fn on_half_close(&mut self, stream: StreamId, core: &mut CoreState) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
+        let rpc = call.info.rpc;
         match &mut call.state {
-            CallState::Request => {
-                let text = if call.input.pending() == 0 { "EOF" } else { "unexpected EOF" };
-                self.finish(stream, Status::fixed(Code::Unknown, text), core);
+            CallState::Request | CallState::Stream(_) if call.input.pending() > 0 => {
+                self.finish(stream, incomplete_request(rpc.method().kind), core);
             }
+            CallState::Request => self.finish(stream, missing_request(rpc.method().kind), core),
             CallState::Stream(kind) => {
                 if kind.on_half_close() {
                     self.finish(stream, Status::OK, core);
