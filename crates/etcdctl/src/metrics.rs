@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::Client;
+use metrics::text::{self, Line};
 
 use crate::exit::as_in_etcd;
 
@@ -38,12 +39,11 @@ impl Metrics {
     /// Parses a page; lines of another form are skipped.
     pub(crate) fn parse(page: &str) -> Self {
         let mut metrics = Self::default();
-        for line in page.lines().filter(|line| !line.starts_with('#')) {
-            let Some((sample, value)) = line.rsplit_once(' ') else { continue };
-            let Ok(value) = value.parse::<f64>() else { continue };
-            let (name, labels) = sample.split_once('{').unwrap_or((sample, ""));
-            let bound = labels.split("le=\"").nth(1).and_then(|rest| rest.split('"').next());
-            match (name.strip_suffix("_bucket"), bound.and_then(|bound| bound.parse().ok())) {
+        for line in text::lines(page) {
+            let Line::Sample { series, value } = line else { continue };
+            let name = series.name();
+            let bound = series.label("le").and_then(|bound| bound.parse().ok());
+            match (name.strip_suffix("_bucket"), bound) {
                 (Some(name), Some(bound)) => metrics.add_to_bucket(name, bound, value),
                 _ => *metrics.values.entry(name.to_owned()).or_default() += value,
             }
@@ -79,7 +79,8 @@ impl Metrics {
             if since < 0.0 { bucket.count } else { since }
         };
         let total = now.last().map(count).filter(|total| *total > 0.0)?;
-        let (mut low, mut below) = (0.0, 0.0);
+        let mut low = 0.0;
+        let mut below = 0.0;
         for bucket in now {
             let upto = count(bucket);
             if upto >= part * total {
@@ -89,7 +90,8 @@ impl Metrics {
                 let within = (part * total - below) / (upto - below);
                 return Some(low + (bucket.bound - low) * within);
             }
-            (low, below) = (bucket.bound, upto);
+            low = bucket.bound;
+            below = upto;
         }
         None
     }

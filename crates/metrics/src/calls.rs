@@ -164,8 +164,9 @@ pub(crate) fn is_late(method: &Method) -> bool {
     LATE.contains(&method.service)
 }
 
-/// The values of the labels for method, service and type.
-pub(crate) fn label_values(method: &Method) -> [&'static str; 3] {
+/// The values of the labels `grpc_method`, `grpc_service` and `grpc_type`.
+#[must_use]
+pub fn call_labels(method: &Method) -> [&'static str; 3] {
     let kind = match method.kind {
         Kind::Unary => "unary",
         Kind::ServerStream => "server_stream",
@@ -177,7 +178,7 @@ pub(crate) fn label_values(method: &Method) -> [&'static str; 3] {
 
 fn labels(method: &Method, code: Option<&str>) -> Vec<LabelPair> {
     let code = code.map(|code| ("grpc_code", code));
-    let rest = ["grpc_method", "grpc_service", "grpc_type"].into_iter().zip(label_values(method));
+    let rest = ["grpc_method", "grpc_service", "grpc_type"].into_iter().zip(call_labels(method));
     code.into_iter().chain(rest).map(|(name, value)| label(name, value)).collect()
 }
 

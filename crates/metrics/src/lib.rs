@@ -12,7 +12,7 @@ mod member;
 mod process;
 pub mod text;
 
-pub use calls::CallCounters;
+pub use calls::{CallCounters, call_labels};
 pub use expiry::ExpiryCollector;
 pub use member::Metrics;
 pub use process::ProcessCollector;

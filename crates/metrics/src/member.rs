@@ -267,7 +267,7 @@ impl Metrics {
             let labels = ["grpc_method", "grpc_service", "grpc_type"];
             let handling = HistogramVec::new(options, &labels).expect("a fixed description");
             for method in METHODS.iter().filter(|method| !calls::is_late(method)) {
-                handling.with_label_values(&calls::label_values(method));
+                handling.with_label_values(&calls::call_labels(method));
             }
             self.registry.register(Box::new(handling.clone())).expect("the histogram is registered only once");
             handling
@@ -278,7 +278,7 @@ impl Metrics {
     #[inline]
     pub fn call_took(&self, rpc: Rpc, took: Duration) {
         if let Some(handling) = self.handling.get() {
-            let labels = calls::label_values(rpc.method());
+            let labels = calls::call_labels(rpc.method());
             handling.with_label_values(&labels).observe(took.as_secs_f64());
         }
     }

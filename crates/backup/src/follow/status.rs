@@ -4,7 +4,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use prometheus::core::Collector;
-use prometheus::{Gauge, IntCounter, IntCounterVec, Opts, Registry, TextEncoder};
+use prometheus::{Gauge, IntCounter, IntCounterVec, Opts, Registry};
 
 use super::FollowOptions;
 use crate::time::between;
@@ -85,9 +85,14 @@ impl Status {
 
     pub(super) fn note_start(&self, timeline: TimelineId, stored: Mark, base: Option<&Base>) {
         let mut state = self.state();
-        let (timeline, base, pruned_at) = (Some(timeline), base.cloned(), state.pruned_at);
-        let cluster_revision = stored.revision;
-        *state = State { timeline, stored, cluster_revision, base, pruned_at, ..State::default() };
+        *state = State {
+            timeline: Some(timeline),
+            stored,
+            cluster_revision: stored.revision,
+            base: base.cloned(),
+            pruned_at: state.pruned_at,
+            ..State::default()
+        };
     }
 
     /// Notes why a session has ended, or could not start.
@@ -206,7 +211,7 @@ impl Status {
         {
             add(Box::new(counter.clone()));
         }
-        TextEncoder::new().encode_to_string(&registry.gather()).expect("no family is empty")
+        metrics::text::encode(&registry.gather())
     }
 }
 

@@ -3,9 +3,10 @@
 use std::cell::OnceCell;
 
 use api::Code;
-use api::service::{Kind, METHODS, Rpc};
+use api::service::{METHODS, Rpc};
+use metrics::{ExpiryCollector, ProcessCollector, call_labels, text};
 use prometheus::core::Collector;
-use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
+use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
 /// The labels of `grpc_server_*`. Only finished calls have the last.
 const LABELS: [&str; 4] = ["grpc_method", "grpc_service", "grpc_type", "grpc_code"];
@@ -36,7 +37,7 @@ pub(super) struct Metrics {
 impl Metrics {
     pub(super) fn new() -> Self {
         let registry = Registry::new();
-        let process = metrics::ProcessCollector::new();
+        let process = ProcessCollector::new();
         process.and_then(|process| registry.register(Box::new(process))).expect("valid names");
         let total = |prefix: &str, name: &str, what: &str| {
             Opts::new(format!("{prefix}_{name}_total"), format!("Total number of {what}"))
@@ -69,15 +70,15 @@ impl Metrics {
 
     /// Adds the metric with the end of each certificate's validity.
     pub(super) fn show_expiry(&self, certificates: tls::InUse) {
-        let collector = metrics::ExpiryCollector::new(certificates);
+        let collector = ExpiryCollector::new(certificates);
         self.registry.register(Box::new(collector)).expect("a unique name");
     }
 
     pub(super) fn of(&self, rpc: Rpc) -> &CallCounters {
         self.calls[rpc as usize].get_or_init(|| CallCounters {
-            started: self.started.with_label_values(&labels(rpc)),
-            received: self.received.with_label_values(&labels(rpc)),
-            sent: self.sent.with_label_values(&labels(rpc)),
+            started: self.started.with_label_values(&call_labels(rpc.method())),
+            received: self.received.with_label_values(&call_labels(rpc.method())),
+            sent: self.sent.with_label_values(&call_labels(rpc.method())),
             handled: Default::default(),
         })
     }
@@ -85,7 +86,7 @@ impl Metrics {
     /// The counter of a method's calls that have ended with a code.
     pub(super) fn handled(&self, rpc: Rpc, code: Code) -> &IntCounter {
         self.of(rpc).handled[code as usize].get_or_init(|| {
-            let [method, service, kind] = labels(rpc);
+            let [method, service, kind] = call_labels(rpc.method());
             self.handled.with_label_values(&[method, service, kind, code.name()])
         })
     }
@@ -94,7 +95,7 @@ impl Metrics {
     pub(super) fn render(&self, cache_keys: usize, watchers_coalescing: usize) -> String {
         self.cache_keys.set(cache_keys as i64);
         self.watchers_coalescing.set(watchers_coalescing as i64);
-        TextEncoder::new().encode_to_string(&self.registry.gather()).expect("no family is empty")
+        text::encode(&self.registry.gather())
     }
 }
 
@@ -107,17 +108,6 @@ fn register<C: Collector + Clone + 'static>(
     metric
 }
 
-fn labels(rpc: Rpc) -> [&'static str; 3] {
-    let method = rpc.method();
-    let kind = match method.kind {
-        Kind::Unary => "unary",
-        Kind::Bidi => "bidi_stream",
-        Kind::ClientStream => "client_stream",
-        Kind::ServerStream => "server_stream",
-    };
-    [method.name, method.service, kind]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,11 +116,11 @@ mod tests {
     fn the_page_has_the_process_and_the_methods_that_were_called() {
         let metrics = Metrics::new();
         metrics.handled(Rpc::KvPut, Code::Ok).inc();
-        let page = metrics.render(3, 0);
+        let page = metrics.render(3_000_000, 0);
         let labels =
             r#"grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary""#;
         assert!(page.contains(&format!("grpc_server_handled_total{{{labels}}} 1\n")), "{page}");
-        assert!(page.contains("etcd_grpc_proxy_cache_keys_total 3\n"), "{page}");
+        assert!(page.contains("etcd_grpc_proxy_cache_keys_total 3e+06\n"), "{page}");
         assert!(page.contains("\nprocess_open_fds ") && !page.contains("Range"), "{page}");
     }
 }

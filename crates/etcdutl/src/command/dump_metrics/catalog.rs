@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use metrics::text::{self, Line, Series};
+
 use crate::command::Out;
 use crate::failure::{Failure, Result};
 
@@ -38,24 +40,21 @@ pub(super) fn write(page: &str, out: Out<'_>) -> Result {
 
 fn parse(page: &str) -> Vec<Family<'_>> {
     let mut families = Vec::new();
-    // As in etcd's tool, the end of the page becomes an empty line after its last family.
-    for line in page.split('\n') {
-        if let Some(rest) = line.strip_prefix("# HELP ") {
-            let (name, help) = first_word(rest);
-            families.push(Family { name, help, ..Family::default() });
-        } else if let Some(family) = families.last_mut() {
-            match line.strip_prefix("# TYPE ") {
-                Some(rest) => family.kind = first_word(rest).1,
-                None => family.series.push(first_word(line).0.to_owned()),
+    // As in etcd's tool, a series ends at its first space, and the end of the page becomes an empty line after its last
+    // family.
+    for line in text::lines(page) {
+        match (line, families.last_mut()) {
+            (Line::Help { name, text }, _) => {
+                families.push(Family { name, help: text, ..Family::default() });
             }
+            (Line::Type { kind, .. }, Some(family)) => family.kind = kind,
+            (Line::Sample { series: Series(line), .. } | Line::Other(line), Some(family)) => {
+                family.series.extend(line.split(' ').next().map(str::to_owned));
+            }
+            (_, None) => {}
         }
     }
     families
-}
-
-/// Splits at the first space.
-fn first_word(text: &str) -> (&str, &str) {
-    text.split_once(' ').unwrap_or((text, ""))
 }
 
 impl Family<'_> {
@@ -83,11 +82,9 @@ impl Family<'_> {
 
     /// Sets a label to the placeholder in all series, and returns the values that it had.
     fn replace_label(&mut self, label: &str, placeholder: &str) -> BTreeSet<String> {
-        let opening = format!("{label}=\"");
         let replace = |series: &mut String| {
-            let start = series.find(&opening)? + opening.len();
-            let value = series[start..].split_once('"')?.0.to_owned();
-            series.replace_range(start..start + value.len(), placeholder);
+            let value = Series(series).label(label)?.to_owned();
+            *series = Series(series).with_label(label, placeholder);
             Some(value)
         };
         self.series.iter_mut().filter_map(replace).collect()
