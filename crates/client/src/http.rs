@@ -15,11 +15,12 @@ use crate::client::Client;
 use crate::endpoint::{Scheme, Target};
 use crate::error::{Error, Result};
 use crate::secret::Secret;
+use crate::security::Tls;
 
 /// The largest accepted body. The largest page of a member, `/metrics`, has a few hundred kilobytes.
 const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// The response to [`Client::http`].
+/// The response to [`Client::http`] or [`http_get`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpResponse {
     /// The HTTP status code, such as 200.
@@ -67,14 +68,15 @@ impl Client {
         path: &str,
         json_body: Option<&str>,
     ) -> Result<HttpResponse> {
-        let (caller, target) = (self.caller(), Target::parse(endpoint)?);
+        let caller = self.caller();
+        let target = Target::parse(endpoint)?;
         let tls = caller.security().http_connector(Scheme::of(endpoint))?;
         let current_token = || self.options().token.clone().or_else(|| caller.identity().token());
-        let (mut token, mut is_repeated) = (current_token(), false);
+        let mut token = current_token();
+        let mut is_repeated = false;
         loop {
             let request = request(&target, path, json_body, token.as_ref())?;
-            let socket = connect(&target, tls.as_ref()).await?;
-            let response = exchange(socket, request).await.map_err(|error| failure(&*error))?;
+            let response = send(&target, tls.as_ref(), request).await?;
             if response.status != StatusCode::UNAUTHORIZED.as_u16() || is_repeated {
                 return Ok(response);
             }
@@ -83,9 +85,34 @@ impl Client {
             if new_token == token {
                 return Ok(response);
             }
-            (token, is_repeated) = (new_token, true);
+            token = new_token;
+            is_repeated = true;
         }
     }
+}
+
+/// Requests an HTTP page without a [`Client`], which would also connect for gRPC. Use it for a port that serves only pages,
+/// such as one of `--listen-metrics-urls`. `tls` applies if the endpoint begins with `https://` or `unixs:`.
+///
+/// A response with any status is a success. No token is sent, nothing is retried, and only connecting has a time limit.
+///
+/// # Errors
+/// Those of [`Client::http`], and [`Error::Tls`] if `tls` is needed and can't be used.
+pub async fn http_get(endpoint: &str, path: &str, tls: &Tls) -> Result<HttpResponse> {
+    let target = Target::parse(endpoint)?;
+    let tls = (Scheme::of(endpoint) == Scheme::Tls).then(|| tls.http_connector()).transpose()?;
+    let request = request(&target, path, None, None)?;
+    Box::pin(send(&target, tls.as_ref(), request)).await
+}
+
+/// Sends a request on a new connection.
+async fn send(
+    target: &Target,
+    tls: Option<&tls::Connector>,
+    request: Request<Full<Bytes>>,
+) -> Result<HttpResponse> {
+    let socket = connect(target, tls).await?;
+    exchange(socket, request).await.map_err(|error| failure(&*error))
 }
 
 fn request(

@@ -128,7 +128,7 @@ pub use api::etcdserverpb::response_op;
 pub use client::Client;
 pub use config::{Config, RECEIVE_BYTES_MAX, SEND_BYTES_MAX};
 pub use error::{Error, Result};
-pub use http::HttpResponse;
+pub use http::{HttpResponse, http_get};
 pub use kv::RangeStream;
 pub use lease::{LeaseGrant, LeaseKeepAlive};
 pub use op::{

@@ -126,6 +126,7 @@ pub fn connection_error(client: &Client) -> Option<String> {
 
 /// Connects to an endpoint for a protocol other than gRPC, with `tls` if the client would encrypt the connection.
 /// Returns the socket and the endpoint's authority.
+#[deprecated(note = "use `Client::http` for a member's pages")]
 pub async fn connect(
     client: &Client,
     endpoint: &str,

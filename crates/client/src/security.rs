@@ -49,7 +49,8 @@ impl Tls {
     /// Presents this certificate to servers that ask for one.
     pub fn certificate(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         let path = |path: PathBuf| Some(path).filter(|path| !path.as_os_str().is_empty());
-        (self.0.cert, self.0.key) = (path(cert.into()), path(key.into()));
+        self.0.cert = path(cert.into());
+        self.0.key = path(key.into());
         self
     }
 
@@ -72,6 +73,11 @@ impl Tls {
     /// If a file can't be used, or the settings contradict each other.
     pub fn check(&self) -> Result<()> {
         self.connector(GRPC_PROTOCOLS).map(drop)
+    }
+
+    /// A connector for HTTP pages, for a request that belongs to no client.
+    pub(crate) fn http_connector(&self) -> Result<Connector> {
+        self.connector(HTTP_PROTOCOLS)
     }
 
     fn connector(&self, protocols: &[&str]) -> Result<Connector> {

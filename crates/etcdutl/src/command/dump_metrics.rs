@@ -24,7 +24,8 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
 }
 
 async fn metrics_page(input: &Input) -> Result<String> {
-    let (url, version) = (input.text("addr"), input.text("download-ver"));
+    let url = input.text("addr");
+    let version = input.text("download-ver");
     if url.is_empty() {
         return page_of_sample_cluster(&version, input.bool("debug")).await;
     }
@@ -32,9 +33,11 @@ async fn metrics_page(input: &Input) -> Result<String> {
         return Err(Failure::new("specify either 'addr' or 'download-ver'"));
     }
     let mut tls = tls::Options::default();
-    [tls.trusted_ca, tls.cert, tls.key] =
-        ["cacert", "cert", "key"].map(|flag| path_flag(input, flag).map(Path::to_owned));
-    fetch::from_url(&url, &tls).await.map_err(|failure| {
+    let file = |flag| path_flag(input, flag).map(Path::to_owned);
+    tls.trusted_ca = file("cacert");
+    tls.cert = file("cert");
+    tls.key = file("key");
+    fetch::from_url(&url, &tls.into()).await.map_err(|failure| {
         Failure::new(format!("failed to fetch metrics from {url}: {}", failure.message))
             .with_advice(
                 "--addr takes the URL of a running member, such as http://localhost:2379/metrics.",

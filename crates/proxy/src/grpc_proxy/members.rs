@@ -42,7 +42,6 @@ pub(super) struct Members {
     calls: Client,
     streams: Client,
     pub(super) namespace: Bytes,
-    pub(super) tls: tls::Options,
 }
 
 impl Members {
@@ -54,18 +53,19 @@ impl Members {
             found => found.iter().map(dial::srv::Endpoint::url).collect(),
         };
         let mut config = client_config(input, endpoints);
-        if let Some(tls) = &tls {
-            config = config.tls(tls.clone().into());
+        if let Some(tls) = tls {
+            config = config.tls(tls.into());
         }
         let connect =
             async || Client::connect(config.clone()).await.map_err(|error| error.to_string());
         let namespace = Bytes::copy_from_slice(input.bytes("namespace"));
-        let (calls, streams) = (connect().await?.with_namespace(&namespace), connect().await?);
+        let calls = connect().await?.with_namespace(&namespace);
+        let streams = connect().await?;
         if let Some(interval) = flags::duration(input, "endpoints-auto-sync-interval") {
             spawn_local(sync_endpoints(calls.clone(), streams.clone(), interval));
         }
         spawn_local(report_outages(calls.clone()));
-        Ok(Self { calls, streams, namespace, tls: options })
+        Ok(Self { calls, streams, namespace })
     }
 
     /// The client for unary calls. It has the namespace, and no token.

@@ -2,7 +2,6 @@
 //!
 //! DIFF(etcd): they are served over HTTP/2 on every port, and a member that asks for a user counts as healthy.
 
-use std::error::Error;
 use std::time::Duration;
 
 use api::etcdserverpb::watch_request::RequestUnion;
@@ -10,10 +9,8 @@ use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use api::page::ProxyPage;
 use api::service::Rpc;
 use bytes::Bytes;
-use http::header::{ALLOW, CONTENT_TYPE, HOST};
-use http::{HeaderValue, Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
+use http::header::{ALLOW, CONTENT_TYPE};
+use http::{HeaderValue, Method, Response, StatusCode};
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -30,9 +27,8 @@ const PROBE_KEY: &str = "a";
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The limits for the metrics of a member.
+/// The time limit for the metrics of a member.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
-const SCRAPE_BYTES_MAX: usize = 16 << 20;
 
 pub(super) async fn get(proxy: &Proxy, method: &Method, path: &str) -> Response<Bytes> {
     let members = &proxy.members;
@@ -95,25 +91,20 @@ async fn check_read_and_watch(members: &Members) -> Result<(), String> {
 /// The metrics of the first member that answers.
 async fn member_metrics(members: &Members) -> Response<Bytes> {
     for endpoint in members.client().endpoints() {
-        let result = timeout(SCRAPE_TIMEOUT, scrape(members, &endpoint)).await;
-        match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        match scrape(members, &endpoint).await {
             Ok(text) => return page(StatusCode::OK, METRICS, text),
-            Err(error) => warn!(endpoint, %error, "failed to read the metrics of a member"),
+            Err(error) => warn!(endpoint, error, "failed to read the metrics of a member"),
         }
     }
     page(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "Internal server error\n")
 }
 
-async fn scrape(members: &Members, endpoint: &str) -> Result<Bytes, Box<dyn Error + Send + Sync>> {
-    let (socket, host) = client::relay::connect(members.client(), endpoint, &members.tls).await?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
-    // The task ends when the sender and the response are dropped.
-    tokio::task::spawn_local(connection);
-    let request = Request::get("/metrics").header(HOST, host).body(Empty::<Bytes>::new())?;
-    let response = sender.send_request(request).await?;
-    if !response.status().is_success() {
-        return Err(response.status().to_string().into());
+async fn scrape(members: &Members, endpoint: &str) -> Result<Bytes, String> {
+    let client = members.client().with_timeout(SCRAPE_TIMEOUT);
+    let response =
+        client.http(endpoint, "/metrics", None).await.map_err(|error| error.to_string())?;
+    match StatusCode::from_u16(response.status).map_err(|error| error.to_string())? {
+        status if status.is_success() => Ok(response.body),
+        status => Err(status.to_string()),
     }
-    Ok(Limited::new(response.into_body(), SCRAPE_BYTES_MAX).collect().await?.to_bytes())
 }
