@@ -125,11 +125,11 @@ fn percent_decode(text: &[u8]) -> String {
     let mut rest = text;
     while let Some((&byte, after)) = rest.split_first() {
         rest = after;
-        if let (b'%', [high, low, behind @ ..]) = (byte, after)
+        if let (b'%', [high, low, following @ ..]) = (byte, after)
             && let (Some(high), Some(low)) = (digit(high), digit(low))
         {
             out.push((high * 16 + low) as u8);
-            rest = behind;
+            rest = following;
         } else {
             out.push(byte);
         }

@@ -31,7 +31,8 @@ impl Collector for ExpiryCollector {
     fn collect(&self) -> Vec<MetricFamily> {
         let gauges = gauges();
         for expiry in self.certificates.expiries() {
-            let (file, position) = (expiry.file.to_string_lossy(), expiry.position.to_string());
+            let file = expiry.file.to_string_lossy();
+            let position = expiry.position.to_string();
             let labels = [expiry.common_name.as_str(), &file, expiry.kind, &position];
             gauges.with_label_values(&labels).set(expiry.not_after);
         }

@@ -31,9 +31,9 @@ pub(crate) async fn endpoints(
     if input.bool("insecure-discovery") {
         return Ok(found);
     }
-    let trusted_ca = flags::text(input, ca_flag).map(Into::into);
     let mut options = Options::default();
-    (options.trusted_ca, options.server_name) = (trusted_ca, Some(domain));
+    options.trusted_ca = flags::text(input, ca_flag).map(Into::into);
+    options.server_name = Some(domain);
     options.share_pipes_with(pipes);
     let connector = Connector::new(&options, &[]).map_err(|error| error.to_string())?;
     let mut valid = Vec::new();

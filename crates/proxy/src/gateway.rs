@@ -158,7 +158,8 @@ fn pick<'a>(remotes: &[&'a Remote], turn: usize) -> Option<&'a Remote> {
         return Some(best[turn % best.len()]);
     }
     let share = |remote: &&Remote| (u64::from(remote.weight) * WEIGHT_SCALE).max(1);
-    let (drawn, mut sum) = (fastrand::u64(..best.iter().map(share).sum::<u64>()), 0);
+    let drawn = fastrand::u64(..best.iter().map(share).sum::<u64>());
+    let mut sum = 0;
     best.into_iter().find(|remote| {
         sum += share(remote);
         drawn < sum

@@ -103,7 +103,8 @@ impl Cache {
         if let Some(entry) = self.table(query).get_mut(query)
             && entry.ticket.number <= ticket.number
         {
-            let (added, removed) = (new.size(), std::mem::replace(entry, new).size());
+            let added = new.size();
+            let removed = std::mem::replace(entry, new).size();
             self.bytes = self.bytes + added - removed;
         }
     }
@@ -182,7 +183,9 @@ mod tests {
 
     #[test]
     fn a_response_that_a_write_overtook_is_not_stored() {
-        let (mut cache, read, now) = (Cache::default(), query("a", ""), Instant::now());
+        let mut cache = Cache::default();
+        let read = query("a", "");
+        let now = Instant::now();
         let early = cache.reserve(&read, now);
         cache.invalidate(&read.range);
         cache.reserve(&read, now);

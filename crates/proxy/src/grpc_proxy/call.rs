@@ -129,7 +129,8 @@ impl Call {
             tokio::task::yield_now().await;
         }
         poll_fn(|context| {
-            let (mut batch, mut bytes) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut bytes = 0;
             while bytes < BATCH_BYTES {
                 match self.poll_request(context.waker())? {
                     Poll::Ready(Some(request)) => {

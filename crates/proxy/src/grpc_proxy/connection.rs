@@ -39,7 +39,8 @@ pub(super) async fn serve(
     let exchanges = Rc::new(RefCell::new(Exchanges::new(proxy.streams_max, &proxy.memory)));
     let key = proxy.memory.join(&exchanges);
     let opened = Instant::now();
-    let (keepalive, timer) = (Keepalive::new(opened), pings::timer(&proxy.ping_policy));
+    let keepalive = Keepalive::new(opened);
+    let timer = pings::timer(&proxy.ping_policy);
     let mut connection =
         Connection { proxy, serves_grpc, socket, remote, exchanges, opened, keepalive, timer };
     connection.receive(first);
@@ -97,7 +98,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         let mut exchanges = self.exchanges.borrow_mut();
         let mut turn_bytes = 0;
         while turn_bytes < TURN_BYTES_MAX {
-            let (output, socket) = (exchanges.http2.output(), Pin::new(&mut self.socket));
+            let output = exchanges.http2.output();
+            let socket = Pin::new(&mut self.socket);
             if !output.has_remaining() {
                 return socket.poll_flush(context);
             }
@@ -148,7 +150,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
 
     /// Starts the task that answers a request.
     fn spawn(&self, stream: StreamId, headers: &HeaderList) -> AbortHandle {
-        let (proxy, exchange) = (Rc::clone(self.proxy), Exchange::new(&self.exchanges, stream));
+        let proxy = Rc::clone(self.proxy);
+        let exchange = Exchange::new(&self.exchanges, stream);
         if !self.serves_grpc || is_for_page(headers) {
             let method = http::Method::from_bytes(headers.method()).unwrap_or(http::Method::POST);
             let uri = http::Uri::try_from(headers.path()).unwrap_or_default();

@@ -120,12 +120,11 @@ impl Exchanges {
         };
         let mut http2 = Server::new(&config);
         http2.limit_streams(OPEN_MAX);
-        let (requests, blocked) = Default::default();
         Self {
             http2,
-            requests,
+            requests: FxHashMap::default(),
             request_bytes: 0,
-            blocked,
+            blocked: FxHashMap::default(),
             writer: None,
             has_responded: false,
             reads: Arc::new(Semaphore::new(READS_MAX)),

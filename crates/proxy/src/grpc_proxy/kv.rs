@@ -105,7 +105,8 @@ impl Kv {
             return self.forward(Rpc::KvRange, Retry::IfUnavailable, caller, request).await;
         }
         let range = RangeRequestRef::decode(&request)?;
-        let (query, now) = (Query::new(range, caller.token.clone()), Instant::now());
+        let query = Query::new(range, caller.token.clone());
+        let now = Instant::now();
         if range.serializable {
             if let Some(response) = self.cache.borrow_mut().get(&query, now) {
                 self.metrics.cache_hits.inc();
@@ -121,7 +122,8 @@ impl Kv {
 
     /// Serves a put, a deletion or a transaction.
     pub(super) async fn change(&self, call: &Call, request: Bytes) -> Result<Bytes, Status> {
-        let (rpc, caller) = (call.head.rpc, &call.caller);
+        let rpc = call.head.rpc;
+        let caller = &call.caller;
         let outline = Outline::read(rpc, &request)?;
         if !self.passes_bytes && (outline.ops > TXN_OPS_MAX || outline.depths > TXN_DEPTHS_MAX) {
             return Err(Error::TooManyOps.into());

@@ -50,9 +50,14 @@ impl Default for Memory {
 
 impl Memory {
     fn new(bytes_max: usize) -> Self {
-        let (bytes, last_number, connections, last_ended) = Default::default();
-        let copies = Arc::new(Semaphore::new(COPY_BYTES_MAX));
-        Self { bytes, bytes_max, last_number, connections, last_ended, copies }
+        Self {
+            bytes: Cell::new(0),
+            bytes_max,
+            last_number: Cell::new(0),
+            connections: RefCell::default(),
+            last_ended: RefCell::default(),
+            copies: Arc::new(Semaphore::new(COPY_BYTES_MAX)),
+        }
     }
 
     /// Adds a connection, and returns its key for [`Self::leave`].
@@ -65,8 +70,8 @@ impl Memory {
     }
 
     /// Updates the total after a request has changed its size.
-    pub(super) fn count(&self, before: usize, now: usize) {
-        self.bytes.set(self.bytes.get() + now - before);
+    pub(super) fn count(&self, before: usize, after: usize) {
+        self.bytes.set(self.bytes.get() + after - before);
     }
 
     pub(super) fn next_number(&self) -> u64 {
@@ -141,7 +146,8 @@ mod tests {
     #[tokio::test]
     async fn small_requests_are_ended_on_the_connection_that_holds_the_most() {
         let memory = Rc::new(Memory::new(1 << 20));
-        let (modest, _greedy) = (connect(&memory, &[1000; 10]), connect(&memory, &[1000; 2000]));
+        let modest = connect(&memory, &[1000; 10]);
+        let _greedy = connect(&memory, &[1000; 2000]);
         assert!(memory.bytes.get() <= 1 << 20);
         assert_eq!(modest.borrow().request_bytes(), 10_000);
     }

@@ -51,7 +51,8 @@ impl<'a> Outline<'a> {
     fn add_range(&mut self, key: &[u8], end: &[u8]) {
         self.ranges.take_if(|ranges| ranges.len() >= RANGES_MAX);
         if let Some(ranges) = &mut self.ranges {
-            let (key, end) = (self.request.slice_ref(key), self.request.slice_ref(end));
+            let key = self.request.slice_ref(key);
+            let end = self.request.slice_ref(end);
             ranges.push(KeyRange { key, end });
         }
     }
@@ -84,7 +85,9 @@ impl<'a> Outline<'a> {
     }
 
     fn add_compare(&mut self, compare: &[u8]) -> Result<(), DecodeError> {
-        let (mut reader, mut key, mut end) = (Reader::new(compare), &[][..], &[][..]);
+        let mut reader = Reader::new(compare);
+        let mut key = &[][..];
+        let mut end = &[][..];
         while let Some(Field { number, value }) = reader.next_field()? {
             match (number, value) {
                 (COMPARE_KEY, Value::Bytes(bytes)) => key = bytes,
@@ -97,7 +100,8 @@ impl<'a> Outline<'a> {
     }
 
     fn add_op(&mut self, op: &[u8], depth: usize) -> Result<(), DecodeError> {
-        let (mut reader, mut has_request) = (Reader::new(op), false);
+        let mut reader = Reader::new(op);
+        let mut has_request = false;
         while let Some(Field { number, value }) = reader.next_field()? {
             if let (OP_RANGE..=OP_TXN, Value::Bytes(request)) = (number, value) {
                 // A member merges the requests of one operation, so the range of neither may be the one that it uses.

@@ -82,7 +82,9 @@ impl Registry {
         let own = Endpoint { address, metadata: json!({ "name": name }).to_string().into() };
         let proxies: Rc<Proxies> = Rc::default();
         if let Some(registration) = registration {
-            let (client, own, proxies) = (client.clone(), own.clone(), Rc::clone(&proxies));
+            let client = client.clone();
+            let own = own.clone();
+            let proxies = Rc::clone(&proxies);
             spawn_local(async move {
                 tokio::join!(
                     repeat("register this proxy", async || registration

@@ -35,7 +35,7 @@ pub(super) fn watch_expiry(
 
 /// The acceptor for the proxy's ports; `None` if they are not encrypted.
 fn for_clients(input: &Input, blank: &Options) -> Result<Option<Acceptor>, String> {
-    let versions = versions(input)?;
+    let (min_version, max_version) = versions(input)?;
     let mut options = match files(input, blank, ["cert-file", "key-file", "trusted-ca-file"]) {
         Some(given) => given,
         None if input.bool("auto-tls") => self_signed(input)?,
@@ -48,7 +48,8 @@ fn for_clients(input: &Input, blank: &Options) -> Result<Option<Acceptor>, Strin
     }
     options.cipher_suites = suites;
     options.crl = flags::text(input, "client-crl-file").map(Into::into);
-    (options.min_version, options.max_version) = versions;
+    options.min_version = min_version;
+    options.max_version = max_version;
     info!("tls-info" = options.to_string(), "gRPC proxy server TLS");
     let acceptor = Acceptor::new(&options, &["h2", "http/1.1"]);
     acceptor.map(Some).map_err(|error| format!("failed to create TLS listener: {error}"))
@@ -75,7 +76,8 @@ fn for_members(input: &Input, blank: &Options) -> Result<Option<Options>, String
 /// Reads the flags for a certificate, its key and a CA bundle into a clone of `blank`; `None` if all are empty.
 fn files(input: &Input, blank: &Options, names: [&str; 3]) -> Option<Options> {
     let paths = names.map(|name| flags::text(input, name).map(PathBuf::from));
-    let (is_given, mut options) = (paths.iter().any(Option::is_some), blank.clone());
+    let is_given = paths.iter().any(Option::is_some);
+    let mut options = blank.clone();
     [options.cert, options.key, options.trusted_ca] = paths;
     is_given.then_some(options)
 }

@@ -50,18 +50,20 @@ async fn dispatch(proxy: &Proxy, call: &Call) -> Result<(), Status> {
         )),
         _ => {
             // DIFF(etcd): without members, the client is told why shortly before its deadline.
-            let patience = call.head.timeout.map_or(OUTAGE_WAIT, |timeout| timeout * 4 / 5);
+            let outage_wait = call.head.timeout.map_or(OUTAGE_WAIT, |timeout| timeout * 4 / 5);
             tokio::select! {
                 biased;
                 response = unary(proxy, call) => call.send(&response?),
-                status = members.outage(patience) => Err(status),
+                status = members.outage(outage_wait) => Err(status),
             }
         }
     }
 }
 
 async fn unary(proxy: &Proxy, call: &Call) -> Result<Bytes, Status> {
-    let (rpc, caller, request) = (call.head.rpc, &call.caller, call.request().await?);
+    let rpc = call.head.rpc;
+    let caller = &call.caller;
+    let request = call.request().await?;
     match (rpc, &proxy.registry) {
         (Rpc::KvRange, _) => proxy.kv.range(call, request).await,
         (Rpc::KvPut | Rpc::KvDeleteRange | Rpc::KvTxn, _) => proxy.kv.change(call, request).await,

@@ -106,24 +106,30 @@ async fn renew(
 /// A member ends this stream with OK after any error: when it refuses the client, but also when it stops. So the stream
 /// is opened again only if it had been working, and otherwise ends as it did at the member.
 pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status> {
-    let (relay, request) = (members.for_streams(&call.caller), call.request().await?);
+    let relay = members.for_streams(&call.caller);
+    let request = call.request().await?;
     let _copy = call.charge(request.len())?;
     let mut failover = Failover { members, refusals: 0 };
-    let (mut last, mut was_ended): (Option<KeyValue>, _) = (None, false);
+    let mut last: Option<KeyValue> = None;
+    let mut was_ended = false;
     loop {
-        let (begun, mut has_answered, mut has_news) = (Instant::now(), false, false);
+        let begun = Instant::now();
+        let mut has_answered = false;
+        let mut has_news = false;
         let end = match relay.stream(Rpc::ElectionObserve, [request.clone()]).await {
             Ok(mut stream) => loop {
                 let response = match stream.next().await {
                     Ok(Some(response)) => response,
                     end => break end.map(drop),
                 };
-                (failover.refusals, has_answered) = (0, true);
+                failover.refusals = 0;
+                has_answered = true;
                 // A new stream begins with the current leader, which the client may know already.
                 let LeaderResponse { kv, .. } = decode(response.clone())?;
                 if kv != last {
                     call.send(&response)?;
-                    (last, has_news) = (kv, true);
+                    last = kv;
+                    has_news = true;
                 }
             },
             Err(status) => Err(status),
@@ -154,7 +160,8 @@ impl Snapshots {
 
     /// Forwards a snapshot as fast as the client reads. It can't continue at another member, whose file differs.
     pub(super) async fn serve(&self, members: &Members, call: &Call) -> Result<(), Status> {
-        let (relay, request) = (members.for_streams(&call.caller), call.request().await?);
+        let relay = members.for_streams(&call.caller);
+        let request = call.request().await?;
         let _copy = call.charge(request.len())?;
         let _permit = self.0.try_acquire().map_err(|_| Error::TooManyRequests)?;
         let mut stream = relay.download(Rpc::MaintenanceSnapshot, request).await?;
@@ -172,7 +179,8 @@ mod tests {
 
     #[test]
     fn a_silent_observer_outlasts_many_stops_but_not_many_refusals() {
-        let (timeout, hour) = (Duration::from_secs(7), Duration::from_secs(3600));
+        let timeout = Duration::from_secs(7);
+        let hour = Duration::from_secs(3600);
         assert!(has_lasted(hour, false, true));
         assert!(has_lasted(timeout, false, false));
         assert!(!has_lasted(timeout, false, true));

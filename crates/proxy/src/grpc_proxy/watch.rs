@@ -99,8 +99,8 @@ impl Stream<'_> {
             self.inbox.wait().await;
             self.call.room().await;
             tokio::task::consume_budget().await;
-            let (mut watchers, mut frames) =
-                (self.watchers.borrow_mut(), Vec::with_capacity(CHUNK_BYTES));
+            let mut watchers = self.watchers.borrow_mut();
+            let mut frames = Vec::with_capacity(CHUNK_BYTES);
             while frames.len() < CHUNK_BYTES {
                 let Some(id) = self.inbox.pop() else { break };
                 let Some(watcher) = watchers.get_mut(&id) else { continue };
@@ -125,7 +125,8 @@ impl Stream<'_> {
             if requests.is_empty() {
                 return Ok(());
             }
-            let (mut checks, mut is_behind) = (Checks::new(), false);
+            let mut checks = Checks::new();
+            let mut is_behind = false;
             for request in requests {
                 self.call.room().await;
                 let response = match decode::<WatchRequest>(request)?.request_union {
@@ -231,8 +232,8 @@ impl Stream<'_> {
         Ok(decode::<RangeResponse>(response)?.header.unwrap_or_default())
     }
 
-    /// Brings all watchers to one revision, and returns the response that names it. None may be further, since clients
-    /// resume from there and would get events twice.
+    /// Brings all watchers to one revision, and returns the response that names it. No watcher may be ahead of that
+    /// revision, since clients resume from there and would get events twice.
     ///
     /// DIFF(etcd): etcd's proxy ignores progress requests, ids that clients choose, and `fragment`.
     async fn progress(&self) -> Result<Option<WatchResponse>, tokio::time::error::Elapsed> {

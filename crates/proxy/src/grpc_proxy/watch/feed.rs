@@ -26,8 +26,13 @@ impl Inbox {
 
     /// Makes the cursor for a watcher of this stream.
     pub(super) fn cursor(self: &Rc<Self>, id: i64, next: i64) -> Rc<Cursor> {
-        let (refusal, is_queued) = Default::default();
-        Rc::new(Cursor { id, next: Cell::new(next), refusal, is_queued, inbox: Rc::clone(self) })
+        Rc::new(Cursor {
+            id,
+            next: Cell::new(next),
+            refusal: OnceCell::new(),
+            is_queued: Cell::new(false),
+            inbox: Rc::clone(self),
+        })
     }
 
     pub(super) async fn wait(&self) {
@@ -139,10 +144,12 @@ impl Feed {
 
     /// Wakes the watchers, and trims the log.
     pub(super) fn publish(&self) {
-        let (mut slowest, mut fastest) = (i64::MAX, 0);
+        let mut slowest = i64::MAX;
+        let mut fastest = 0;
         for (_, cursor) in &*self.cursors.borrow() {
             cursor.wake();
-            (slowest, fastest) = (slowest.min(cursor.next.get()), fastest.max(cursor.next.get()));
+            slowest = slowest.min(cursor.next.get());
+            fastest = fastest.max(cursor.next.get());
         }
         self.log.borrow_mut().trim(slowest, fastest);
     }

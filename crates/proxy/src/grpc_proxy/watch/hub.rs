@@ -29,8 +29,12 @@ struct Running {
 
 impl Hub {
     pub(in crate::grpc_proxy) fn new(members: &Rc<Members>, metrics: &Rc<Metrics>) -> Self {
-        let (members, metrics) = (Rc::clone(members), Rc::clone(metrics));
-        Self { members, metrics, feeds: RefCell::default(), log_bytes: Rc::default() }
+        Self {
+            members: Rc::clone(members),
+            metrics: Rc::clone(metrics),
+            feeds: RefCell::default(),
+            log_bytes: Rc::default(),
+        }
     }
 
     /// The number of watchers that cost the members no watch of their own.
@@ -46,7 +50,8 @@ impl Hub {
         header: ResponseHeader,
     ) -> Subscription {
         let mut all = self.feeds.borrow_mut();
-        let (feeds, next) = (all.entry(range.clone()).or_default(), cursor.next.get());
+        let feeds = all.entry(range.clone()).or_default();
+        let next = cursor.next.get();
         let usable = feeds.iter().map(|it| &it.feed).filter(|feed| feed.reaches_back_to(next));
         let feed =
             usable.max_by_key(|feed| feed.log.borrow().next()).cloned().unwrap_or_else(|| {
@@ -114,7 +119,8 @@ impl Subscription {
     }
 
     fn older_feed(&self) -> Option<Rc<Feed>> {
-        let (all, next) = (self.hub.feeds.borrow(), self.cursor.next.get());
+        let all = self.hub.feeds.borrow();
+        let next = self.cursor.next.get();
         let feeds = all.get(&self.feed.range)?.iter().map(|it| &it.feed);
         let mut older = feeds.take_while(|feed| !Rc::ptr_eq(feed, &self.feed));
         older.find(|feed| feed.phase.get() == Phase::Current && feed.reaches_back_to(next)).cloned()

@@ -119,7 +119,8 @@ impl Log {
                 break;
             }
             let event = std::mem::take(&mut self.events[self.dropped]);
-            (self.dropped, self.first) = (self.dropped + 1, revision + 1);
+            self.dropped += 1;
+            self.first = revision + 1;
             self.resize(self.bytes - event.size());
         }
         if self.dropped > self.events.len() / 2 {

@@ -52,8 +52,13 @@ pub(super) struct Upstream {
 
 impl Upstream {
     pub(super) fn new(feed: &Rc<Feed>, members: &Rc<Members>, metrics: &Rc<Metrics>) -> Self {
-        let (feed, members, metrics) = (Rc::clone(feed), Rc::clone(members), Rc::clone(metrics));
-        Self { feed, members, metrics, oldest: 1, leaderless: 0 }
+        Self {
+            feed: Rc::clone(feed),
+            members: Rc::clone(members),
+            metrics: Rc::clone(metrics),
+            oldest: 1,
+            leaderless: 0,
+        }
     }
 
     pub(super) async fn run(mut self) {
@@ -114,7 +119,8 @@ impl Upstream {
         if response.canceled {
             return Some(End::Refused(response.cancel_reason));
         }
-        let (feed, header) = (&self.feed, response.header.unwrap_or_default());
+        let feed = &self.feed;
+        let header = response.header.unwrap_or_default();
         feed.header.set(header);
         if response.created {
             self.leaderless = 0;
@@ -123,7 +129,8 @@ impl Upstream {
             let is_periodic = response.watch_id != NO_WATCHER;
             feed.notifications.set(feed.notifications.get() + u64::from(is_periodic));
         } else {
-            let (before, namespace) = (self.next(), &self.members.namespace);
+            let before = self.next();
+            let namespace = &self.members.namespace;
             let encoded = encode(&header);
             let events =
                 response.events.into_iter().map(|event| Event::new(event, &encoded, namespace));

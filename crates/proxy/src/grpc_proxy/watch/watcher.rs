@@ -58,7 +58,8 @@ impl Watcher {
 
     /// The response that ends this watcher.
     pub(super) fn canceled(&self) -> WatchResponse {
-        let (header, watch_id) = (Some(self.feed().header.get()), self.cursor().id);
+        let header = Some(self.feed().header.get());
+        let watch_id = self.cursor().id;
         WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() }
     }
 
@@ -101,7 +102,8 @@ impl Watcher {
     /// Moves the cursor over the events of one response, but not beyond `limit`. Returns whether it is at the end of the
     /// log.
     fn read(&self, call: &Call, frames: &mut Vec<u8>, limit: i64) -> Result<bool, Status> {
-        let (log, cursor) = (self.feed().log.borrow(), self.cursor());
+        let log = self.feed().log.borrow();
+        let cursor = self.cursor();
         let unread = log.since(cursor.next.get());
         let (events, later) = unread.split_at(self.response_len(unread, limit));
         if let Some(last) = events.last() {
@@ -118,7 +120,8 @@ impl Watcher {
 
     /// How many of the events go into the next response: whole revisions before `limit`.
     fn response_len(&self, events: &[Event], limit: i64) -> usize {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for of_revision in events.chunk_by(|a, b| a.revision == b.revision) {
             bytes += of_revision.iter().map(|event| event.bytes(self.prev_kv).len()).sum::<usize>();
             if of_revision[0].revision >= limit || count > 0 && bytes > RESPONSE_BYTES {
@@ -165,7 +168,8 @@ impl Watcher {
     fn notify_of_progress(&mut self, call: &Call, frames: &mut Vec<u8>) -> Result<(), Status> {
         let Some(notified) = self.notified else { return Ok(()) };
         let is_overdue = (self.no_put || self.no_delete) && notified.elapsed() > NOTIFY_INTERVAL;
-        let (header, revision) = (self.feed().header.get(), self.cursor().next.get() - 1);
+        let header = self.feed().header.get();
+        let revision = self.cursor().next.get() - 1;
         if (self.subscription.take_notification() || is_overdue) && revision <= header.revision {
             self.notified = Some(Instant::now());
             let header = &encode(&ResponseHeader { revision, ..header });
