@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # A backup tool freezes the leader's machine for longer than the TTL of the leases, which their holders renew through the other members.
 # When the old leader wakes, all leases have expired by its clock. It must not revoke them, nor answer with old values.
-# Not with etcd: it sometimes revokes them.
+# Not with etcd: it does not always pass.
 . "$(dirname "$0")/../lib.sh"
 readonly TTL=10 FROZEN_SECONDS=14 LEASES=20
 

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # The leader's machine stalls for less than an election timeout. A metric shows that its heartbeats were late.
-# Not with etcd: it rarely counts such a pause.
 . "$(dirname "$0")/../lib.sh"
 cluster_of 1 2 3
 for number in 1 2 3; do member "$number" "$etcd"; done
