@@ -164,7 +164,7 @@ step_tests_threads() {
 
 step quick-tests 30m 'the tests that start no servers' --totals "$TEST_TOTALS"
 step_quick_tests() {
-    cargo test --workspace --locked --no-fail-fast --exclude={etcd,client,proxy,raftexample,ui}
+    cargo test --workspace --locked --no-fail-fast --exclude={etcd,client,proxy,raftexample,released,ui}
 }
 
 step raft-scripts 3m "etcd's scripts for the raft library" --needs build --totals ''
