@@ -4,8 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use cobra::Input;
+use daemon::log::List;
 use dial::srv::{self, Endpoint};
-use server::log::List;
 use tls::{Connector, Options};
 use tracing::{info, warn};
 

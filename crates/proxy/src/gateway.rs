@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use cobra::Input;
+use daemon::log::List;
 use dial::srv;
-use server::log::List;
 use tokio::net::TcpStream;
 use tokio::task::spawn_local;
 use tracing::{debug, info, warn};

@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 
 use cobra::{Input, Outcome};
-use server::log::LogOptions;
+use daemon::log::LogOptions;
 use stdio::output;
 use tokio::runtime::LocalRuntime;
 use tracing::Level;
@@ -65,12 +65,12 @@ async fn launch(mode: Mode, input: &Input) -> Result<SocketAddr, String> {
 fn run(mode: Mode, input: &Input) -> Result<(), String> {
     let is_debug = mode == Mode::GrpcProxy && input.bool("debug");
     let level = if is_debug { Level::DEBUG } else { Level::INFO };
-    server::log::init(&LogOptions { level, ..LogOptions::default() })
+    daemon::log::init(&LogOptions { level, ..LogOptions::default() })
         .map_err(|error| format!("cannot open the log: {error}"))?;
     let runtime = LocalRuntime::new().map_err(|error| format!("cannot start: {error}"))?;
     runtime.block_on(async {
         launch(mode, input).await?;
-        server::systemd::ready();
+        daemon::systemd::ready();
         signals::end_signal().await.map_err(|error| format!("cannot wait for signals: {error}"))
     })
 }

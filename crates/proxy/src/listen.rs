@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use daemon::Url;
 use rustix::net::sockopt;
-use server::Url;
 use tokio::net::{TcpListener, TcpStream};
 use tracing::warn;
 
@@ -24,7 +24,7 @@ impl Listener {
     pub(crate) fn bind(address: &str) -> Result<Self, String> {
         let url = Url::parse(&format!("http://{address}"));
         let url = url.map_err(|_| format!("listen tcp {address}: expected host:port"))?;
-        let socket = server::bind::tcp(&url, false).map_err(|error| error.to_string())?;
+        let socket = daemon::bind::tcp(&url, false).map_err(|error| error.to_string())?;
         TcpListener::from_std(socket)
             .and_then(|socket| Ok(Self { address: socket.local_addr()?, socket }))
             .map_err(|error| format!("listen tcp {address}: {error}"))

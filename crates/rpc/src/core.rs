@@ -26,7 +26,6 @@ use crate::service;
 use crate::task::{TaskMessage, Tasks};
 use crate::transport::Transport;
 use crate::{ConnectionPermit, CoreMessage, Handshake, Inbox, Link, Port, RequestIds, Socket};
-pub use connection::FIELDS_TARGET;
 use connection::{Connection, NextAction};
 use connection_table::Connections;
 use internal_calls::InternalCalls;

@@ -68,7 +68,7 @@ mod settings;
 mod task;
 mod transport;
 
-pub use core::{Core, FIELDS_TARGET};
+pub use core::Core;
 pub use limits::Limits;
 pub use member::debug_pages::DebugPages;
 pub use member::id::{PEER_CORE, RequestIds, SERVER_CORE, Token, core_of};

@@ -7,11 +7,11 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use daemon::log::{RotatedFile, Rotation};
 use rpc::{AccessLog, Lines, Metrics};
 use tracing::{info, warn};
 
 use crate::error::StartError;
-use crate::log::{RotatedFile, Rotation};
 use crate::threads::{join, start_thread};
 
 /// How long lines wait in memory. A process that is killed loses them.

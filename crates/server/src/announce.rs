@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use cluster::{Cluster, hex};
+use daemon::log::List;
 use gotext::std_duration;
 use platform::{Disk, OsDisk, Resources};
 use tracing::{info, warn};
 use transport::human_size;
 
-use crate::log::List;
 use crate::{AutoCompaction, Config, Discovery, ETCD_VERSION, FeatureGates, GO_VERSION};
 
 /// The stage of the removal of etcd's v2 store. Only this one is left, whatever the flag says.

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::thread::JoinHandle;
 
+use daemon::log::List;
 use rpc::{ConnectionPermit, CoreMessage, Handshake, Inbox, Port, Socket};
 use tracing::info;
 
 use crate::connection_limit::{ConnectionLimit, ConnectionLimits};
 use crate::error::StartError;
 use crate::listen::{self, Listener, Stopper};
-use crate::log::List;
 use crate::notices::Notices;
 use crate::security::Security;
 use crate::threads::{Shared, start_thread};

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use daemon::bind::BindError;
+
 /// Why [`crate::Member::start`] failed. The texts go into the log line `discovery failed`.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -71,6 +73,10 @@ impl StartError {
     pub(crate) fn database(path: &Path, err: &dyn std::fmt::Display) -> Self {
         let (path, text) = (path.display().to_string(), err.to_string());
         Self::Database(if text.contains(&path) { text } else { format!("{path}: {text}") })
+    }
+
+    pub(crate) fn bind(err: BindError) -> Self {
+        Self::Listen(err.to_string())
     }
 
     pub(crate) fn disk(operation: &str, path: &Path, err: io::Error) -> Self {

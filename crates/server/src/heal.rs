@@ -24,7 +24,7 @@ use transport::Tls;
 
 pub(crate) use self::record::Record;
 use crate::fatal::fatal;
-use crate::systemd::StartReport;
+use crate::start_report::StartReport;
 use crate::{Config, StartError};
 
 /// The payload of the panic with which a member ends its process when it has found damage under [`Config::self_heal`]. The

@@ -7,14 +7,15 @@ use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 use std::time::Duration;
 
+use daemon::bind;
 use rpc::{ConnectionPermit, Socket};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use tracing::{info, warn};
 
+use crate::Url;
 use crate::connection_limit::ConnectionLimit;
 use crate::error::StartError;
-use crate::{Url, bind};
 
 /// The pause before the next attempt when no connection can be accepted, for example because the process has run out of
 /// descriptors.
@@ -31,8 +32,8 @@ impl Listener {
     /// Binds the address of a URL.
     pub(crate) fn bind(url: &Url, reuse_port: bool) -> Result<Self, StartError> {
         Ok(match url.socket_path() {
-            Some(path) => Self::Unix(bind::unix(path)?, path.to_owned()),
-            None => Self::Tcp(bind::tcp(url, reuse_port)?),
+            Some(path) => Self::Unix(bind::unix(path).map_err(StartError::bind)?, path.to_owned()),
+            None => Self::Tcp(bind::tcp(url, reuse_port).map_err(StartError::bind)?),
         })
     }
 

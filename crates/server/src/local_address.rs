@@ -3,10 +3,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use daemon::log::List;
 use tracing::{info, warn};
 
 use crate::Config;
-use crate::log::List;
 
 /// The first IP address among the advertised peer URLs that other machines can reach, if the gate is on.
 pub(crate) fn choose(config: &Config) -> Option<IpAddr> {

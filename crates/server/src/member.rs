@@ -10,7 +10,7 @@ use tracing::info;
 use wal::snap::Snapshotter;
 
 use crate::access_log::{AccessLogFile, AccessLogWriter};
-use crate::apply_thread::Outputs;
+use crate::apply_thread::{self, Outputs};
 use crate::certificate_check::CertificateCheck;
 use crate::error::StartError;
 use crate::failpoint::SystemDisk;
@@ -22,10 +22,10 @@ use crate::publish::Publisher;
 use crate::reconfigure::{Reconfigurer, StartPipes};
 use crate::restore::{Restored, restore};
 use crate::security::Security;
-use crate::systemd::StartReport;
+use crate::start_report::StartReport;
 use crate::threads::{Shared, Threads};
 use crate::{
-    Config, ETCD_VERSION, LaunchOptions, MemberNotice, announce, apply_thread, boot, commit_thread,
+    Config, ETCD_VERSION, LaunchOptions, MemberNotice, announce, boot, commit_thread,
     consensus_thread, disk_thread, front_door, heal, options, peers, reclaim_thread, trace_export,
     watch_thread,
 };

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use daemon::log::List;
 use tracing::info;
 use transport::Transport;
 
 use crate::connection_limit::ConnectionLimit;
 use crate::error::StartError;
 use crate::listen::{self, Listener, Stopper};
-use crate::log::List;
 use crate::threads::start_thread;
 use crate::{Config, Url};
 

@@ -8,8 +8,8 @@ use super::source::{Source, is_name};
 /// The code that may be particular to Linux, as prefixes of paths. The simulator is a test program.
 const EXEMPT: &[&str] = &[
     "crates/platform/",
-    "crates/server/src/systemd",
-    "crates/server/src/log/journal",
+    "crates/daemon/src/systemd",
+    "crates/daemon/src/log/journal",
     "crates/sim/",
 ];
 
@@ -83,7 +83,7 @@ fn d(fsync: bool) { metrics::fsync_seconds(); platform::is_linux(); }
 mod tests { fn e() { open("/proc/stat"); libc::getpid(); } }
 "#;
         assert_eq!(lines("crates/rpc/src/a.rs", text), [1, 2, 3, 4, 5]);
-        for path in ["crates/platform/src/a.rs", "crates/server/src/systemd.rs", "xtask/src/a.rs"] {
+        for path in ["crates/platform/src/a.rs", "crates/daemon/src/systemd.rs", "xtask/src/a.rs"] {
             assert_eq!(lines(path, text), [0; 0]);
         }
     }

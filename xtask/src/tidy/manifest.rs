@@ -9,7 +9,7 @@ const RANKS: &[&[&str]] = &[
     &["bolt", "env", "grpc", "http2-fuzz", "jwt", "raft-node", "tls", "wal"],
     &["backend", "metrics"],
     &["auth", "mvcc", "lease", "cluster"],
-    &["apply"],
+    &["apply", "daemon"],
     &["replica"],
     &["client", "rpc", "sim", "transport"],
     &["backup", "server"],

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use client::relay::{self, Relay};
 use client::{Client, Config};
 use cobra::Input;
-use server::log::List;
+use daemon::log::List;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 use tracing::{info, warn};

@@ -66,7 +66,7 @@ impl Port {
     }
 
     fn serve_unix(self, path: &str) -> Result<(), String> {
-        let listener = server::bind::unix(path).map_err(|error| error.to_string())?;
+        let listener = daemon::bind::unix(path).map_err(|error| error.to_string())?;
         let listener = UnixListener::from_std(listener)
             .map_err(|error| format!("listen unix {path}: {error}"))?;
         let unnamed = SocketAddr::from(([0; 4], 0));

@@ -15,7 +15,6 @@ use crate::core_state::CoreState;
 use crate::http::page_streams::PageStreams;
 use crate::http::pages::Pages;
 use crate::transport::Transport;
-pub use http2::FIELDS_TARGET;
 pub(crate) use http2::Http2;
 
 /// The connection preface, which an HTTP/2 client sends first.

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use client::Client;
 use cluster::{Cluster, InitialCluster};
+use daemon::log::List;
 use gotext::std_duration;
 use tracing::{info, warn};
 
 use super::registry::{Error, Keys, Registry};
 use super::{DiscoveryLogin, DiscoveryService};
-use crate::log::List;
 use crate::threads::new_runtime;
 use crate::{Config, StartError};
 

@@ -4,6 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use cluster::{Cluster, InitialCluster, Member, hex};
+use daemon::log::List;
 use platform::{Disk, OsDisk};
 use replica::heal::{Admission, Applicant, Files, Obstacle, Precheck, Start, Step};
 use tokio::sync::mpsc;
@@ -15,9 +16,8 @@ use super::survey::{EMPTY, Replies, Survey};
 use super::{disk_error, short_wait};
 use crate::connection_limit::ConnectionLimits;
 use crate::listen::Stopper;
-use crate::log::List;
 use crate::peer_port::PeerPort;
-use crate::systemd::StartReport;
+use crate::start_report::StartReport;
 use crate::threads::{join, new_runtime};
 use crate::{Config, StartError, discovery, resolve};
 

@@ -1,9 +1,8 @@
 //! Logs changes of the members, in etcd's words.
 
 use cluster::{Cluster, Member};
+use daemon::log::List;
 use tracing::info;
-
-use crate::log::List;
 
 /// Logs the members that were found in the store.
 pub(super) fn log_found(cluster: &Cluster) {

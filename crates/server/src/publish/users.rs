@@ -2,9 +2,8 @@
 
 use api::authpb::permission::Type;
 use auth::{LogMessage, ROOT};
+use daemon::log::List;
 use tracing::{error, info, warn};
-
-use crate::log::List;
 
 pub(super) fn log(message: LogMessage) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

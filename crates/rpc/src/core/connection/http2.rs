@@ -29,7 +29,6 @@ use crate::core_state::CoreState;
 use crate::http::page_streams::PageStreams;
 use crate::transport::Remote;
 use call::Call;
-pub use events::FIELDS_TARGET;
 
 /// A stream with more unsent bytes than this gets no new responses, or its further requests are held back.
 const UNSENT_MAX: usize = 64 << 10;

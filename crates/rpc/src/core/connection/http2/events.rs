@@ -1,6 +1,7 @@
 //! Events of the HTTP/2 engine: heads and data of requests, resets, PINGs and free windows.
 
 use api::service::Rpc;
+use daemon::log::HTTP2_FIELDS_TARGET;
 use http2::{ErrorCode, Event, HeaderList, Name, StreamId};
 
 use super::back_pressure::RESPONSES_MAX;
@@ -13,9 +14,6 @@ use crate::observe::trace::Context;
 #[cfg(feature = "interop")]
 use crate::service;
 use crate::task::page_part::PagePart;
-
-/// The tracing target of log lines that show received header fields. They are only written with `GODEBUG=http2debug=2`.
-pub const FIELDS_TARGET: &str = "http2";
 
 impl Http2 {
     /// Handles `input`, and events that have waited for output to be written.
@@ -134,7 +132,7 @@ fn trace_parent(head: &HeaderList) -> Option<Context> {
 
 /// Logs header fields in the words of Go's HTTP/2 library, without secrets.
 fn log_fields(head: &HeaderList) {
-    if !tracing::enabled!(target: FIELDS_TARGET, tracing::Level::TRACE) {
+    if !tracing::enabled!(target: HTTP2_FIELDS_TARGET, tracing::Level::TRACE) {
         return;
     }
     let pseudo = [
@@ -150,7 +148,7 @@ fn log_fields(head: &HeaderList) {
     for (name, value) in pseudo.into_iter().chain(fields) {
         let value = String::from_utf8_lossy(value);
         tracing::trace!(
-            target: FIELDS_TARGET,
+            target: HTTP2_FIELDS_TARGET,
             "http2: decoded hpack field header field {name:?} = {value:?}"
         );
     }

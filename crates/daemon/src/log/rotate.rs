@@ -43,7 +43,7 @@ pub struct Rotation {
 
 /// The file to which lines are written.
 #[derive(Debug)]
-pub(crate) struct RotatedFile {
+pub struct RotatedFile {
     path: PathBuf,
     file: File,
     len: u64,
@@ -55,7 +55,10 @@ pub(crate) struct RotatedFile {
 
 impl RotatedFile {
     /// Opens the file. Creates it and its directory if they are missing.
-    pub(crate) fn open(path: &Path, rotation: &Rotation) -> io::Result<Self> {
+    ///
+    /// # Errors
+    /// If the file can't be opened, or no thread can be started.
+    pub fn open(path: &Path, rotation: &Rotation) -> io::Result<Self> {
         let megabytes = if rotation.max_megabytes == 0 { 100 } else { rotation.max_megabytes };
         Self::with_max(path, rotation, megabytes.saturating_mul(1 << 20))
     }
@@ -79,7 +82,10 @@ impl RotatedFile {
     }
 
     /// Writes whole lines, or nothing. If this file has no room for them, a new file is begun.
-    pub(crate) fn write(&mut self, lines: &[u8]) -> io::Result<()> {
+    ///
+    /// # Errors
+    /// If the lines were not written.
+    pub fn write(&mut self, lines: &[u8]) -> io::Result<()> {
         let is_full = self.len > 0 && self.len + lines.len() as u64 > self.max;
         if is_full && let Err(err) = self.rotate() {
             // A file that can't be replaced keeps growing, which is better than losing lines. A removed one would only

@@ -11,10 +11,10 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use daemon::systemd::{Delivery, Manager};
 use parking_lot::Mutex;
 use rpc::State;
 
-use super::{Delivery, Manager};
 use crate::threads::{join, start_thread};
 use crate::{Config, StartError};
 

@@ -8,13 +8,12 @@ use gotext::log_time;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use parking_lot::Mutex;
-use rpc::FIELDS_TARGET;
 use tracing::span;
 use tracing::{Event, Level, Metadata, Subscriber};
 
 use super::fields::Fields;
 use super::sink::{Line, Sink};
-use super::{Format, LogOptions};
+use super::{Format, HTTP2_FIELDS_TARGET, LogOptions};
 
 /// Writes the events of `tracing` to all sinks.
 pub(super) struct Log {
@@ -48,7 +47,7 @@ impl Log {
 
 impl Subscriber for Log {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        let is_wanted = if metadata.target() == FIELDS_TARGET {
+        let is_wanted = if metadata.target() == HTTP2_FIELDS_TARGET {
             self.http2_debug
         } else {
             *metadata.level() <= self.level()
@@ -69,7 +68,7 @@ impl Subscriber for Log {
         let mut fields = Fields::default();
         event.record(&mut fields);
         let metadata = event.metadata();
-        if metadata.target() == FIELDS_TARGET {
+        if metadata.target() == HTTP2_FIELDS_TARGET {
             let ts = self.zone.to_datetime(now).strftime("%Y/%m/%d %H:%M:%S");
             let _ = writeln!(io::stderr().lock(), "{ts} {}", fields.message);
             return;

@@ -11,7 +11,6 @@ use rustix::net::sockopt;
 use socket2::{Domain, Socket, Type};
 
 use crate::Url;
-use crate::error::StartError;
 
 /// How many connections the kernel may keep until they are accepted: as many as the system permits
 /// (`net.core.somaxconn`), as in Go.
@@ -19,18 +18,23 @@ const BACKLOG: i32 = i32::MAX;
 /// How long the lookup of a host may take.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Why an address can't be bound, in Go's words.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct BindError(String);
+
 /// Binds the address of a URL. With `reuse_port`, other processes may bind it too (`--socket-reuse-port`).
 ///
 /// # Errors
 /// With Go's text, if the address can't be resolved or bound.
-pub fn tcp(url: &Url, reuse_port: bool) -> Result<TcpListener, StartError> {
+pub fn tcp(url: &Url, reuse_port: bool) -> Result<TcpListener, BindError> {
     let (host, port) = url.host_port().unwrap_or_default();
     let port = if port.is_empty() { "0" } else { port };
     let Ok(port) = port.parse() else {
-        return Err(StartError::Listen(format!("listen tcp: address {port}: invalid port")));
+        return Err(BindError(format!("listen tcp: address {port}: invalid port")));
     };
     let found = dial::wait(dial::resolve_host(host, port, LOOKUP_TIMEOUT));
-    let found = found.map_err(|error| StartError::Listen(format!("listen tcp: {error}")))?;
+    let found = found.map_err(|error| BindError(format!("listen tcp: {error}")))?;
     // As in Go, IPv4 is preferred.
     let address = found.iter().find(|address| address.is_ipv4()).unwrap_or(&found[0]);
     bind(*address, reuse_port).map_err(|error| failed("tcp", url.address(), &error))
@@ -43,7 +47,7 @@ pub fn tcp(url: &Url, reuse_port: bool) -> Result<TcpListener, StartError> {
 ///
 /// # Errors
 /// With Go's text, if the socket is in use, or the path is another kind of file or can't be bound.
-pub fn unix(path: &str) -> Result<UnixListener, StartError> {
+pub fn unix(path: &str) -> Result<UnixListener, BindError> {
     let is_socket = std::fs::metadata(path).is_ok_and(|file| file.file_type().is_socket());
     if is_socket && UnixStream::connect(path).is_err() {
         let _ = std::fs::remove_file(path);
@@ -55,14 +59,14 @@ pub fn unix(path: &str) -> Result<UnixListener, StartError> {
     bound.map_err(|error| failed("unix", path, &error))
 }
 
-fn failed(network: &str, address: &str, error: &io::Error) -> StartError {
+fn failed(network: &str, address: &str, error: &io::Error) -> BindError {
     let reason = match error.kind() {
         io::ErrorKind::AddrInUse => "bind: address already in use".to_owned(),
         io::ErrorKind::AddrNotAvailable => "bind: cannot assign requested address".to_owned(),
         io::ErrorKind::PermissionDenied => "bind: permission denied".to_owned(),
         _ => error.to_string(),
     };
-    StartError::Listen(format!("listen {network} {address}: {reason}"))
+    BindError(format!("listen {network} {address}: {reason}"))
 }
 
 /// Binds an address. `0.0.0.0` and `::` both mean all addresses of IPv4 and IPv6, unless this machine has no IPv6.

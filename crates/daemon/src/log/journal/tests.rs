@@ -46,7 +46,7 @@ fn the_journal_gets_lines_of_any_length_also_after_its_restart() {
         let mut fields = receive_entry(&socket);
         let message = fields.pop().expect("a message");
         assert!(message.starts_with("MESSAGE=") && message.ends_with(&format!("\t{text}\n")));
-        assert_eq!(fields, ["PRIORITY=4", "PACKAGE=server/log/journal", "SYSLOG_IDENTIFIER=etcd"]);
+        assert_eq!(fields, ["PRIORITY=4", "PACKAGE=daemon/log/journal", "SYSLOG_IDENTIFIER=etcd"]);
     }
     std::fs::remove_file(&path).expect("removed");
     assert!(Journal::open(&path, "etcd").is_err());

@@ -1,13 +1,9 @@
 //! systemd's notification protocol: datagrams to the socket in `NOTIFY_SOCKET`.
 
-mod start;
-
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-
-pub(crate) use start::StartReport;
 
 /// Reports that this process serves clients.
 pub fn ready() {
@@ -26,8 +22,8 @@ fn report(state: &str) {
 }
 
 /// What happens to a message while the receiver's queue is full.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Delivery {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
     /// The sender waits.
     Required,
     /// It is lost.
@@ -35,14 +31,21 @@ enum Delivery {
 }
 
 /// The service manager that has started this process: the path of its socket, or `@` and an abstract name.
-struct Manager(OsString);
+#[derive(Debug)]
+pub struct Manager(OsString);
 
 impl Manager {
-    fn find() -> Option<Self> {
+    /// The manager that `NOTIFY_SOCKET` names, if any.
+    #[must_use]
+    pub fn find() -> Option<Self> {
         std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()).map(Self)
     }
 
-    fn send(&self, message: &str, delivery: Delivery) -> io::Result<()> {
+    /// Sends assignments such as `STATUS=starting`, one on each line.
+    ///
+    /// # Errors
+    /// If the socket can't be reached, or its queue is full and the delivery is optional.
+    pub fn send(&self, message: &str, delivery: Delivery) -> io::Result<()> {
         let address = match self.0.as_bytes().strip_prefix(b"@") {
             Some(name) => abstract_address(name)?,
             None => SocketAddr::from_pathname(&self.0)?,

@@ -19,11 +19,14 @@ use tracing::Level;
 pub use bus_error::report_bus_errors;
 pub use fields::List;
 pub use journal::Journal;
-pub(crate) use rotate::RotatedFile;
-pub use rotate::Rotation;
+pub use rotate::{RotatedFile, Rotation};
 
 use sink::Sink;
 use subscriber::Log;
+
+/// The `tracing` target of events that show received header fields. They are written only with
+/// [`LogOptions::http2_debug`].
+pub const HTTP2_FIELDS_TARGET: &str = "http2";
 
 /// Where lines are written, in which format, and from which level on.
 #[derive(Debug)]
