@@ -1,13 +1,12 @@
 //! The thread that writes the access log. A log that cannot be written loses lines and says so, and the member goes on.
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use daemon::log::{RotatedFile, Rotation};
+use daemon::log::RotatedFile;
 use rpc::{AccessLog, Lines, Metrics};
 use tracing::{info, warn};
 
@@ -23,30 +22,12 @@ const BUFFER_BYTES_KEPT: usize = 8 << 20;
 /// How often the warning about lost lines is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Where the access log is written.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AccessLogFile {
-    /// The file. It and its folder are created if they are missing.
-    pub path: PathBuf,
-    /// When the file is full, and how many full ones are kept.
-    pub rotation: Rotation,
-}
-
 /// The running thread.
 #[derive(Debug)]
 pub(crate) struct AccessLogWriter {
     pub(crate) queue: Arc<AccessLog>,
     stop: Sender<()>,
     thread: JoinHandle<()>,
-}
-
-impl AccessLogFile {
-    /// Opens the file, so that a wrong path refuses the start before anything has changed.
-    pub(crate) fn open(&self) -> Result<RotatedFile, StartError> {
-        RotatedFile::open(&self.path, &self.rotation).map_err(|err| {
-            StartError::Listen(format!("cannot open the access log {}: {err}", self.path.display()))
-        })
-    }
 }
 
 impl AccessLogWriter {

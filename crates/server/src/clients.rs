@@ -8,11 +8,11 @@ use daemon::log::List;
 use rpc::{ConnectionPermit, CoreMessage, Handshake, Inbox, Port, Socket};
 use tracing::info;
 
+use crate::config::security::Security;
 use crate::connection_limit::{ConnectionLimit, ConnectionLimits};
 use crate::error::StartError;
 use crate::listen::{self, Listener, Stopper};
 use crate::notices::Notices;
-use crate::security::Security;
 use crate::threads::{Shared, start_thread};
 use crate::{Config, Url};
 

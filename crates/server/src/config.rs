@@ -1,5 +1,14 @@
 //! The configuration of a member.
 
+mod access_log;
+mod discovery;
+mod feature_gates;
+mod launch_options;
+mod local_address;
+pub(crate) mod options;
+pub(crate) mod reconfigure;
+pub(crate) mod security;
+mod traces;
 mod validate;
 
 use std::path::PathBuf;
@@ -9,7 +18,11 @@ use apply::{AutoCompaction, DefragRatio};
 use cluster::Url;
 use transport::TlsFiles;
 
-use crate::{AccessLogFile, Discovery, FeatureGates, Tracing};
+pub use self::access_log::AccessLogFile;
+pub use self::discovery::{Discovery, DiscoveryLogin, DiscoveryService};
+pub use self::feature_gates::{FeatureGates, parse_bool};
+pub use self::launch_options::LaunchOptions;
+pub use self::traces::Tracing;
 
 /// The default size at which a backend is full: 2 GiB, as in etcd.
 pub const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;

@@ -10,9 +10,9 @@ use rpc::{
     Tracer, WatchInput,
 };
 
+use crate::config::options;
 use crate::error::StartError;
 use crate::fatal::fatal;
-use crate::options;
 use crate::threads::{Shared, start_thread};
 
 /// Starts one thread for each inbox. `watch` is the queue of the watch thread, `leader` the queue for questions to the

@@ -44,20 +44,16 @@ mod failpoint;
 #[cfg(feature = "failpoints")]
 mod failpoint_disk;
 mod fatal;
-mod feature_gates;
 mod force;
 mod front_door;
 mod guard;
 mod heal;
 mod join;
-mod launch_options;
 mod listen;
-mod local_address;
 mod member;
 mod memory_lock;
 mod metered_disk;
 mod notices;
-mod options;
 mod own_requests;
 mod pace;
 mod peer_port;
@@ -68,10 +64,8 @@ mod process;
 mod publish;
 mod queues;
 mod reclaim_thread;
-mod reconfigure;
 mod resolve;
 mod restore;
-mod security;
 mod start_report;
 mod threads;
 mod trace_export;
@@ -86,18 +80,17 @@ pub mod settings {
         SettingsRefusal, SettingsReply, SettingsRequest, SettingsRights,
     };
 
-    pub use crate::reconfigure::Reconfigurer;
+    pub use crate::config::reconfigure::Reconfigurer;
 }
 
-pub use access_log::AccessLogFile;
 pub use apply::{AutoCompaction, DefragRatio};
 pub use cluster::Url;
-pub use config::{Config, DEFAULT_QUOTA_BYTES};
-pub use discovery::{Discovery, DiscoveryLogin, DiscoveryService};
+pub use config::{
+    AccessLogFile, Config, DEFAULT_QUOTA_BYTES, Discovery, DiscoveryLogin, DiscoveryService,
+    FeatureGates, LaunchOptions, Tracing, parse_bool,
+};
 pub use error::StartError;
-pub use feature_gates::{FeatureGates, parse_bool};
 pub use heal::RestartToHeal;
-pub use launch_options::LaunchOptions;
 pub use member::Member;
 pub use notices::MemberNotice;
 #[deprecated(note = "renamed to `MemberNotice`")]
@@ -106,7 +99,6 @@ pub use process::{bind, log, systemd};
 pub use rpc::DebugPages;
 /// The crate with the types of [`Config::client_tls`] and [`Config::peer_security`].
 pub use tls;
-pub use trace_export::Tracing;
 pub use transport::{TlsFiles, TlsVersion};
 
 /// The release of etcd with which this server is compatible.

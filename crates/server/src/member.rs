@@ -9,9 +9,12 @@ use rpc::{DebugPages, SettingsRequest, State};
 use tracing::info;
 use wal::snap::Snapshotter;
 
-use crate::access_log::{AccessLogFile, AccessLogWriter};
+use crate::access_log::AccessLogWriter;
 use crate::apply_thread::{self, Outputs};
 use crate::certificate_check::CertificateCheck;
+use crate::config::options;
+use crate::config::reconfigure::{Reconfigurer, StartPipes};
+use crate::config::security::Security;
 use crate::error::StartError;
 use crate::failpoint::SystemDisk;
 use crate::memory_lock::MemoryLock;
@@ -19,15 +22,13 @@ use crate::metered_disk::{Metered, MeteredDisk};
 use crate::notices::Notices;
 use crate::ports::{Acceptors, Ports};
 use crate::publish::Publisher;
-use crate::reconfigure::{Reconfigurer, StartPipes};
 use crate::restore::{Restored, restore};
-use crate::security::Security;
 use crate::start_report::StartReport;
 use crate::threads::{Shared, Threads};
 use crate::{
-    Config, ETCD_VERSION, LaunchOptions, MemberNotice, announce, boot, commit_thread,
-    consensus_thread, disk_thread, front_door, heal, options, peers, reclaim_thread, trace_export,
-    watch_thread,
+    AccessLogFile, Config, ETCD_VERSION, LaunchOptions, MemberNotice, announce, boot,
+    commit_thread, consensus_thread, disk_thread, front_door, heal, peers, reclaim_thread,
+    trace_export, watch_thread,
 };
 
 /// A running member of a cluster.

@@ -8,11 +8,11 @@ use transport::Transport;
 
 use crate::Config;
 use crate::clients::ClientPorts;
+use crate::config::security::Security;
 use crate::connection_limit::ConnectionLimits;
 use crate::error::StartError;
 use crate::listen::Stopper;
 use crate::peer_port::PeerPort;
-use crate::security::Security;
 use crate::threads::{Shared, join};
 
 /// The ports, which are bound and not served yet.

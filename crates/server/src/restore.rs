@@ -14,10 +14,11 @@ use tracing::info;
 use transport::Tls;
 
 use crate::boot::{Loaded, Storage};
+use crate::config::options;
 use crate::error::StartError;
 use crate::force::Forced;
 use crate::threads::Shared;
-use crate::{VERSION, announce, corruption, options};
+use crate::{VERSION, announce, corruption};
 
 /// The parts of a member, ready to be given to their threads.
 pub(crate) struct Restored<D: Disk> {

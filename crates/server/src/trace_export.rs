@@ -4,7 +4,6 @@ mod collector;
 mod report;
 mod retry;
 
-use std::collections::BTreeMap;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -16,9 +15,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
-use crate::StartError;
 use crate::queues::SPANS_MAX;
 use crate::threads::{join, new_runtime, start_thread};
+use crate::{StartError, Tracing};
 use collector::Collector;
 use report::Report;
 
@@ -32,28 +31,6 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_SCOPE: &str =
     "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
 const OPERATION_SCOPE: &str = "go.etcd.io/etcd";
-
-/// The settings of distributed tracing. [`Default`] has etcd's defaults.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Tracing {
-    /// `host:port` of a collector that takes OTLP over gRPC without TLS, or `unix://` and the path of its socket.
-    pub address: String,
-    /// The attributes that describe this member, such as `service.name`.
-    pub resource: BTreeMap<String, String>,
-    /// How many of a million calls are sampled, of those whose client has not decided it.
-    pub samples_per_million: u32,
-}
-
-impl Default for Tracing {
-    fn default() -> Self {
-        Self {
-            address: "localhost:4317".to_owned(),
-            resource: [("service.name".to_owned(), "etcd".to_owned())].into(),
-            samples_per_million: 0,
-        }
-    }
-}
 
 /// The running thread.
 #[derive(Debug)]

@@ -11,9 +11,8 @@ use gotext::std_duration;
 use tracing::{info, warn};
 
 use super::registry::{Error, Keys, Registry};
-use super::{DiscoveryLogin, DiscoveryService};
 use crate::threads::new_runtime;
-use crate::{Config, StartError};
+use crate::{Config, DiscoveryLogin, DiscoveryService, StartError};
 
 /// The pause after a failed request doubles from the first to the second, as in etcd.
 const BACKOFF_MIN: Duration = Duration::from_secs(2);

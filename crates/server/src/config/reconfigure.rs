@@ -8,8 +8,9 @@ use std::sync::mpsc::SyncSender;
 use api::{Code, Status};
 use rpc::{AccessLog, CoreMessage, Inbox, Metrics, Requester};
 
-use crate::security::Security;
-use crate::{Config, options};
+use crate::Config;
+use crate::config::options;
+use crate::config::security::Security;
 pub(crate) use files::StartPipes;
 
 /// Passes new settings to the threads of a member. [`crate::Member::reconfigurer`] makes one.

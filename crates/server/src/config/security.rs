@@ -5,8 +5,9 @@ use tls::{Acceptor, InUse, Options};
 use tracing::{info, warn};
 use transport::Tls;
 
+use crate::config::local_address;
 use crate::error::StartError;
-use crate::{Config, Discovery, Url, local_address};
+use crate::{Config, Discovery, Url};
 
 /// The protocols that are offered to clients over TLS, the preferred one first.
 const PROTOCOLS: &[&str] = &["h2", "http/1.1"];
