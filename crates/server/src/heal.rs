@@ -8,7 +8,6 @@ mod admission;
 mod audit;
 mod metrics;
 pub(crate) mod monitor;
-mod record;
 mod survey;
 
 use std::fmt::Display;
@@ -22,9 +21,9 @@ use replica::heal::{Files, Loss, Start};
 use tracing::{error, warn};
 use transport::Tls;
 
-pub(crate) use self::record::Record;
-use crate::fatal::fatal;
-use crate::start_report::StartReport;
+use crate::shared::fatal::fatal;
+use crate::shared::heal_record::HealRecord;
+use crate::start::systemd_report::StartReport;
 use crate::{Config, StartError};
 
 /// The payload of the panic with which a member ends its process when it has found damage under [`Config::self_heal`]. The
@@ -38,13 +37,13 @@ pub(crate) fn launch<T>(
     config: &Config,
     tls: &Tls,
     report: &StartReport,
-    start: impl Fn(&Start, Option<Arc<Record>>) -> Result<T, StartError>,
+    start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, StartError>,
 ) -> Result<T, StartError> {
     let files = files(config);
     let failed = |err| disk_error(&files, &err);
     loop {
         let admitted = admission::admit(config, tls, &files, report)?;
-        let record = Record::new(files.history().map_err(failed)?, false);
+        let record = HealRecord::new(files.history().map_err(failed)?, false);
         match start(&admitted, Some(Arc::new(record))) {
             // The operator has declared the data of a forced start to be the right one, so there is no other.
             Err(error) if is_damage(&error) && !matches!(admitted, Start::Forced) => {
@@ -59,11 +58,11 @@ pub(crate) fn launch<T>(
 /// Calls `start` as without self-healing, and reports a failure that self-healing would handle.
 pub(crate) fn launch_dry<T>(
     config: &Config,
-    start: impl Fn(&Start, Option<Arc<Record>>) -> Result<T, StartError>,
+    start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, StartError>,
 ) -> Result<T, StartError> {
     let files = files(config);
     let history = files.history().map_err(|err| disk_error(&files, &err))?;
-    let started = start(&plain_start(config), Some(Arc::new(Record::new(history, true))));
+    let started = start(&plain_start(config), Some(Arc::new(HealRecord::new(history, true))));
     started.inspect_err(|error| {
         if is_damage(error) {
             warn!(%error, "self-heal: without the dry run, this member would now try to be replaced");

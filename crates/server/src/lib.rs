@@ -5,14 +5,30 @@
 //! `client` and `etcd` start whole members.
 //!
 //! ```text
-//! clients <--> front_door --proposals--> consensus_thread --committed entries--> apply_thread --replies--> front_door
-//!                                          |         ^                             |     |
-//!                                       entries   synced                        events  rows
-//!                                          v         |                             v     v
-//! members <--> peers <--raft messages-->  disk_thread                   watch_thread   commit_thread
+//! clients <--> front_door --proposals--> consensus --committed entries--> apply --replies--> front_door
+//!                                         |     ^                         |   |
+//!                                     entries  synced                 events  rows
+//!                                         v     |                         v   v
+//! members <--> peers <--raft messages-->   disk                       watch   commit
 //! ```
 //!
-//! Each of these threads has a file of that name with a function `start`, and `member.rs` calls them all.
+//! Each of these threads has a file in `threads/` with a function `start`, and `member.rs` calls them all. A module
+//! imports only those below it in this table; `cargo xtask tidy` checks that.
+//!
+//! | module | what it is for |
+//! |---|---|
+//! | `member` | starts and stops everything |
+//! | `threads` | the threads, and the order in which they stop |
+//! | `heal` | `--self-heal`: the admission before a start, and the audits afterwards |
+//! | `start` | discovery, joining, opening the data directory, restoring the state |
+//! | `monitors` | comparisons with the other members: hashes, versions, turns to defragment |
+//! | `peers` | questions to other members, and answers to theirs |
+//! | `ports` | listeners, acceptors, and the limits on connections |
+//! | `storage` | disks that measure or fail, locked memory, defragmentation |
+//! | `shared` | what every thread needs: queues, state, notices, failpoints |
+//! | `config` | the settings, and the options of each part that follow from them |
+//! | `process` | the log, binding and systemd, from the crate `daemon` |
+//! | `error` | why a member does not start |
 //!
 //! ```no_run
 //! let config = server::Config { data_dir: "one.etcd".into(), ..server::Config::default() };
@@ -22,55 +38,18 @@
 //! # Ok::<(), server::StartError>(())
 //! ```
 
-mod access_log;
-mod announce;
-mod applied_index;
-mod apply_thread;
-mod ask_leader;
-mod boot;
-mod certificate_check;
-mod clients;
-mod commit_thread;
 mod config;
-mod connection_limit;
-mod consensus_thread;
-mod corruption;
-mod defrag;
-mod defrag_turns;
-mod discovery;
-mod disk_thread;
 mod error;
-mod failpoint;
-#[cfg(feature = "failpoints")]
-mod failpoint_disk;
-mod fatal;
-mod force;
-mod front_door;
-mod guard;
 mod heal;
-mod join;
-mod listen;
 mod member;
-mod memory_lock;
-mod metered_disk;
-mod notices;
-mod own_requests;
-mod pace;
-mod peer_port;
-mod peer_requests;
+mod monitors;
 mod peers;
 mod ports;
 mod process;
-mod publish;
-mod queues;
-mod reclaim_thread;
-mod resolve;
-mod restore;
-mod start_report;
+mod shared;
+mod start;
+mod storage;
 mod threads;
-mod trace_export;
-mod version_monitor;
-mod watch_thread;
 
 /// Changing the settings of a running member: directly with a [`Reconfigurer`](settings::Reconfigurer), and at the request
 /// of clients with [`Member::launch_with_options`].
@@ -92,11 +71,11 @@ pub use config::{
 pub use error::StartError;
 pub use heal::RestartToHeal;
 pub use member::Member;
-pub use notices::MemberNotice;
-#[deprecated(note = "renamed to `MemberNotice`")]
-pub use notices::MemberNotice as Notice;
 pub use process::{bind, log, systemd};
 pub use rpc::DebugPages;
+pub use shared::notices::MemberNotice;
+#[deprecated(note = "renamed to `MemberNotice`")]
+pub use shared::notices::MemberNotice as Notice;
 /// The crate with the types of [`Config::client_tls`] and [`Config::peer_security`].
 pub use tls;
 pub use transport::{TlsFiles, TlsVersion};

@@ -9,27 +9,25 @@ use rpc::{DebugPages, SettingsRequest, State};
 use tracing::info;
 use wal::snap::Snapshotter;
 
-use crate::access_log::AccessLogWriter;
-use crate::apply_thread::{self, Outputs};
-use crate::certificate_check::CertificateCheck;
 use crate::config::options;
 use crate::config::reconfigure::{Reconfigurer, StartPipes};
 use crate::config::security::Security;
-use crate::error::StartError;
-use crate::failpoint::SystemDisk;
-use crate::memory_lock::MemoryLock;
-use crate::metered_disk::{Metered, MeteredDisk};
-use crate::notices::Notices;
 use crate::ports::{Acceptors, Ports};
-use crate::publish::Publisher;
-use crate::restore::{Restored, restore};
-use crate::start_report::StartReport;
-use crate::threads::{Shared, Threads};
-use crate::{
-    AccessLogFile, Config, ETCD_VERSION, LaunchOptions, MemberNotice, announce, boot,
-    commit_thread, consensus_thread, disk_thread, front_door, heal, peers, reclaim_thread,
-    trace_export, watch_thread,
-};
+use crate::shared::Shared;
+use crate::shared::heal_record::HealRecord;
+use crate::shared::notices::Notices;
+use crate::start::restore::{Restored, restore};
+use crate::start::systemd_report::StartReport;
+use crate::start::{announce, data_dir};
+use crate::storage::SystemDisk;
+use crate::storage::memory_lock::MemoryLock;
+use crate::storage::metered_disk::{Metered, MeteredDisk};
+use crate::threads::access_log::AccessLogWriter;
+use crate::threads::apply::Outputs;
+use crate::threads::certificate_check::CertificateCheck;
+use crate::threads::publisher::Publisher;
+use crate::threads::{self, Threads};
+use crate::{AccessLogFile, Config, ETCD_VERSION, LaunchOptions, MemberNotice, StartError, heal};
 
 /// A running member of a cluster.
 #[derive(Debug)]
@@ -157,7 +155,7 @@ impl Member {
         pages: &DebugPages,
         settings: Option<SyncSender<SettingsRequest>>,
         is_initialized: bool,
-        (start, record): (&Start, Option<Arc<heal::Record>>),
+        (start, record): (&Start, Option<Arc<HealRecord>>),
     ) -> Result<Self, StartError> {
         let clock = OsClock::new();
         let login = options::login(&config)?;
@@ -168,16 +166,16 @@ impl Member {
         // Two threads measure their writes, so the log and the database each have a disk of their own.
         let [log_disk, backend_disk] =
             [(); 2].map(|()| MeteredDisk::new(SystemDisk::default(), Metered::new(clock)));
-        let loaded = boot::load(&log_disk, &backend_disk, &config, &security.peers, start)?;
+        let loaded = data_dir::load(&log_disk, &backend_disk, &config, &security.peers, start)?;
         let memory_lock = config.memory_mlock.then(|| MemoryLock::new(&loaded.storage));
         let (tracer, exporter) =
-            config.tracing.as_ref().map(trace_export::start).transpose()?.unzip();
+            config.tracing.as_ref().map(threads::trace_export::start).transpose()?.unzip();
         let mut state = State::new(loaded.cluster.id(), loaded.member_id, ETCD_VERSION);
         state.login = login;
         state.debug_pages = pages.clone();
-        let reclaimer = reclaim_thread::start(clock)?;
+        let reclaimer = threads::reclaim::start(clock)?;
         let (shared, events, inputs) =
-            Shared::new(&config, resources, clock, state, notices.clone(), reclaimer, record);
+            Shared::new(&config, resources, clock, state, notices.clone(), record);
         let access_log =
             access_log.map(|file| AccessLogWriter::start(file, &shared.metrics)).transpose()?;
         let access_lines = access_log.as_ref().map(|writer| Arc::clone(&writer.queue));
@@ -196,7 +194,7 @@ impl Member {
         // The syncs of a received database must not count as those of the log.
         let unmetered =
             Snapshotter::new(SystemDisk::default(), &config.data_dir().join("member/snap"));
-        let (peers, leader) = peers::start(
+        let (peers, leader) = threads::peers::start(
             &shared,
             &security.peers,
             &applier,
@@ -213,28 +211,29 @@ impl Member {
             // From here on, nothing can refuse the start.
             forced.write(&mut writer.log)?;
         }
-        let (to_watch, watch) = watch_thread::start(&shared, hub)?;
-        let (to_commit, commit) = commit_thread::start(
+        let (to_watch, watch) = threads::watch::start(&shared, hub)?;
+        let (to_commit, commit) = threads::commit::start(
             &shared,
             &backend_disk,
             committer,
             options,
             snapshotter,
             memory_lock,
+            &reclaimer,
         )?;
-        let (to_disk, disk) = disk_thread::start(&shared, log_disk, writer, wal_dir)?;
+        let (to_disk, disk) = threads::disk::start(&shared, log_disk, writer, wal_dir, &reclaimer)?;
         let outputs = Outputs {
             commit: to_commit,
             watch: to_watch.clone(),
             peers: peers.clone(),
             monitor: monitor_queue(),
         };
-        let apply = apply_thread::start(&shared, inputs, applier, publisher, outputs)?;
+        let apply = threads::apply::start(&shared, inputs, applier, publisher, outputs)?;
         // A dry run holds no snapshot back.
         let snapshots = monitor_queue().filter(|_| config.self_heal);
         let consensus =
-            consensus_thread::start(&shared, events, replica, to_disk, &peers, snapshots)?;
-        let front_door = front_door::start(
+            threads::consensus::start(&shared, events, replica, to_disk, &peers, snapshots)?;
+        let front_door = threads::front_door::start(
             &shared,
             to_watch,
             leader,

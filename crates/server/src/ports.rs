@@ -1,19 +1,24 @@
 //! All ports of a member, and the acceptor threads that take connections there.
 
+mod client_ports;
+pub(crate) mod connection_limit;
+pub(crate) mod listener;
+pub(crate) mod peer_port;
+
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
 use std::thread::JoinHandle;
 
 use transport::Transport;
 
-use crate::Config;
-use crate::clients::ClientPorts;
+use self::client_ports::ClientPorts;
+use self::connection_limit::ConnectionLimits;
+use self::listener::Stopper;
+use self::peer_port::PeerPort;
 use crate::config::security::Security;
-use crate::connection_limit::ConnectionLimits;
-use crate::error::StartError;
-use crate::listen::Stopper;
-use crate::peer_port::PeerPort;
-use crate::threads::{Shared, join};
+use crate::shared::Shared;
+use crate::shared::spawn::join;
+use crate::{Config, StartError};
 
 /// The ports, which are bound and not served yet.
 pub(crate) struct Ports {

@@ -14,12 +14,13 @@ use transport::{Declined, Tls};
 
 use super::survey::{EMPTY, Replies, Survey};
 use super::{disk_error, short_wait};
-use crate::connection_limit::ConnectionLimits;
-use crate::listen::Stopper;
-use crate::peer_port::PeerPort;
-use crate::start_report::StartReport;
-use crate::threads::{join, new_runtime};
-use crate::{Config, StartError, discovery, resolve};
+use crate::ports::connection_limit::ConnectionLimits;
+use crate::ports::listener::Stopper;
+use crate::ports::peer_port::PeerPort;
+use crate::shared::spawn::{join, new_runtime};
+use crate::start::systemd_report::StartReport;
+use crate::start::{discovery, resolve};
+use crate::{Config, StartError};
 
 /// How long members that do not answer can delay the start of a sound one.
 const PRECHECK_TIMEOUT: Duration = Duration::from_secs(1);

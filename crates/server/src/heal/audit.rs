@@ -7,15 +7,15 @@ use replica::heal::{self, Audit, Witness};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
-use super::Record;
 use super::survey::{Question, Survey};
-use crate::peer_requests::PeerRequests;
+use crate::peers::requests::PeerRequests;
+use crate::shared::heal_record::HealRecord;
 
 /// Audits the local member.
 #[derive(Clone)]
 pub(super) struct Auditor {
     pub(super) requests: Arc<PeerRequests>,
-    pub(super) record: Arc<Record>,
+    pub(super) record: Arc<HealRecord>,
     pub(super) survey: Survey,
 }
 
@@ -24,7 +24,7 @@ impl Auditor {
     pub(super) async fn audit(&self, revisions: Vec<i64>, hears_all: bool) -> Audit {
         let read = timeout(self.survey.timeout, self.requests.linearizable_read()).await;
         let is_current = matches!(read, Ok(Ok(())));
-        let Some(own) = self.record.testify(&self.requests).await else { return Audit::default() };
+        let Some(own) = self.requests.testify(&self.record).await else { return Audit::default() };
         let mut audit = Audit { is_current, own, ..Audit::default() };
 
         // All members hash at the same time, so that a compaction seldom comes in between.

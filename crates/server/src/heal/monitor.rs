@@ -17,14 +17,15 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
-use super::Record;
 use super::audit::Auditor;
 use super::survey::Survey;
 use crate::StartError;
-use crate::fatal::fatal;
-use crate::notices::Notices;
-use crate::peer_requests::PeerRequests;
-use crate::threads::{Shared, join, new_runtime, start_thread};
+use crate::peers::requests::PeerRequests;
+use crate::shared::Shared;
+use crate::shared::fatal::fatal;
+use crate::shared::heal_record::HealRecord;
+use crate::shared::notices::Notices;
+use crate::shared::spawn::{join, new_runtime, start_thread};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The time between two routine audits, unless `--corrupt-check-time` sets it.
@@ -61,7 +62,7 @@ impl MonitorHandle {
 pub(crate) fn start(
     shared: &Shared<'_>,
     requests: &Arc<PeerRequests>,
-    record: &Arc<Record>,
+    record: &Arc<HealRecord>,
     start: &Start,
     published: Receiver<bool>,
     ready: Sender<bool>,

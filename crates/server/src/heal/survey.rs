@@ -10,7 +10,7 @@ use replica::heal::{Answer, PeerHash, Round, Testimony, Witness};
 use tokio::task::JoinSet;
 use transport::{Call, PeerUrl, Tls};
 
-use crate::corruption::hashes::{self, Refusal};
+use crate::monitors::corruption::hashes::{self, Refusal};
 
 /// The least speed at which a member is expected to hash its database, in bytes per second.
 const HASH_SPEED_MIN: u64 = 20 << 20;

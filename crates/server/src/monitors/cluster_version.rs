@@ -1,0 +1,212 @@
+//! The leader maintains the cluster version. It raises it to the lowest version of all members once it knows them all,
+//! lowers it when a downgrade is requested, and ends the downgrade when all members have the lower version.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use api::internal::OpRef;
+use cluster::{Cluster, Member, Version};
+use prost::Message as _;
+use tracing::{info, warn};
+use transport::{Call, PeerUrl, Tls};
+
+use crate::VERSION;
+use crate::peers::requests::PeerRequests;
+use crate::peers::version_page;
+
+/// The time between two checks, as in etcd.
+const INTERVAL: Duration = Duration::from_secs(4);
+/// The time between two checks at the beginning of a term.
+const INTERVAL_SHORT: Duration = Duration::from_millis(20);
+/// How many checks at the beginning of a term have the short interval.
+const SHORT_INTERVALS: u32 = 100;
+/// How long a member may take to return its version.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Checks the cluster version while this member leads. Runs as long as the runtime.
+pub(crate) async fn run(requests: Arc<PeerRequests>) {
+    let (mut term, mut looks, mut proposed) = (0, 0, None);
+    loop {
+        let is_news = looks < SHORT_INTERVALS;
+        tokio::time::sleep(if is_news { INTERVAL_SHORT } else { INTERVAL }).await;
+        let now = requests.state.term.load(Ordering::Relaxed);
+        looks = if now == term { looks + 1 } else { 0 };
+        term = now;
+        let cluster = requests.state.cluster();
+        // Apply sets the first version. At the beginning of a term, other members may still be starting, so they are
+        // asked only if the version may have to change.
+        if !requests.state.is_leader()
+            || cluster.version().is_none()
+            || is_news && !may_change(&cluster)
+        {
+            continue;
+        }
+        let versions = versions(&cluster, &requests.tls, !is_news).await;
+        if let Some(version) = decide(&cluster, &versions) {
+            let proposal = Some((term, version));
+            if is_news && proposed == proposal {
+                // The same proposal is already under way.
+                continue;
+            }
+            proposed = proposal;
+            info!(
+                from = cluster.version().map(Version::major_minor),
+                to = version.major_minor(),
+                "updating cluster version using v3 API"
+            );
+            let request = api::membershippb::ClusterVersionSetRequest { ver: version.to_string() };
+            requests.propose(OpRef::ClusterVersionSet(&request.encode_to_vec()), Some(term));
+        }
+    }
+}
+
+/// Checks at each `interval` whether a downgrade is complete, and ends it then. Runs as long as the runtime.
+pub(crate) async fn end_downgrades(requests: Arc<PeerRequests>, interval: Duration) {
+    while !interval.is_zero() {
+        tokio::time::sleep(interval).await;
+        let (term, cluster) =
+            (requests.state.term.load(Ordering::Relaxed), requests.state.cluster());
+        if requests.state.is_leader()
+            && cluster.downgrade().enabled
+            && is_downgraded(&cluster, &versions(&cluster, &requests.tls, false).await)
+        {
+            let version = cluster.downgrade().target_version.as_str();
+            info!("cluster-version" = version, "the cluster has been downgraded");
+            let request = api::membershippb::DowngradeInfoSetRequest::default();
+            requests.propose(OpRef::DowngradeInfoSet(&request.encode_to_vec()), Some(term));
+        }
+    }
+}
+
+/// Whether the version may have to change. Otherwise a check only shows whether all members answer.
+fn may_change(cluster: &Cluster) -> bool {
+    cluster.downgrade().enabled || cluster.version().is_some_and(|it| it < VERSION.cluster())
+}
+
+/// The version that the cluster should have, if that is another one. `versions` has those of all members, or is empty
+/// if one is unknown.
+fn decide(cluster: &Cluster, versions: &[Version]) -> Option<Version> {
+    let (current, lowest) = (cluster.version()?, versions.iter().min()?.cluster());
+    let downgrade = cluster.downgrade();
+    if downgrade.enabled {
+        let target = Version::parse(&downgrade.target_version)?;
+        let is_valid = current.is_valid_downgrade(target) && lowest.is_valid_downgrade(target);
+        return is_valid.then_some(target);
+    }
+    (current < lowest && current.is_valid_change(lowest)).then_some(lowest)
+}
+
+/// Whether all members have the version to which the cluster is being downgraded.
+fn is_downgraded(cluster: &Cluster, versions: &[Version]) -> bool {
+    let downgrade = cluster.downgrade();
+    let target = Version::parse(&downgrade.target_version);
+    let is_there = |version: &Version| Some(version.cluster()) == target;
+    downgrade.enabled && !versions.is_empty() && versions.iter().all(is_there)
+}
+
+/// The server versions of all members. Empty if one does not answer, which is logged if `warns` is set.
+async fn versions(cluster: &Cluster, tls: &Tls, warns: bool) -> Vec<Version> {
+    let (mut versions, mut is_complete) = (vec![VERSION], true);
+    for member in cluster.members().filter(|member| member.id != cluster.local_id()) {
+        match server_version(member, tls, warns).await {
+            Ok(version) => versions.push(version),
+            Err(error) => {
+                is_complete = false;
+                if warns {
+                    let id = format!("{:x}", member.id);
+                    warn!("remote-member-id" = id, error, "failed to get version");
+                }
+            }
+        }
+    }
+    if is_complete { versions } else { Vec::new() }
+}
+
+async fn server_version(member: &Member, tls: &Tls, warns: bool) -> Result<Version, String> {
+    let mut error = "it has no peer URL".to_owned();
+    for url in PeerUrl::parse_all(&member.peer_urls).map_err(|err| err.to_string())? {
+        let address = format!("{url}/version");
+        match Call::get(url, "/version", ANSWER_TIMEOUT).with_tls(Some(tls)).send().await {
+            Ok(answer) => {
+                let text = String::from_utf8_lossy(&answer.body);
+                let version = version_page::field(&text, "etcdserver").and_then(Version::parse);
+                return version.ok_or_else(|| format!("not a version: {text}"));
+            }
+            Err(err) => error = err.to_string(),
+        }
+        if warns {
+            let id = format!("{:x}", member.id);
+            warn!(address, "remote-member-id" = id, error, "failed to reach the peer URL");
+        }
+    }
+    Err(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use backend::Backend;
+    use cluster::Downgrade;
+    use platform::MemDisk;
+
+    use super::*;
+
+    fn v(minor: u64, patch: u64) -> Version {
+        Version::new(3, minor, patch)
+    }
+
+    fn backend() -> Backend {
+        let options = backend::Options::default();
+        Backend::open(MemDisk::new(), Path::new("db"), options).expect("memory").0
+    }
+
+    #[test]
+    fn the_version_goes_up_to_the_lowest() {
+        let mut backend = backend();
+        let mut cluster = Cluster::from_members(1, []);
+        assert_eq!(decide(&cluster, &[v(7, 3)]), None, "undecided is apply's matter");
+        let cases: [(Version, &[Version], Option<Version>); 7] = [
+            (v(0, 0), &[v(7, 3)], Some(v(7, 0))),
+            (v(5, 0), &[v(7, 4)], Some(v(7, 0))),
+            (v(0, 0), &[v(7, 4), v(5, 1)], Some(v(5, 0))),
+            (v(0, 0), &[], None),
+            (v(5, 0), &[v(5, 1), v(7, 4)], None),
+            (v(6, 0), &[v(5, 1)], None),
+            (v(7, 0), &[v(8, 0), v(7, 4)], None),
+        ];
+        for (current, versions, expected) in cases {
+            cluster.set_version(current, &mut backend);
+            assert_eq!(decide(&cluster, versions), expected, "{current} {versions:?}");
+            assert!(!is_downgraded(&cluster, versions));
+        }
+    }
+
+    #[test]
+    fn a_downgrade_is_followed_and_ended() {
+        let mut backend = backend();
+        let mut cluster = Cluster::from_members(1, []);
+        // The target, the cluster's version, the members' versions, the version to set, and whether the downgrade is
+        // over.
+        let cases = [
+            ("3.6.0", v(7, 0), vec![v(7, 4), v(7, 4)], Some(v(6, 0)), false),
+            ("3.6.0", v(6, 0), vec![v(7, 4), v(6, 8)], None, false),
+            ("3.6.0", v(6, 0), vec![v(6, 8), v(6, 9)], None, true),
+            ("3.6.0", v(7, 0), vec![], None, false),
+            ("3.5.0", v(7, 0), vec![v(7, 4)], None, false),
+            // A downgrade from 3.8 to this release.
+            ("3.7.0", v(7, 0), vec![v(7, 4), v(7, 1)], None, true),
+        ];
+        for (target, current, versions, expected, is_over) in cases {
+            cluster.set_version(current, &mut backend);
+            let downgrade = Downgrade { target_version: target.to_owned(), enabled: true };
+            cluster.set_downgrade(downgrade, &mut backend);
+            assert!(may_change(&cluster));
+            assert_eq!(decide(&cluster, &versions), expected, "{target} {current} {versions:?}");
+            assert_eq!(is_downgraded(&cluster, &versions), is_over, "{target} {versions:?}");
+        }
+        cluster.set_downgrade(Downgrade::default(), &mut backend);
+        assert!(!may_change(&cluster));
+    }
+}

@@ -1,0 +1,81 @@
+//! Checks that all members have the same data: at the start, at intervals, and after compactions. A member that differs
+//! gets a CORRUPT alarm, and from then on the cluster refuses writes.
+
+mod compactions;
+pub(crate) mod hashes;
+mod revisions;
+mod start;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::hex;
+use gotext::std_duration;
+use tokio::time::MissedTickBehavior;
+use tracing::{info, warn};
+
+pub(crate) use self::start::check_at_start;
+use crate::Config;
+use crate::peers::requests::PeerRequests;
+
+/// How often members are compared.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Intervals {
+    /// The interval for comparing all revisions; `None` means never.
+    revisions: Option<Duration>,
+    /// The interval for comparing the hashes that compactions computed; `None` means never.
+    compactions: Option<Duration>,
+}
+
+impl Intervals {
+    pub(crate) fn new(config: &Config) -> Self {
+        let checks_compactions = config.feature_gates.compact_hash_check;
+        Self {
+            revisions: Some(config.corrupt_check_time).filter(|time| !time.is_zero()),
+            compactions: checks_compactions.then_some(config.compact_hash_check_time),
+        }
+    }
+}
+
+/// Compares the members at intervals while this one leads. Runs as long as the runtime.
+pub(crate) async fn run(requests: Arc<PeerRequests>, intervals: Intervals) {
+    let mut checked = 0;
+    let mut revisions = intervals.revisions.map(ticks);
+    let mut compactions = intervals.compactions.map(ticks);
+    if let Some(interval) = intervals.revisions {
+        let local_id = hex(requests.state.member_id);
+        let interval = std_duration(interval);
+        info!("local-member-id" = local_id, interval, "enabled corruption checking");
+    }
+    loop {
+        tokio::select! {
+            () = tick(&mut revisions) => {
+                if requests.state.is_leader()
+                    && let Err(error) = revisions::check(&requests).await
+                {
+                    warn!(error, "failed to check hash KV");
+                }
+            }
+            () = tick(&mut compactions) => {
+                if requests.state.is_leader() {
+                    compactions::check(&requests, &mut checked).await;
+                }
+            }
+        }
+    }
+}
+
+fn ticks(interval: Duration) -> tokio::time::Interval {
+    let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + interval, interval);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+async fn tick(ticks: &mut Option<tokio::time::Interval>) {
+    match ticks {
+        Some(ticks) => drop(ticks.tick().await),
+        None => std::future::pending().await,
+    }
+}

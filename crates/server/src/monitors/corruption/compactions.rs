@@ -1,0 +1,138 @@
+//! The comparison of the hashes that compactions computed.
+
+use std::collections::BTreeMap;
+
+use cluster::hex;
+use gotext::std_duration;
+use mvcc::KvHash;
+use tracing::{error, info, warn};
+
+use super::hashes::{Peer, fetch_all};
+use crate::peers::requests::PeerRequests;
+
+/// Compares the hashes that the last compactions computed, the newest first, until a comparison has a result. `checked`
+/// is the revision up to which all members were found to be equal.
+pub(super) async fn check(requests: &PeerRequests, checked: &mut i64) {
+    let local_id = requests.state.member_id;
+    info!(
+        "local-member-id" = hex(local_id),
+        timeout = std_duration(requests.timeout),
+        "starting compact hash check"
+    );
+    let mut hashes = requests.reader().compaction_hashes();
+    hashes.retain(|hash| hash.revision > *checked);
+    hashes.sort_unstable_by_key(|hash| std::cmp::Reverse(hash.revision));
+    let mut count = hashes.len();
+    for (number, local) in (1..).zip(hashes) {
+        let peers =
+            fetch_all(&requests.state.cluster(), local.revision, requests.timeout, &requests.tls)
+                .await;
+        if peers.is_empty() {
+            continue;
+        }
+        let verdict = judge(local_id, local, &peers);
+        match &verdict {
+            Verdict::Unknown => continue,
+            Verdict::Equal => *checked = local.revision,
+            Verdict::Differ(ids) => ids.iter().for_each(|id| requests.raise_corrupt_alarm(*id)),
+        }
+        count = number;
+        break;
+    }
+    info!("number-of-hashes-checked" = count, "finished compaction hash check");
+}
+
+/// The result of comparing the hashes of a compaction.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// Unknown, because a member did not return a hash that can be compared.
+    Unknown,
+    /// All members have the same data.
+    Equal,
+    /// These members differ from the majority; 0 if no hash has a majority.
+    Differ(Vec<u64>),
+}
+
+pub(super) fn judge(local_id: u64, local: KvHash, peers: &[Peer]) -> Verdict {
+    let mut by_hash = BTreeMap::from([(local.hash, vec![local_id])]);
+    let mut known = 0;
+    for peer in peers {
+        let reason = match &peer.answer {
+            Ok(remote) if remote.compact_revision == local.compact_revision => {
+                known += 1;
+                by_hash.entry(remote.hash).or_insert_with(Vec::new).push(peer.id);
+                continue;
+            }
+            Ok(remote) => format!(
+                "the peer's CompactRevision {} doesn't match leader's CompactRevision {}",
+                remote.compact_revision, local.compact_revision
+            ),
+            Err(_) => "no response".to_owned(),
+        };
+        warn!(
+            "number-of-peers" = peers.len(),
+            "leader-id" = hex(local_id),
+            "peer-id" = hex(peer.id),
+            reason,
+            "Skipped peer's hash"
+        );
+    }
+    if by_hash.len() > 1 {
+        return Verdict::Differ(minorities(local_id, local, by_hash, peers.len() + 1));
+    }
+    if known < peers.len() {
+        warn!(
+            "number-of-peers-checked" = known,
+            "number-of-peers" = peers.len(),
+            revision = local.revision,
+            "compactRevision" = local.compact_revision,
+            "skipped revision in compaction hash check; was not able to check all peers"
+        );
+        return Verdict::Unknown;
+    }
+    info!(
+        "number-of-peers-checked" = known,
+        revision = local.revision,
+        "compactRevision" = local.compact_revision,
+        "successfully checked hash on whole cluster"
+    );
+    Verdict::Equal
+}
+
+/// The members whose hash is not that of the majority; 0 if no hash has a majority.
+fn minorities(
+    local_id: u64,
+    local: KvHash,
+    mut by_hash: BTreeMap<u32, Vec<u64>>,
+    members: usize,
+) -> Vec<u64> {
+    let quorum = members / 2 + 1;
+    let most = by_hash.iter().find(|(_, ids)| ids.len() >= quorum).map(|(hash, _)| *hash);
+    match most {
+        Some(hash) => drop(by_hash.remove(&hash)),
+        None => error!(
+            "leader-id" = hex(local_id),
+            "leader-revision" = local.revision,
+            "leader-compact-revision" = local.compact_revision,
+            "leader-hash" = local.hash,
+            "Detected compaction hash mismatch but cannot identify the corrupted members, so intentionally set the memberID as 0"
+        ),
+    }
+    for (hash, ids) in &by_hash {
+        let ids: Vec<String> = ids.iter().map(|id| hex(*id)).collect();
+        error!(
+            "leader-id" = hex(local_id),
+            "leader-revision" = local.revision,
+            "leader-compact-revision" = local.compact_revision,
+            "leader-hash" = local.hash,
+            "peer-hash" = *hash,
+            "peer-ids" = ids.join(","),
+            "quorum-exist" = most.is_some(),
+            "Detected compaction hash mismatch"
+        );
+    }
+    match most {
+        Some(_) => by_hash.into_values().flatten().collect(),
+        None => vec![0],
+    }
+}

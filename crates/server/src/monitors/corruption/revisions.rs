@@ -1,0 +1,83 @@
+//! The comparison of all revisions at intervals.
+
+use cluster::hex;
+use mvcc::KvHash;
+use tracing::{info, warn};
+
+use super::hashes::{Peer, fetch_all};
+use crate::peers::requests::PeerRequests;
+
+/// Compares the hashes of all revisions.
+pub(super) async fn check(requests: &PeerRequests) -> Result<(), String> {
+    let (before, _) = requests.hash_kv(0).await?;
+    let peers =
+        fetch_all(&requests.state.cluster(), before.revision, requests.timeout, &requests.tls)
+            .await;
+    requests.linearizable_read().await.map_err(|err| err.to_string())?;
+    let (after, current) = requests.hash_kv(0).await?;
+    let answered = peers.iter().filter(|peer| peer.answer.is_ok()).count();
+    if let Some(id) = find_corrupt(requests.state.member_id, (before, after), current, &peers) {
+        requests.raise_corrupt_alarm(id);
+    }
+    info!("number-of-peers-checked" = answered, "finished peer corruption check");
+    Ok(())
+}
+
+/// The member to raise the CORRUPT alarm for: the first whose hash cannot be explained by this leader's log, which may
+/// be the leader itself. `current` is the leader's revision when it computed the second of its hashes.
+pub(super) fn find_corrupt(
+    local_id: u64,
+    (before, after): (KvHash, KvHash),
+    current: i64,
+    peers: &[Peer],
+) -> Option<u64> {
+    let mut found = None;
+    if after.hash != before.hash
+        && after.revision == before.revision
+        && after.compact_revision == before.compact_revision
+    {
+        warn!(
+            "revision-1" = before.revision,
+            "compact-revision-1" = before.compact_revision,
+            "hash-1" = before.hash,
+            "revision-2" = after.revision,
+            "compact-revision-2" = after.compact_revision,
+            "hash-2" = after.hash,
+            "found hash mismatch"
+        );
+        found = Some(local_id);
+    }
+    for (peer, remote) in peers.iter().filter_map(|peer| Some((peer, peer.answer.as_ref().ok()?))) {
+        let id = hex(peer.id);
+        if remote.revision > current {
+            warn!(
+                "leader-revision" = current,
+                "follower-revision" = remote.revision,
+                "follower-peer-id" = id,
+                "revision from follower must be less than or equal to leader's"
+            );
+            found = found.or(Some(peer.id));
+        }
+        if remote.compact_revision > after.compact_revision {
+            warn!(
+                "leader-compact-revision" = after.compact_revision,
+                "follower-compact-revision" = remote.compact_revision,
+                "follower-peer-id" = id,
+                "compact revision from follower must be less than or equal to leader's"
+            );
+            found = found.or(Some(peer.id));
+        }
+        if remote.compact_revision == before.compact_revision && remote.hash != before.hash {
+            warn!(
+                "leader-compact-revision" = after.compact_revision,
+                "leader-hash" = before.hash,
+                "follower-compact-revision" = remote.compact_revision,
+                "follower-hash" = remote.hash,
+                "follower-peer-id" = id,
+                "same compact revision then hashes must match"
+            );
+            found = found.or(Some(peer.id));
+        }
+    }
+    found
+}

@@ -1,0 +1,77 @@
+//! The comparison with the other members before clients are served.
+
+use std::fmt;
+use std::time::Duration;
+
+use cluster::{Cluster, hex};
+use gotext::std_duration;
+use mvcc::{KvHash, Reader};
+use tracing::{error, info, warn};
+use transport::Tls;
+
+use super::hashes::{Peer, Refusal, fetch_all};
+use crate::StartError;
+
+/// Compares the data with that of the other members before clients are served. A member that can't be asked, or that
+/// has other revisions, proves nothing.
+pub(crate) fn check_at_start(
+    reader: &Reader,
+    cluster: &Cluster,
+    timeout: Duration,
+    tls: &Tls,
+) -> Result<(), StartError> {
+    let local_id = hex(cluster.local_id());
+    let failed = |err: &dyn fmt::Display| {
+        error!(error = %err, "checkInitialHashKV failed");
+        StartError::Corrupt(err.to_string())
+    };
+    info!(
+        "local-member-id" = local_id,
+        timeout = std_duration(timeout),
+        "starting initial corruption check"
+    );
+    let (local, _) = reader
+        .hash_kv(0)
+        .map_err(|err| failed(&format!("{local_id} failed to fetch hash ({err})")))?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|err| failed(&err))?;
+    let peers = runtime.block_on(fetch_all(cluster, local.revision, timeout, tls));
+    if peers.iter().filter(|peer| differs(&local_id, local, peer)).count() > 0 {
+        return Err(failed(&format!("{local_id} found data inconsistency with peers")));
+    }
+    info!("local-member-id" = local_id, "initial corruption checking passed; no corruption");
+    Ok(())
+}
+
+/// Whether a member has other data at the same revision and the same compact revision.
+pub(super) fn differs(local_id: &str, local: KvHash, peer: &Peer) -> bool {
+    let (differs, message) = match &peer.answer {
+        Ok(remote) if remote.hash == local.hash => return false,
+        Ok(remote) if remote.compact_revision == local.compact_revision => {
+            (true, "found different hash values from remote peer")
+        }
+        Ok(_) => (false, "found different compact revision values from remote peer"),
+        Err(Refusal::Future) => (false, "cannot fetch hash from slow remote peer"),
+        Err(Refusal::Compacted) => {
+            (false, "cannot fetch hash from remote peer; local member is behind")
+        }
+        Err(Refusal::OtherCluster) => (false, "cluster ID mismatch"),
+        Err(Refusal::Failed(_)) => return false,
+    };
+    let remote = peer.answer.clone().unwrap_or_default();
+    let error = peer.answer.as_ref().err().map(ToString::to_string);
+    warn!(
+        "local-member-id" = local_id,
+        "local-member-revision" = local.revision,
+        "local-member-compact-revision" = local.compact_revision,
+        "local-member-hash" = local.hash,
+        "remote-peer-id" = hex(peer.id),
+        "remote-peer-endpoints" = ?peer.urls,
+        "remote-peer-revision" = remote.revision,
+        "remote-peer-compact-revision" = remote.compact_revision,
+        "remote-peer-hash" = remote.hash,
+        error,
+        "{message}"
+    );
+    differs
+}

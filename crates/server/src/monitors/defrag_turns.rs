@@ -1,0 +1,122 @@
+//! Takes turns at automatic defragmentation with the other members: asks for their reports, shows this member's, and tells apply
+//! when to begin. [`DefragTurns`] makes the decisions.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::page::PeerPage;
+use apply::{Command, DefragState, DefragTurns, TurnAnswer, TurnReport, TurnStep};
+use cluster::{Member, hex};
+use parking_lot::{Mutex, MutexGuard};
+use platform::{Clock, OsClock};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tracing::{info, warn};
+use transport::{Call, PeerUrl, Tls};
+
+use crate::peers::requests::PeerRequests;
+use crate::shared::Shared;
+
+/// The pause between two rounds of questions while the member waits.
+const INTERVAL: Duration = Duration::from_millis(200);
+/// How long a member may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest report that is read.
+const REPORT_BYTES_MAX: usize = 16 << 10;
+
+/// This member's part in the turns. Its task and its page both run on the thread `peers`.
+pub(crate) struct TurnTaker {
+    turns: Mutex<DefragTurns>,
+    state: watch::Receiver<DefragState>,
+    requests: Arc<PeerRequests>,
+    clock: OsClock,
+}
+
+impl TurnTaker {
+    pub(crate) fn new(shared: &Shared<'_>, requests: &Arc<PeerRequests>) -> Arc<Self> {
+        let seed = shared.clock.unix_time().as_micros() as u64;
+        Arc::new(Self {
+            turns: Mutex::new(DefragTurns::new(shared.state.member_id, seed)),
+            state: shared.defrag_state.subscribe(),
+            requests: Arc::clone(requests),
+            clock: shared.clock,
+        })
+    }
+
+    /// The text of the peer port's page; `None` while automatic defragmentation is off.
+    pub(crate) fn page(&self) -> Option<String> {
+        self.current().report(self.clock.monotonic()).map(|report| report.to_string())
+    }
+
+    /// Takes a turn whenever the database needs one. Ends with the apply thread.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut changes = self.state.clone();
+        while changes.changed().await.is_ok() {
+            let mut awaited = None;
+            while self.current().is_waiting() {
+                let answers = self.ask_all().await;
+                let step = self.current().handle_answers(self.clock.monotonic(), &answers);
+                match step {
+                    TurnStep::Confirm => continue,
+                    TurnStep::Begin => self.defragment(&answers).await,
+                    TurnStep::Wait(Some(id)) if awaited.replace(id) != Some(id) => {
+                        info!("remote-member-id" = hex(id), "waiting for a turn to defragment");
+                    }
+                    TurnStep::Wait(_) => {}
+                }
+                tokio::time::sleep(INTERVAL).await;
+            }
+        }
+    }
+
+    /// The turns, with the latest state of this member.
+    fn current(&self) -> MutexGuard<'_, DefragTurns> {
+        let mut turns = self.turns.lock();
+        turns.update(self.clock.monotonic(), *self.state.borrow(), self.requests.state.is_leader());
+        turns
+    }
+
+    async fn defragment(&self, answers: &BTreeMap<u64, TurnAnswer>) {
+        for (id, _) in answers.iter().filter(|(_, answer)| **answer == TurnAnswer::Silent) {
+            warn!(
+                "remote-member-id" = hex(*id),
+                "taking a turn to defragment although a member does not answer"
+            );
+        }
+        // The commit thread logs the result.
+        self.requests.command(Command::DefragmentIfDue).await;
+        self.turns.lock().handle_finished();
+    }
+
+    async fn ask_all(&self) -> BTreeMap<u64, TurnAnswer> {
+        let cluster = self.requests.state.cluster();
+        let mut asking = JoinSet::new();
+        for member in cluster.members().filter(|member| member.id != cluster.local_id()) {
+            let (member, tls) = (member.clone(), self.requests.tls.clone());
+            asking.spawn(async move { (member.id, ask(&member, &tls).await) });
+        }
+        asking.join_all().await.into_iter().collect()
+    }
+}
+
+/// Asks a member at each of its URLs, until one has its report.
+async fn ask(member: &Member, tls: &Tls) -> TurnAnswer {
+    let mut result = TurnAnswer::Absent;
+    for url in member.peer_urls.iter().filter_map(|url| PeerUrl::parse(url).ok()) {
+        let call = Call::get(url, PeerPage::DefragTurn.path(), ANSWER_TIMEOUT).with_tls(Some(tls));
+        match (Call { answer_bytes_max: REPORT_BYTES_MAX, ..call }).send().await {
+            Ok(page) if page.status == 200 => {
+                let text = String::from_utf8_lossy(&page.body);
+                if let Some(report) = TurnReport::parse(&text, member.id) {
+                    return TurnAnswer::Report(report);
+                }
+            }
+            Ok(page) if page.status == 404 => {}
+            Err(err) if err.kind() == ErrorKind::ConnectionRefused => {}
+            Ok(_) | Err(_) => result = TurnAnswer::Silent,
+        }
+    }
+    result
+}

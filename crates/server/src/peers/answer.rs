@@ -1,0 +1,61 @@
+//! Answers the requests of other members.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+use transport::{Caller, HashKv, LeaseTtl, Request, Versions};
+
+use super::ask_leader;
+use super::promotion_line::PromotionLine;
+use super::requests::PeerRequests;
+
+impl PeerRequests {
+    /// Answers a request of another member.
+    pub(crate) async fn answer(self: Arc<Self>, request: Request, caller: Caller) {
+        match request {
+            Request::Members { reply } => {
+                let cluster = self.state.cluster();
+                send(reply, cluster::members_to_json(cluster.members()));
+            }
+            Request::Version { reply } => {
+                let cluster = self.state.cluster_version.read().clone();
+                let storage = self.state.storage_version.read().clone();
+                send(reply, Versions { cluster, storage });
+            }
+            Request::Promote { id, token, reply } => {
+                let line = PromotionLine::begin(&self, id, &caller, token.as_deref());
+                let result = ask_leader::promote(id, token, self.timeout, &self).await;
+                line.end(result.as_ref().map(drop).map_err(|error| *error));
+                send(reply, result.map_err(ask_leader::promote_refusal));
+            }
+            Request::HashKv { revision, reply } => {
+                let result = self.hash_kv(revision).await;
+                let result = result.map(|(hash, current)| HashKv {
+                    revision: current,
+                    hash: hash.hash,
+                    compact_revision: hash.compact_revision,
+                    hash_revision: hash.revision,
+                });
+                send(reply, result);
+            }
+            Request::DowngradeEnabled { reply } => {
+                let result = self.linearizable_read().await.map_err(|error| error.to_string());
+                send(reply, result.map(|()| self.state.cluster().downgrade().enabled));
+            }
+            Request::LeaseRenew { id, reply } => send(reply, self.renew(id).await),
+            Request::LeaseTimeToLive { id, keys, reply } => {
+                let result = self.time_to_live(id, keys).await.map(|lease| LeaseTtl {
+                    ttl: lease.ttl,
+                    granted_ttl: lease.granted_ttl,
+                    keys: lease.keys.iter().map(|key| key.to_vec()).collect(),
+                });
+                send(reply, result);
+            }
+        }
+    }
+}
+
+/// Sends an answer. The receiver may be gone.
+fn send<T>(reply: oneshot::Sender<T>, answer: T) {
+    let _ = reply.send(answer);
+}

@@ -1,0 +1,41 @@
+//! Records a promotion that was asked for on the peer port in the access log.
+
+use api::Error;
+use rpc::{AccessLog, Requester};
+use transport::Caller;
+
+use super::requests::PeerRequests;
+
+/// Writes its line when it is dropped, so that a promotion also has one if the member stops while it is under way.
+pub(super) struct PromotionLine<'a> {
+    /// `None` if the access log is off.
+    log: Option<(&'a AccessLog, Requester)>,
+    member: u64,
+    result: Result<(), Error>,
+}
+
+impl<'a> PromotionLine<'a> {
+    pub(super) fn begin(
+        requests: &'a PeerRequests,
+        member: u64,
+        caller: &Caller,
+        token: Option<&str>,
+    ) -> Self {
+        let requester =
+            || Requester::peer(caller.address(), caller.common_name(), token, &requests.state);
+        let log = requests.access_log.as_deref().map(|log| (log, requester()));
+        Self { log, member, result: Err(Error::Stopped) }
+    }
+
+    pub(super) fn end(mut self, result: Result<(), Error>) {
+        self.result = result;
+    }
+}
+
+impl Drop for PromotionLine<'_> {
+    fn drop(&mut self) {
+        if let Some((log, requester)) = &self.log {
+            log.record_promotion(requester, self.member, self.result);
+        }
+    }
+}

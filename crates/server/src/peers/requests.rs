@@ -1,0 +1,243 @@
+//! Lets the tasks that talk to other members make requests to the threads of this one.
+
+mod waiting;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::SyncSender;
+use std::time::Duration;
+
+use api::Error;
+use api::etcdserverpb as pb;
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::internal::{InternalRequestRef, OpRef};
+use api::wire::Encode as _;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use platform::Clock;
+use prost::Message as _;
+use replica::heal::Testimony;
+use replica::{ConfProposal, Event};
+use rpc::{AccessLog, Metrics, PEER_CORE, RequestIds, State};
+use transport::{LeaseRefusal, Tls};
+
+use self::waiting::Waiting;
+use crate::shared::Shared;
+use crate::shared::failpoint::reach_in_task;
+use crate::shared::heal_record::HealRecord;
+use crate::shared::own_request_durations::OwnRequests;
+
+/// How long a request about a lease waits until the state is up to date, as in etcd.
+const FRESH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Requests between members: those of this member that take part in the log, and those of other members that this one
+/// answers. Each is a task on the thread `peers`, and waits here for the threads of the member.
+pub(crate) struct PeerRequests {
+    pub(crate) state: Arc<State>,
+    metrics: Arc<Metrics>,
+    pub(super) access_log: Option<Arc<AccessLog>>,
+    is_strict: bool,
+    /// TLS for requests of this member to others.
+    pub(crate) tls: Tls,
+    /// The time limit for proposals.
+    pub(crate) timeout: Duration,
+    consensus: SyncSender<Event>,
+    apply: SyncSender<apply::Input>,
+    reader: Mutex<mvcc::Reader>,
+    waiting: Mutex<Waiting>,
+}
+
+impl PeerRequests {
+    pub(crate) fn new(
+        shared: &Shared<'_>,
+        reader: mvcc::Reader,
+        tls: Tls,
+        access_log: Option<Arc<AccessLog>>,
+    ) -> Self {
+        let timeout = shared.config.request_timeout();
+        let ids = RequestIds::new(shared.state.member_id, PEER_CORE, shared.clock.unix_time());
+        Self {
+            state: Arc::clone(&shared.state),
+            metrics: Arc::clone(&shared.metrics),
+            access_log,
+            is_strict: shared.config.strict_reconfig_check,
+            tls,
+            timeout,
+            consensus: shared.consensus.clone(),
+            apply: shared.apply.clone(),
+            reader: Mutex::new(reader),
+            waiting: Mutex::new(Waiting::new(ids, OwnRequests::new(&shared.metrics, timeout))),
+        }
+    }
+
+    /// Replaces the reader, because the state was replaced.
+    pub(crate) fn replace_reader(&self, reader: mvcc::Reader) {
+        *self.reader.lock() = reader;
+    }
+
+    /// Tells the waiting task that its read may be served.
+    pub(crate) fn on_read_ready(&self, id: u64) {
+        self.waiting.lock().reads.answer(id, Ok(()));
+    }
+
+    /// Tells the waiting task that its proposal was applied or refused.
+    pub(crate) fn on_reply(&self, id: u64, result: Result<(), Error>) {
+        let mut waiting = self.waiting.lock();
+        waiting.own_requests.on_applied(id);
+        waiting.proposals.answer(id, result);
+    }
+
+    /// Passes apply's answer to the task that waits for it.
+    pub(crate) fn on_answer(&self, token: u64, answer: apply::Answer) {
+        self.waiting.lock().answers.answer(token, answer);
+    }
+
+    /// Proposes a request of this member's own. If `term` is given, it counts only if this member leads in that term.
+    /// The proposal may be lost; the caller checks again later, and then repeats it.
+    pub(crate) fn propose(&self, op: OpRef<'_>, term: Option<u64>) {
+        let mut waiting = self.waiting.lock();
+        let id = waiting.ids.next_id();
+        let entry = InternalRequestRef { id, op: Some(op), ..InternalRequestRef::default() };
+        let data = Bytes::from(entry.encode_to_vec());
+        waiting.own_requests.on_proposed(&data);
+        drop(waiting);
+        let event = match term {
+            Some(term) => Event::ProposeAsLeader { term, data: vec![data] },
+            None => Event::Propose(vec![replica::Proposal { id, data }]),
+        };
+        let _ = self.consensus.try_send(event);
+    }
+
+    /// Proposes the CORRUPT alarm for a member whose data differs from that of the others; 0 means that it is not known
+    /// which one.
+    pub(crate) fn raise_corrupt_alarm(&self, member_id: u64) {
+        self.propose_corrupt_alarm(AlarmAction::Activate, member_id);
+    }
+
+    /// Proposes to raise or to clear the CORRUPT alarm of a member.
+    pub(crate) fn propose_corrupt_alarm(&self, action: AlarmAction, member_id: u64) {
+        let request = pb::AlarmRequest {
+            action: action.into(),
+            member_id,
+            alarm: pb::AlarmType::Corrupt.into(),
+        };
+        self.propose(OpRef::Alarm(&request.encode_to_vec()), None);
+    }
+
+    /// Waits until everything that is committed now is applied, for a request about a lease. Fails if this member does
+    /// not lead.
+    async fn wait_as_leader(&self) -> Result<(), LeaseRefusal> {
+        if !self.state.is_leader() {
+            return Err(LeaseRefusal::NotPrimary);
+        }
+        match tokio::time::timeout(FRESH_TIMEOUT, self.wait_for_read()).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) | Err(_) => Err(LeaseRefusal::Timeout),
+        }
+    }
+
+    /// Waits for a linearizable read, as long as a proposal may take.
+    pub(crate) async fn linearizable_read(&self) -> Result<(), Error> {
+        tokio::time::timeout(self.timeout, self.wait_for_read())
+            .await
+            .unwrap_or(Err(Error::Timeout))
+    }
+
+    /// The current reader of the store.
+    pub(crate) fn reader(&self) -> mvcc::Reader {
+        self.reader.lock().clone()
+    }
+
+    /// Computes this member's hash at a revision, 0 for the current one. Also returns the current revision.
+    pub(crate) async fn hash_kv(&self, revision: i64) -> Result<(mvcc::KvHash, i64), String> {
+        let reader = self.reader();
+        let hashing = tokio::task::spawn_blocking(move || reader.hash_kv(revision));
+        match hashing.await {
+            Ok(result) => result.map_err(|err| err.to_string()),
+            Err(err) => Err(err.to_string()),
+        }
+    }
+
+    /// Waits for a linearizable read, without a time limit of its own.
+    async fn wait_for_read(&self) -> Result<(), Error> {
+        let (id, receiver) = self.waiting.lock().add_read();
+        self.consensus.try_send(Event::Read { id }).map_err(|_| Error::TooManyRequests)?;
+        receiver.await.unwrap_or(Err(Error::Stopped))
+    }
+
+    /// Sends a command to apply, and waits for the answer; `None` if its queue is full or the member stops.
+    pub(crate) async fn command(&self, command: apply::Command) -> Option<apply::Answer> {
+        let (token, receiver) = self.waiting.lock().add_command();
+        self.apply.try_send(apply::Input::Command { token, command }).ok()?;
+        receiver.await.ok()
+    }
+
+    /// What this member says about itself for self-healing; `None` if apply is busy or has stopped.
+    pub(crate) async fn testify(&self, record: &HealRecord) -> Option<Testimony> {
+        let hashing = self.command(apply::Command::HashTables);
+        let answer = tokio::time::timeout(self.timeout, hashing).await.ok()??;
+        let apply::Answer::Tables { index, hash } = answer else { return None };
+        let history = record.history.lock().clone();
+        let is_sound = record.is_sound.load(Ordering::SeqCst);
+        Some(Testimony { index, history, is_sound, tables: hash })
+    }
+
+    /// Renews a lease. Returns its new time to live.
+    pub(crate) async fn renew(&self, id: i64) -> Result<i64, LeaseRefusal> {
+        self.wait_as_leader().await?;
+        reach_in_task!(beforeServeHTTPLeaseRenew);
+        match self.command(apply::Command::LeaseRenew(id)).await {
+            Some(apply::Answer::Renewed { ttl: Some(ttl), .. }) => Ok(ttl),
+            Some(apply::Answer::Renewed { ttl: None, .. }) => Err(LeaseRefusal::NotFound),
+            Some(apply::Answer::NotPrimary) => Err(LeaseRefusal::NotPrimary),
+            _ => Err(LeaseRefusal::Timeout),
+        }
+    }
+
+    /// The remaining time to live of a lease, with its keys if they are wanted.
+    pub(crate) async fn time_to_live(
+        &self,
+        id: i64,
+        keys: bool,
+    ) -> Result<apply::LeaseTtl, LeaseRefusal> {
+        self.wait_as_leader().await?;
+        reach_in_task!(beforeLookupWhenForwardLeaseTimeToLive);
+        match self.command(apply::Command::LeaseTimeToLive(id, keys)).await {
+            Some(apply::Answer::LeaseTtl { lease: Some(lease), .. }) => Ok(lease),
+            Some(apply::Answer::LeaseTtl { lease: None, .. }) => Err(LeaseRefusal::NotFound),
+            Some(apply::Answer::NotPrimary) => Err(LeaseRefusal::NotPrimary),
+            _ => Err(LeaseRefusal::Timeout),
+        }
+    }
+
+    /// Makes a learner a voter, if this member leads. Only the leader counts promotions, as in etcd.
+    pub(crate) async fn promote(&self, id: u64) -> Result<Arc<cluster::Cluster>, Error> {
+        let result = self.try_to_promote(id).await;
+        match &result {
+            Ok(_) => self.metrics.server_learner_promote_successes.inc(),
+            Err(Error::NotLeader) => {}
+            Err(error) => {
+                let failures = &self.metrics.server_learner_promote_failures;
+                failures.with_label_values(&[error.internal_message()]).inc();
+            }
+        }
+        result
+    }
+
+    async fn try_to_promote(&self, id: u64) -> Result<Arc<cluster::Cluster>, Error> {
+        if !self.state.is_leader() {
+            return Err(Error::NotLeader);
+        }
+        rpc::may_promote(&self.state, self.is_strict, id)?;
+        let (request_id, receiver) = self.waiting.lock().add_proposal();
+        let proposal = ConfProposal::promotion(id, request_id);
+        self.consensus
+            .try_send(Event::ProposeConfChange(proposal))
+            .map_err(|_| Error::TooManyRequests)?;
+        match tokio::time::timeout(self.timeout, receiver).await {
+            Ok(Ok(result)) => result.map(|()| self.state.cluster()),
+            Ok(Err(_)) => Err(Error::Stopped),
+            Err(_) => Err(Error::Timeout),
+        }
+    }
+}

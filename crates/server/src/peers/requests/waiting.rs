@@ -1,0 +1,82 @@
+//! The tasks that wait for a thread of this member, as a client's call does, under a core number of their own.
+
+use std::collections::BTreeMap;
+
+use api::Error;
+use rpc::{PEER_CORE, RequestIds, Token};
+use tokio::sync::oneshot;
+
+use crate::shared::own_request_durations::OwnRequests;
+
+/// All tasks that wait, by what they wait for.
+pub(super) struct Waiting {
+    pub(super) ids: RequestIds,
+    last_token: Token,
+    pub(super) reads: Waiters<Result<(), Error>>,
+    pub(super) answers: Waiters<apply::Answer>,
+    pub(super) proposals: Waiters<Result<(), Error>>,
+    pub(super) own_requests: OwnRequests,
+}
+
+impl Waiting {
+    pub(super) fn new(ids: RequestIds, own_requests: OwnRequests) -> Self {
+        Self {
+            ids,
+            last_token: Token::start(PEER_CORE),
+            reads: Waiters::default(),
+            answers: Waiters::default(),
+            proposals: Waiters::default(),
+            own_requests,
+        }
+    }
+
+    fn next_token(&mut self) -> u64 {
+        self.last_token = self.last_token.next();
+        self.last_token.0
+    }
+
+    /// Adds a task that waits for a read index. Returns the read's id.
+    pub(super) fn add_read(&mut self) -> (u64, oneshot::Receiver<Result<(), Error>>) {
+        let id = self.next_token();
+        (id, self.reads.add(id))
+    }
+
+    /// Adds a task that waits for apply's answer to a command. Returns the command's token.
+    pub(super) fn add_command(&mut self) -> (u64, oneshot::Receiver<apply::Answer>) {
+        let token = self.next_token();
+        (token, self.answers.add(token))
+    }
+
+    /// Adds a task that waits until its proposal is applied. Returns the proposal's id.
+    pub(super) fn add_proposal(&mut self) -> (u64, oneshot::Receiver<Result<(), Error>>) {
+        let id = self.ids.next_id();
+        (id, self.proposals.add(id))
+    }
+}
+
+/// Tasks that wait for answers of one kind, by the ids of their requests.
+pub(super) struct Waiters<T>(BTreeMap<u64, oneshot::Sender<T>>);
+
+impl<T> Default for Waiters<T> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<T> Waiters<T> {
+    fn add(&mut self, id: u64) -> oneshot::Receiver<T> {
+        // Removes tasks that have given up.
+        self.0.retain(|_, sender| !sender.is_closed());
+        let (sender, receiver) = oneshot::channel();
+        self.0.insert(id, sender);
+        receiver
+    }
+
+    /// Ends the wait of a task, if there is one with this id.
+    pub(super) fn answer(&mut self, id: u64, answer: T) {
+        if let Some(sender) = self.0.remove(&id) {
+            // The task may have given up.
+            let _ = sender.send(answer);
+        }
+    }
+}

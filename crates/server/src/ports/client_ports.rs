@@ -1,0 +1,216 @@
+//! The ports for clients: which there are, what they serve, and when they begin to serve.
+
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+use std::thread::JoinHandle;
+
+use daemon::log::List;
+use rpc::{ConnectionPermit, CoreMessage, Handshake, Inbox, Port, Socket};
+use tracing::info;
+
+use super::connection_limit::{ConnectionLimit, ConnectionLimits};
+use super::listener::{Listener, Stopper, accept_loop};
+use crate::config::security::Security;
+use crate::shared::Shared;
+use crate::shared::notices::Notices;
+use crate::shared::spawn::start_thread;
+use crate::{Config, StartError, Url};
+
+/// The listeners of all ports for clients.
+#[derive(Debug)]
+pub(crate) struct ClientPorts {
+    /// These are served once the member is ready.
+    clients: Vec<(Listener, About)>,
+    /// These are served from the start, because probes ask here whether the process is alive, also while it waits for
+    /// other members.
+    metrics: Vec<(Listener, About)>,
+}
+
+/// What is served at an address, and whether in plain text or over TLS. Both are possible, if there are URLs of both
+/// kinds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct About {
+    port: Port,
+    is_plain: bool,
+    is_secure: bool,
+}
+
+impl About {
+    fn new(url: &Url, port: Port) -> Self {
+        Self { port, is_plain: !url.is_secure(), is_secure: url.is_secure() }
+    }
+}
+
+impl ClientPorts {
+    /// Binds all addresses. An address that is given twice is bound once.
+    pub(crate) fn bind(config: &Config) -> Result<Self, StartError> {
+        info!(
+            "listen-client-urls" = ?List::new(&config.listen_client_urls),
+            "configuring client listeners"
+        );
+        let clients = client_ports(&config.listen_client_urls, &config.listen_client_http_urls)?;
+        let reuse_port = config.socket_reuse_port;
+        let bind = |(url, about)| Ok::<_, StartError>((Listener::bind(url, reuse_port)?, about));
+        let clients = clients.into_iter().map(bind).collect::<Result<_, _>>()?;
+        let metrics = config.listen_metrics_urls.iter();
+        let metrics = metrics.map(|url| bind((url, About::new(url, Port::Metrics))));
+        Ok(Self { clients, metrics: metrics.collect::<Result<_, _>>()? })
+    }
+
+    /// The addresses of all listeners: first those of `--listen-client-urls`, last those for metrics.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        self.clients.iter().chain(&self.metrics).map(|(listener, _)| listener.address()).collect()
+    }
+
+    /// Starts the acceptor for clients, which serves once `became_ready` says so, and the acceptor for metrics if it has
+    /// ports.
+    pub(crate) fn start(
+        self,
+        shared: &Shared<'_>,
+        security: &Security,
+        limits: &ConnectionLimits,
+        stopper: &Stopper,
+        became_ready: Receiver<bool>,
+    ) -> Result<Vec<JoinHandle<()>>, StartError> {
+        let acceptor = |listeners, limit: &ConnectionLimit, tls: &Option<tls::Acceptor>| Acceptor {
+            listeners,
+            limit: limit.clone(),
+            tls: tls.clone(),
+            inboxes: Arc::clone(&shared.inboxes),
+            stopper: stopper.share(),
+        };
+        let has_metrics = !self.metrics.is_empty();
+        let clients = acceptor(self.clients, &limits.clients, &security.clients);
+        let metrics = acceptor(self.metrics, &limits.metrics, &security.metrics);
+        let notices = shared.notices.clone();
+        let serve_clients = move || clients.serve_clients(&became_ready, &notices);
+        let mut threads = vec![start_thread("acceptor", serve_clients)?];
+        if has_metrics {
+            threads.push(start_thread("metrics-acceptor", move || metrics.serve_metrics())?);
+        }
+        Ok(threads)
+    }
+}
+
+/// The URLs for clients, each address once, with what is served there. If there are URLs for HTTP alone, the others
+/// serve only gRPC.
+fn client_ports<'a>(
+    urls: &'a [Url],
+    http_urls: &'a [Url],
+) -> Result<Vec<(&'a Url, About)>, StartError> {
+    let port = if http_urls.is_empty() { Port::Client } else { Port::Grpc };
+    let mut ports: Vec<(&Url, About)> = Vec::new();
+    let all = urls.iter().map(|url| (url, port));
+    for (url, port) in all.chain(http_urls.iter().map(|url| (url, Port::Http))) {
+        let about = About::new(url, port);
+        let is_any = url.host_port().is_some_and(|(_, port)| matches!(port, "" | "0"));
+        match ports.iter_mut().find(|(other, _)| other.address() == url.address()) {
+            None => ports.push((url, about)),
+            Some((_, before)) if before.port == port => {
+                before.is_plain |= about.is_plain;
+                before.is_secure |= about.is_secure;
+            }
+            // The system chooses a different port for each.
+            Some(_) if is_any => ports.push((url, about)),
+            Some(_) => {
+                return Err(StartError::Listen(format!(
+                    "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
+                )));
+            }
+        }
+    }
+    Ok(ports)
+}
+
+/// Accepts clients and hands their connections to the cores in turn.
+#[derive(Debug)]
+pub(crate) struct Acceptor {
+    listeners: Vec<(Listener, About)>,
+    limit: ConnectionLimit,
+    /// Set if a listener speaks TLS.
+    tls: Option<tls::Acceptor>,
+    inboxes: Arc<[Arc<Inbox>]>,
+    stopper: Stopper,
+}
+
+impl Acceptor {
+    /// Serves metrics until it is stopped.
+    pub(crate) fn serve_metrics(self) {
+        for (listener, about) in &self.listeners {
+            let scheme = if about.is_secure { "https" } else { "http" };
+            info!(address = format!("{scheme}://{}", listener.address()), "serving metrics");
+        }
+        self.accept();
+    }
+
+    /// Waits until the member is ready, reports that, and serves until it is stopped.
+    pub(crate) fn serve_clients(self, became_ready: &Receiver<bool>, notices: &Notices) {
+        if became_ready.recv() != Ok(true) {
+            return;
+        }
+        info!("ready to serve client requests");
+        info!(service = "", status = "SERVING", "grpc service status changed");
+        for (listener, about) in &self.listeners {
+            let (traffic, address) = (about.port.traffic(), listener.address());
+            if about.is_plain {
+                info!(
+                    traffic,
+                    address, "serving client traffic insecurely; this is strongly discouraged!"
+                );
+            }
+            if about.is_secure {
+                info!(traffic, address, "serving client traffic securely");
+            }
+        }
+        notices.report_ready();
+        self.accept();
+    }
+
+    fn accept(self) {
+        let mut inboxes = self.inboxes.iter().cycle();
+        let take = |socket: Socket, permit: ConnectionPermit, about: About| {
+            let Some(inbox) = inboxes.next() else { return };
+            inbox.push(match &self.tls {
+                Some(acceptor) if about.is_secure => {
+                    let first =
+                        Handshake { acceptor: acceptor.clone(), is_optional: about.is_plain };
+                    CoreMessage::SecureSocket(socket, permit, about.port, first)
+                }
+                _ => CoreMessage::Socket(socket, permit, about.port),
+            });
+        };
+        accept_loop(&self.listeners, &self.limit, &self.stopper, take);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_address_is_bound_once() {
+        let urls = |text: &str| -> Vec<Url> {
+            text.split_whitespace().map(|url| Url::parse(url).expect("a URL")).collect()
+        };
+        let ports = |clients: &str, http: &str| {
+            let (clients, http) = (urls(clients), urls(http));
+            let ports = client_ports(&clients, &http).map_err(|error| error.to_string())?;
+            let ports = ports.iter().map(|(url, about)| {
+                let secure = if about.is_secure { " secure" } else { "" };
+                let plain = if about.is_plain { "" } else { " only" };
+                format!("{} {:?}{secure}{plain}", url.address(), about.port)
+            });
+            Ok::<_, String>(ports.collect::<Vec<_>>().join(", "))
+        };
+        let ok = |text: &str| Ok(text.to_owned());
+        assert_eq!(ports("http://a:1 http://b:1 http://a:1", ""), ok("a:1 Client, b:1 Client"));
+        assert_eq!(ports("http://a:1", "http://a:2 http://a:2"), ok("a:1 Grpc, a:2 Http"));
+        assert_eq!(ports("http://a:0 http://a:0", "http://a:0"), ok("a:0 Grpc, a:0 Http"));
+        assert_eq!(
+            ports("http://a:1 https://a:1 https://b:1", ""),
+            ok("a:1 Client secure, b:1 Client secure only")
+        );
+        let error = ports("http://a:1", "http://a:1").expect_err("one address for both");
+        assert!(error.ends_with("on the same url http://a:1"), "{error}");
+    }
+}

@@ -1,0 +1,159 @@
+//! Listeners, and the loop that accepts connections.
+
+use std::io::{self, PipeReader, PipeWriter, Write};
+use std::net::TcpListener;
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use daemon::bind;
+use rpc::{ConnectionPermit, Socket};
+use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::io::Errno;
+use tracing::{info, warn};
+
+use super::connection_limit::ConnectionLimit;
+use crate::{StartError, Url};
+
+/// The pause before the next attempt when no connection can be accepted, for example because the process has run out of
+/// descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// A bound address.
+#[derive(Debug)]
+pub(crate) enum Listener {
+    Tcp(TcpListener),
+    Unix(UnixListener, String),
+}
+
+impl Listener {
+    /// Binds the address of a URL.
+    pub(crate) fn bind(url: &Url, reuse_port: bool) -> Result<Self, StartError> {
+        Ok(match url.socket_path() {
+            Some(path) => Self::Unix(bind::unix(path).map_err(StartError::bind)?, path.to_owned()),
+            None => Self::Tcp(bind::tcp(url, reuse_port).map_err(StartError::bind)?),
+        })
+    }
+
+    /// The address, with the port that the system chose for port 0.
+    pub(crate) fn address(&self) -> String {
+        match self {
+            Self::Tcp(listener) => {
+                listener.local_addr().map_or_else(|_| String::new(), |addr| addr.to_string())
+            }
+            Self::Unix(_, path) => path.clone(),
+        }
+    }
+
+    fn accept(&self) -> io::Result<Socket> {
+        match self {
+            Self::Tcp(listener) => {
+                let (stream, _) = listener.accept()?;
+                stream.set_nonblocking(true)?;
+                stream.set_nodelay(true)?;
+                Ok(Socket::Tcp(stream))
+            }
+            Self::Unix(listener, _) => {
+                let (stream, _) = listener.accept()?;
+                stream.set_nonblocking(true)?;
+                Ok(Socket::Unix(stream))
+            }
+        }
+    }
+}
+
+impl AsFd for Listener {
+    fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
+        match self {
+            Self::Tcp(listener) => listener.as_fd(),
+            Self::Unix(listener, _) => listener.as_fd(),
+        }
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        if let Self::Unix(_, path) = self {
+            let _ = std::fs::remove_file(path);
+        }
+    }
+}
+
+/// Ends an [`accept_loop`].
+#[derive(Debug)]
+pub(crate) struct Stopper(Arc<(PipeReader, PipeWriter)>);
+
+impl Stopper {
+    pub(crate) fn new() -> io::Result<Self> {
+        Ok(Self(Arc::new(io::pipe()?)))
+    }
+
+    pub(crate) fn share(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+
+    pub(crate) fn stop(&self) {
+        // The byte is never read, so every loop sees it.
+        let _ = (&self.0.1).write_all(&[0]);
+    }
+}
+
+/// Accepts connections until it is stopped, within the limit. `take` gets each connection, with the permit that counts
+/// it and the data of its listener.
+pub(crate) fn accept_loop<A: Copy>(
+    listeners: &[(Listener, A)],
+    limit: &ConnectionLimit,
+    stopper: &Stopper,
+    mut take: impl FnMut(Socket, ConnectionPermit, A),
+) {
+    let mut is_told = false;
+    loop {
+        let is_full = limit.is_reached();
+        if is_full && !std::mem::replace(&mut is_told, true) {
+            warn!(
+                limit = limit.max,
+                "connection limit reached; new connections wait until one is closed"
+            );
+        }
+        let listeners = if is_full { &[] } else { listeners };
+        let timeout = Timespec { tv_sec: 0, tv_nsec: ACCEPT_PAUSE.subsec_nanos().into() };
+        let mut fds: Vec<PollFd<'_>> =
+            listeners.iter().map(|(listener, _)| PollFd::new(listener, PollFlags::IN)).collect();
+        fds.push(PollFd::new(&stopper.0.0, PollFlags::IN));
+        if let Err(err) = rustix::event::poll(&mut fds, is_full.then_some(&timeout)) {
+            if err == Errno::INTR {
+                continue;
+            }
+            warn!(error = %err, "failed to wait for connections");
+            std::thread::sleep(ACCEPT_PAUSE);
+            continue;
+        }
+        let ready: Vec<bool> = fds.iter().map(|fd| !fd.revents().is_empty()).collect();
+        if ready.last() == Some(&true) {
+            return;
+        }
+        for ((listener, about), _) in listeners.iter().zip(ready).filter(|(_, ready)| *ready) {
+            accept_all(listener, limit, |socket, permit| take(socket, permit, *about));
+        }
+    }
+}
+
+fn accept_all(
+    listener: &Listener,
+    limit: &ConnectionLimit,
+    mut take: impl FnMut(Socket, ConnectionPermit),
+) {
+    while !limit.is_reached() {
+        match listener.accept() {
+            Ok(socket) => take(socket, limit.count()),
+            Err(err) if err.kind() == io::ErrorKind::WouldBlock => return,
+            Err(err) if err.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(err) => {
+                info!(error = %err, "failed to accept a connection");
+                std::thread::sleep(ACCEPT_PAUSE);
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The port for other members: its listeners, and the thread that accepts connections there.
+
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use daemon::log::List;
+use tracing::info;
+use transport::Transport;
+
+use super::connection_limit::ConnectionLimit;
+use super::listener::{Listener, Stopper, accept_loop};
+use crate::shared::spawn::start_thread;
+use crate::{Config, StartError, Url};
+
+/// The bound peer URLs.
+#[derive(Debug)]
+pub(crate) struct PeerPort {
+    /// The listeners, and whether each speaks TLS.
+    listeners: Vec<(Listener, bool)>,
+}
+
+impl PeerPort {
+    /// Binds the peer URLs.
+    pub(crate) fn bind(config: &Config) -> Result<Self, StartError> {
+        let (reuse_address, reuse_port) = (config.socket_reuse_address, config.socket_reuse_port);
+        if reuse_address || reuse_port {
+            info!(
+                "reuse-address" = reuse_address,
+                "reuse-port" = reuse_port,
+                "configuring socket options"
+            );
+        }
+        let urls = &config.listen_peer_urls;
+        info!("listen-peer-urls" = ?List::new(urls), "configuring peer listeners");
+        let bind =
+            |url: &Url| Ok::<_, StartError>((Listener::bind(url, reuse_port)?, url.is_secure()));
+        Ok(Self { listeners: urls.iter().map(bind).collect::<Result<_, _>>()? })
+    }
+
+    /// Starts the thread that accepts connections and passes them to the transport.
+    pub(crate) fn start(
+        self,
+        transport: &Arc<Transport>,
+        limit: ConnectionLimit,
+        stopper: &Stopper,
+    ) -> Result<JoinHandle<()>, StartError> {
+        for (listener, _) in &self.listeners {
+            info!(address = listener.address(), "serving peer traffic");
+        }
+        let transport = Arc::clone(transport);
+        self.accept(limit, stopper, move |socket, permit, is_secure| {
+            if is_secure {
+                transport.serve_secure(socket, permit);
+            } else {
+                transport.serve(socket, permit);
+            }
+        })
+    }
+
+    /// Starts the thread that accepts connections. `serve` gets each, with its permit and whether it speaks TLS.
+    pub(crate) fn accept(
+        self,
+        limit: ConnectionLimit,
+        stopper: &Stopper,
+        serve: impl Fn(transport::Socket, rpc::ConnectionPermit, bool) + Send + 'static,
+    ) -> Result<JoinHandle<()>, StartError> {
+        let stopper = stopper.share();
+        start_thread("peer-acceptor", move || {
+            let take = |socket, permit, is_secure| {
+                let socket = match socket {
+                    rpc::Socket::Tcp(stream) => transport::Socket::Tcp(stream),
+                    rpc::Socket::Unix(stream) => transport::Socket::Unix(stream),
+                };
+                serve(socket, permit, is_secure);
+            };
+            accept_loop(&self.listeners, &limit, &stopper, take);
+        })
+    }
+}

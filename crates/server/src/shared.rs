@@ -1,0 +1,97 @@
+//! What all threads of a member have in common: their queues, the member's state, and the ways to start and to fail.
+
+pub(crate) mod applied_index;
+pub(crate) mod failpoint;
+pub(crate) mod fatal;
+pub(crate) mod heal_record;
+pub(crate) mod inboxes;
+pub(crate) mod notices;
+pub(crate) mod own_request_durations;
+pub(crate) mod queues;
+pub(crate) mod spawn;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::mpsc::{self, Receiver, SyncSender};
+
+use platform::{OsClock, Resources};
+use replica::Event;
+use rpc::{Inbox, Metrics, State};
+
+use self::applied_index::AppliedIndex;
+use self::heal_record::HealRecord;
+use self::notices::Notices;
+use self::queues::{APPLY_INPUTS_MAX, CONSENSUS_EVENTS_MAX};
+use crate::{Config, ETCD_VERSION, GO_VERSION};
+
+/// What the start functions of all threads get.
+pub(crate) struct Shared<'a> {
+    pub(crate) config: &'a Config,
+    /// What the host allowed at the start.
+    pub(crate) resources: Resources,
+    pub(crate) clock: OsClock,
+    pub(crate) state: Arc<State>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) notices: Notices,
+    /// Set with self-healing, also in a dry run.
+    pub(crate) self_heal: Option<Arc<HealRecord>>,
+    /// The queue of the consensus thread.
+    pub(crate) consensus: SyncSender<Event>,
+    /// The queue of the apply thread.
+    pub(crate) apply: SyncSender<apply::Input>,
+    /// The queues of the front-door threads.
+    pub(crate) inboxes: Arc<[Arc<Inbox>]>,
+    pub(crate) applied: Arc<AppliedIndex>,
+    /// Whether the watch hub has streams. Without them, apply does not wake the watch thread with events.
+    pub(crate) is_watched: Arc<AtomicBool>,
+    /// Whether the database needs an automatic defragmentation, as of apply's last tick.
+    pub(crate) defrag_state: tokio::sync::watch::Sender<apply::DefragState>,
+}
+
+impl<'a> Shared<'a> {
+    /// Also returns the receiving ends of the queues of the consensus thread and the apply thread. These queues exist
+    /// before any thread does, because the other threads send to them.
+    pub(crate) fn new(
+        config: &'a Config,
+        resources: Resources,
+        clock: OsClock,
+        state: State,
+        notices: Notices,
+        self_heal: Option<Arc<HealRecord>>,
+    ) -> (Self, Receiver<Event>, Receiver<apply::Input>) {
+        let (consensus, events) = mpsc::sync_channel(CONSENSUS_EVENTS_MAX);
+        let (apply, inputs) = mpsc::sync_channel(APPLY_INPUTS_MAX);
+        let cores = 0..config.front_door_threads;
+        let shared = Self {
+            config,
+            resources,
+            clock,
+            metrics: Arc::new(new_metrics(config, state.member_id)),
+            state: Arc::new(state),
+            notices,
+            self_heal,
+            consensus,
+            apply,
+            inboxes: cores.map(|_| Arc::new(Inbox::new())).collect(),
+            applied: Arc::default(),
+            is_watched: Arc::default(),
+            defrag_state: tokio::sync::watch::Sender::default(),
+        };
+        (shared, events, inputs)
+    }
+}
+
+/// Creates the metrics, and sets those that depend only on the configuration.
+fn new_metrics(config: &Config, member_id: u64) -> Metrics {
+    let metrics = Metrics::new();
+    let quota = config.quota().map_or(0, |bytes| bytes as i64);
+    metrics.describe(member_id, ETCD_VERSION, GO_VERSION, quota);
+    if config.extensive_metrics {
+        metrics.measure_calls();
+    }
+    for (name, stage, is_on) in config.feature_gates.reported() {
+        let gauge = metrics.server_feature_enabled.with_label_values(&[name, stage]);
+        gauge.set(i64::from(is_on));
+    }
+    metrics
+}

@@ -1,0 +1,70 @@
+//! The failpoints of the server, at which a build with the feature `failpoints` can be made to wait, to fail or to
+//! exit. They are on the server's threads and in the disk below the storage. What happens inside the deterministic
+//! crates shows there: in the batches that they return, and in their calls to the disk.
+
+/// Reaches the points with these names, and waits there for as long as they say. Does nothing in a normal build.
+macro_rules! reach {
+    ($($name:ident),+) => {
+        $(
+            #[cfg(feature = "failpoints")]
+            let _ = failpoints::points::$name.reach();
+        )+
+    };
+}
+
+/// Like `reach`, for use in a task: only the task waits, not its thread.
+macro_rules! reach_in_task {
+    ($name:ident) => {
+        #[cfg(feature = "failpoints")]
+        let _ = tokio::task::spawn_blocking(|| failpoints::points::$name.reach()).await;
+    };
+}
+
+pub(crate) use {reach, reach_in_task};
+
+/// The steps of a compaction that a batch contains. etcd commits after each step. Here a step is committed with the
+/// rest of its batch, so its points are before and after that commit.
+#[cfg(feature = "failpoints")]
+#[derive(Debug)]
+pub(crate) struct CompactionSteps {
+    is_scheduled: bool,
+    removes: bool,
+    is_finished: bool,
+}
+
+#[cfg(feature = "failpoints")]
+impl CompactionSteps {
+    pub(crate) fn of(batch: &backend::Batch) -> Self {
+        use backend::Bucket;
+        Self {
+            is_scheduled: batch.sets(Bucket::Meta, mvcc::SCHEDULED_COMPACT_KEY),
+            // Only compactions remove rows of revisions.
+            removes: batch.removes_from(Bucket::Key),
+            is_finished: batch.sets(Bucket::Meta, mvcc::FINISHED_COMPACT_KEY),
+        }
+    }
+
+    pub(crate) fn before_commit(&self) {
+        if self.is_scheduled {
+            reach!(compactBeforeCommitScheduledCompact);
+        }
+        if self.removes {
+            reach!(compactBeforeCommitBatch);
+        }
+        if self.is_finished {
+            reach!(compactBeforeSetFinishedCompact);
+        }
+    }
+
+    pub(crate) fn after_commit(&self) {
+        if self.is_scheduled {
+            reach!(compactAfterCommitScheduledCompact);
+        }
+        if self.removes {
+            reach!(compactAfterCommitBatch);
+        }
+        if self.is_finished {
+            reach!(compactAfterSetFinishedCompact);
+        }
+    }
+}

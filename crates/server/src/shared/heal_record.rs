@@ -1,0 +1,30 @@
+//! What the threads of a member note for self-healing.
+
+use std::sync::atomic::AtomicBool;
+
+use parking_lot::Mutex;
+use replica::heal::History;
+use tokio::sync::Notify;
+
+/// The facts that the thread `self-heal` shares with apply and the transport.
+#[derive(Debug)]
+pub(crate) struct HealRecord {
+    pub(crate) is_dry_run: bool,
+    /// Apply records each entry here before it applies it.
+    pub(crate) history: Mutex<History>,
+    /// See [`replica::heal::Testimony::is_sound`].
+    pub(crate) is_sound: AtomicBool,
+    /// Notified when another member says that this one was removed.
+    pub(crate) removed: Notify,
+}
+
+impl HealRecord {
+    pub(crate) fn new(history: History, is_dry_run: bool) -> Self {
+        Self {
+            is_dry_run,
+            history: Mutex::new(history),
+            is_sound: AtomicBool::new(true),
+            removed: Notify::new(),
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! The limits of the queues between threads, and what happens when a queue is full.
+//!
+//! Threads can't deadlock: the disk thread may wait for consensus, consensus and the commit thread may wait for apply,
+//! and apply waits for none of them (see `threads::apply`).
+
+/// Events for consensus. When it is full, the front door answers "too many requests", and the disk thread waits.
+pub(crate) const CONSENSUS_EVENTS_MAX: usize = 8192;
+
+/// About how many events consensus takes before it performs their effects.
+pub(crate) const CONSENSUS_BATCH_MAX: usize = 512;
+
+/// Inputs for apply. When it is full, the front door answers "too many requests", and consensus waits.
+pub(crate) const APPLY_INPUTS_MAX: usize = 4096;
+
+/// How many inputs apply takes before it passes its output on.
+pub(crate) const APPLY_BATCH_MAX: usize = 256;
+
+/// Inputs for the watch hub. When it is full, events are left out and the hub reads them from the store later; the
+/// front door keeps its requests.
+pub(crate) const WATCH_INPUTS_MAX: usize = 1024;
+
+/// Requests to the leader. When it is full, the front door answers "too many requests".
+pub(crate) const LEADER_QUESTIONS_MAX: usize = 4096;
+
+/// The most appends that share one sync.
+pub(crate) const DISK_BATCH_MAX: usize = 256;
+
+/// Spans on their way from the front door to a collector. If the queue is full, further spans are dropped.
+pub(crate) const SPANS_MAX: usize = 2048;

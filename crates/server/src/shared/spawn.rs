@@ -1,0 +1,29 @@
+//! Starts threads and runtimes, with errors that refuse the start of the member.
+
+use std::thread::{self, JoinHandle};
+
+use tokio::runtime::{self, Runtime};
+
+use crate::StartError;
+
+/// Starts a thread. An error names the thread.
+pub(crate) fn start_thread(
+    name: &str,
+    run: impl FnOnce() + Send + 'static,
+) -> Result<JoinHandle<()>, StartError> {
+    thread::Builder::new()
+        .name(name.to_owned())
+        .spawn(run)
+        .map_err(|err| StartError::Listen(format!("cannot start thread {name}: {err}")))
+}
+
+/// Creates a runtime for the tasks of one thread.
+pub(crate) fn new_runtime() -> Result<Runtime, StartError> {
+    let runtime = runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|err| StartError::Listen(format!("cannot start a runtime: {err}")))
+}
+
+pub(crate) fn join(thread: JoinHandle<()>) {
+    // A panic ends the process before the thread can be joined.
+    let _ = thread.join();
+}

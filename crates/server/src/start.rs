@@ -1,0 +1,12 @@
+//! The start of a member up to the point where its threads can run: finds the cluster, opens the data directory, and
+//! restores the state.
+
+pub(crate) mod announce;
+pub(crate) mod data_dir;
+pub(crate) mod discovery;
+mod force_new_cluster;
+mod join;
+pub(crate) mod resolve;
+pub(crate) mod restore;
+pub(crate) mod systemd_report;
+mod version_check;

@@ -1,0 +1,61 @@
+//! Opens the database, which another process may have locked.
+
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use backend::{Backend, Committer};
+use platform::Disk;
+use tracing::{info, warn};
+
+use crate::{Config, StartError};
+
+/// The time between two attempts to lock the database, and how long they may take before that is logged, as in etcd.
+const LOCK_INTERVAL: Duration = Duration::from_millis(50);
+const LOCK_TIME_USUAL: Duration = Duration::from_secs(10);
+
+/// Opens the database. If it is damaged and there is no log, the first start was interrupted before the database was
+/// ever used, and it is created anew.
+pub(super) fn open<D: Disk>(
+    disk: &D,
+    db: &Path,
+    wal_dir: &Path,
+    config: &Config,
+) -> Result<(Backend, Committer<D>), StartError> {
+    let options = backend::Options {
+        batch_interval: config.backend_batch_interval,
+        batch_limit: config.backend_batch_limit,
+        ..backend::Options::default()
+    };
+    match wait_for_lock(db, || Backend::open(disk.clone(), db, options.clone())) {
+        Err(backend::Error::Bolt(err @ bolt::Error::Damaged(_)))
+            if !wal::exists(disk, wal_dir)? =>
+        {
+            warn!(path = %db.display(), error = %err, "removing the database of an interrupted first start");
+            disk.remove(db).map_err(|err| StartError::disk("remove", db, err))?;
+            Ok(Backend::open(disk.clone(), db, options)?)
+        }
+        other => Ok(other?),
+    }
+}
+
+/// Opens the database, and waits while another process has it locked, because that process may be about to end.
+fn wait_for_lock<T>(
+    db: &Path,
+    mut open: impl FnMut() -> Result<T, backend::Error>,
+) -> Result<T, backend::Error> {
+    let begun = Instant::now();
+    let mut is_told = false;
+    loop {
+        match open() {
+            Err(backend::Error::Bolt(bolt::Error::Locked(_))) => thread::sleep(LOCK_INTERVAL),
+            other => return other,
+        }
+        if !is_told && begun.elapsed() > LOCK_TIME_USUAL {
+            let took = format!("{:?}", begun.elapsed());
+            let message = "db file is flocked by another process, or taking too long";
+            info!(path = %db.display(), took, "{message}");
+            is_told = true;
+        }
+    }
+}

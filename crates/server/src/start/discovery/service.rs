@@ -1,0 +1,173 @@
+//! v3 discovery: registers this member at another etcd cluster, and waits until all founders have done so.
+
+use std::collections::BTreeSet;
+use std::thread;
+use std::time::Duration;
+
+use client::Client;
+use cluster::{Cluster, InitialCluster};
+use daemon::log::List;
+use gotext::std_duration;
+use tracing::{info, warn};
+
+use super::registry::{Error, Keys, Registry};
+use crate::shared::spawn::new_runtime;
+use crate::{Config, DiscoveryLogin, DiscoveryService, StartError};
+
+/// The pause after a failed request doubles from the first to the second, as in etcd.
+const BACKOFF_MIN: Duration = Duration::from_secs(2);
+const BACKOFF_MAX: Duration = Duration::from_secs(256);
+/// Servers disconnect clients that ping too often, and Go's library raises lower values to this, too.
+const KEEPALIVE_TIME_MIN: Duration = Duration::from_secs(10);
+
+/// Returns the founders. Blocks for as long as some are missing, or the service is unavailable.
+pub(super) fn members(
+    config: &Config,
+    settings: &DiscoveryService,
+) -> Result<InitialCluster, StartError> {
+    if config.initial_cluster_existing {
+        let text = "v3 discovery only founds new clusters; to join one, use --initial-cluster";
+        return Err(StartError::Join(text.to_owned()));
+    }
+    info!("Bootstrapping cluster using v3 discovery.");
+    let urls = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
+    let own = InitialCluster { members: [(config.name.clone(), urls)].into() };
+    let alone = Cluster::bootstrap(&own, &settings.token)?;
+    let id = alone.member_by_name(&config.name).expect("the only member").id;
+    let keys = Keys::new(&settings.token, id);
+    let (runtime, work) = (new_runtime()?, join(settings, &keys, own.to_string()));
+    // The caller's thread may belong to another runtime, within which this one must not block.
+    let joined = thread::scope(|scope| scope.spawn(move || runtime.block_on(work)).join());
+    let joined = joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    let cluster = joined.map_err(|error| {
+        log_advice(&error, settings, &keys);
+        StartError::Join(format!("failed to join discovery cluster ({error})"))
+    })?;
+    info!(%cluster, "discovery joined cluster successfully");
+    Ok(cluster)
+}
+
+async fn join(
+    settings: &DiscoveryService,
+    keys: &Keys,
+    registration: String,
+) -> Result<InitialCluster, Error> {
+    let client = Client::connect(client_config(settings)).await?;
+    let mut candidate =
+        Candidate { client, keys, registration, has_registered: false, logged: BTreeSet::new() };
+    let mut backoff = BACKOFF_MIN;
+    loop {
+        match candidate.step().await {
+            Ok(Some(cluster)) => return Ok(cluster),
+            Ok(None) => backoff = BACKOFF_MIN,
+            Err(Error::Client(error)) => {
+                warn!(%error, backoff = std_duration(backoff), "retry connecting to discovery service");
+                tokio::time::sleep(backoff).await;
+                backoff = BACKOFF_MAX.min(2 * backoff);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// A member that wants to be a founder.
+struct Candidate<'a> {
+    client: Client,
+    keys: &'a Keys,
+    /// The value for its key.
+    registration: String,
+    /// Whether this run has written the value. An earlier one may have used another name.
+    has_registered: bool,
+    /// The keys of the founders that the log has shown.
+    logged: BTreeSet<String>,
+}
+
+impl Candidate<'_> {
+    /// Reads the registry. Then returns the cluster, registers, or waits for a change. Each step begins with what the
+    /// service has, so that neither a lost connection nor a compaction can hide a founder.
+    async fn step(&mut self) -> Result<Option<InitialCluster>, Error> {
+        let Keys { size, members, own } = self.keys;
+        let size = self.client.get(size.as_str()).await?;
+        let rows = self.client.get(members.as_str()).prefix().await?;
+        let registry = Registry::new(size.kvs.first(), rows.kvs)?;
+        for (key, value) in &registry.founders {
+            if self.logged.insert(key.clone()) {
+                info!(memberKey = key, memberInfo = value, "found peer from discovery service");
+            }
+        }
+        let is_founder = registry.has(own);
+        if !is_founder && registry.is_complete() {
+            return Err(Error::Full);
+        }
+        if !is_founder || !self.has_registered {
+            self.register().await?;
+        } else if registry.is_complete() {
+            return registry.initial_cluster().map(Some);
+        } else {
+            self.wait(&registry, rows.header.unwrap_or_default().revision).await?;
+        }
+        Ok(None)
+    }
+
+    async fn register(&mut self) -> client::Result<()> {
+        let (key, value) = (self.keys.own.as_str(), self.registration.as_str());
+        self.client.put(key, value).await?;
+        self.has_registered = true;
+        info!(memberKey = key, memberInfo = value, "register member itself successfully");
+        Ok(())
+    }
+
+    /// Waits for a registration after `revision`.
+    async fn wait(&self, registry: &Registry, revision: i64) -> client::Result<()> {
+        let found = registry.founders.len();
+        info!(
+            clusterSize = registry.size,
+            "found-peers" = found,
+            "waiting for peers from discovery service"
+        );
+        let watch = self.client.watch(self.keys.members.as_str()).prefix();
+        let mut watcher = watch.start_revision(revision.saturating_add(1)).await?;
+        watcher.next().await.transpose().map(drop)
+    }
+}
+
+fn client_config(settings: &DiscoveryService) -> client::Config {
+    let mut config = client::Config::new(&settings.endpoints).timeout(settings.request_timeout);
+    if !settings.dial_timeout.is_zero() {
+        config = config.dial_timeout(settings.dial_timeout);
+    }
+    if !settings.keepalive_time.is_zero() {
+        let time = settings.keepalive_time.max(KEEPALIVE_TIME_MIN);
+        config = config.keep_alive(time, settings.keepalive_timeout);
+    }
+    if let Some(tls) = &settings.tls {
+        config = config.tls(tls.clone().into());
+    }
+    match &settings.login {
+        Some(DiscoveryLogin::Password(name, password)) => config.user(name, password),
+        Some(DiscoveryLogin::Token(token)) => config.token(token),
+        None => config,
+    }
+}
+
+/// Tells the operator what to do about an error.
+fn log_advice(error: &Error, settings: &DiscoveryService, keys: &Keys) {
+    match error {
+        // DIFF(etcd): etcd gives this advice for every error.
+        Error::Full => {
+            warn!(
+                "discovery-token" = settings.token,
+                "discovery-endpoints" = ?List::new(&settings.endpoints),
+                "failed to bootstrap; discovery token was already used"
+            );
+            warn!("do not reuse discovery token; generate a new one to bootstrap a cluster");
+        }
+        Error::NoSize | Error::BadSize => {
+            warn!(
+                key = keys.size,
+                "put the number of members into this key of the discovery service"
+            );
+        }
+        Error::InvalidUrl(_) | Error::DuplicateName(_) | Error::Client(_) => {}
+    }
+}

@@ -1,0 +1,252 @@
+//! Asks the members of a running cluster about a member that has no log yet.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+
+use cluster::{Cluster, InitialCluster, Member, Version};
+use tracing::{error, info, warn};
+use transport::{Call, PeerUrl, Tls};
+
+use super::resolve;
+use crate::peers::version_page;
+use crate::{Config, StartError, VERSION};
+
+/// How long all other members together may take to return the list of members, as in etcd.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same limit for a founder of a new cluster, whose other members may not run yet.
+const FOUNDER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The place of a new member in a running cluster.
+#[derive(Debug)]
+pub(crate) struct Place {
+    pub(crate) member_id: u64,
+    pub(crate) cluster_id: u64,
+    /// The other members with their peer URLs.
+    pub(crate) others: Vec<(u64, Vec<String>)>,
+}
+
+/// Gets the ids of the cluster and of this member from the other members, and checks that this member may join.
+pub(crate) fn join(
+    config: &Config,
+    initial: &InitialCluster,
+    tls: &Tls,
+) -> Result<Place, StartError> {
+    initial.verify_join(&config.name)?;
+    let mut cluster = Cluster::bootstrap(initial, &config.initial_cluster_token)?;
+    let urls = urls_of_others(&cluster, &config.name);
+    let complain = |address: &str, message: &str, error: &dyn Display| {
+        warn!(address, %error, "{message}");
+    };
+    let existing = fetch(&urls, MEMBERS_TIMEOUT, tls, complain).map_err(|err| {
+        StartError::Join(format!("cannot fetch cluster info from peer urls: {err}"))
+    })?;
+    let names = resolve::look_up(cluster.names_to_resolve(&existing));
+    cluster.assign_ids(&existing, &names).map_err(|err| {
+        StartError::Join(format!("error validating peerURLs {}: {err}", describe(&existing)))
+    })?;
+    let local = cluster.member_by_name(&config.name).expect("verified above").id;
+    if !is_compatible(&cluster, local, config.request_timeout(), tls) {
+        return Err(StartError::Join("incompatible with current running cluster".to_owned()));
+    }
+    check_learners(config, &existing)?;
+    let others = existing.members().filter(|member| member.id != local);
+    Ok(Place {
+        member_id: local,
+        cluster_id: existing.id(),
+        others: others.map(|member| (member.id, member.peer_urls.clone())).collect(),
+    })
+}
+
+/// Whether a founder was started before and has lost its data: another member knows it with client URLs.
+pub(crate) fn is_bootstrapped(cluster: &Cluster, name: &str, tls: &Tls) -> bool {
+    let Some(local) = cluster.member_by_name(name) else { return false };
+    // The other members of a new cluster may start later, so it is not logged if they don't answer.
+    let Ok(existing) = fetch(&urls_of_others(cluster, name), FOUNDER_TIMEOUT, tls, |_, _, _| {})
+    else {
+        return false;
+    };
+    existing.member(local.id).is_some_and(|member| !member.client_urls.is_empty())
+}
+
+/// Refuses a cluster with more learners than the configuration permits.
+pub(crate) fn check_learners(config: &Config, cluster: &Cluster) -> Result<(), StartError> {
+    let learners = cluster.members().filter(|member| member.is_learner).count();
+    if learners > config.max_learners {
+        let err = cluster::ConfChangeError::TooManyLearners;
+        return Err(StartError::Join(err.to_string()));
+    }
+    Ok(())
+}
+
+fn urls_of_others(cluster: &Cluster, name: &str) -> Vec<String> {
+    let others = cluster.members().filter(|member| member.name != name);
+    let mut urls: Vec<String> = others.flat_map(|member| member.peer_urls.clone()).collect();
+    urls.sort_unstable();
+    urls
+}
+
+/// Gets the members of the cluster from the first of `urls` that answers. `complain` is called for each that does not,
+/// with its address, what happened, and why.
+fn fetch(
+    urls: &[String],
+    timeout: Duration,
+    tls: &Tls,
+    complain: impl Fn(&str, &str, &dyn Display),
+) -> Result<Cluster, String> {
+    const NO_ANSWER: &str = "could not retrieve cluster information from the given URLs";
+    let end = Instant::now() + timeout;
+    for url in PeerUrl::parse_all(urls).map_err(|_| NO_ANSWER.to_owned())? {
+        let left = end.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            break;
+        }
+        let address = format!("{url}/members");
+        let answer = match Call::get(url, "/members", left).with_tls(Some(tls)).send_blocking() {
+            Ok(answer) if answer.status == 200 => answer,
+            Ok(answer) => {
+                let status = format!("status {}", answer.status);
+                complain(&address, "failed to get cluster response", &status);
+                continue;
+            }
+            Err(error) => {
+                complain(&address, "failed to get cluster response", &error);
+                continue;
+            }
+        };
+        let members = match cluster::members_from_json(&answer.body) {
+            Ok(members) => members,
+            Err(error) => {
+                complain(&address, "failed to unmarshal cluster response", &error);
+                continue;
+            }
+        };
+        let id = answer.headers.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
+        let Some(id) = id.and_then(|id| u64::from_str_radix(id, 16).ok()) else {
+            complain(&address, "failed to parse cluster ID", &id.unwrap_or("no such header"));
+            continue;
+        };
+        if members.is_empty() {
+            let none = "failed to get raft cluster member(s) from the given URLs";
+            return Err(none.to_owned());
+        }
+        return Ok(Cluster::from_members(id, members));
+    }
+    Err(NO_ANSWER.to_owned())
+}
+
+/// Whether at least one other member reports a cluster version, and this server can serve all versions that are
+/// reported.
+fn is_compatible(cluster: &Cluster, local: u64, timeout: Duration, tls: &Tls) -> bool {
+    let others: Vec<&Member> = cluster.members().filter(|member| member.id != local).collect();
+    let version = |member: &&Member| Some((member.id, cluster_version(member, timeout, tls)?));
+    let versions: BTreeMap<u64, Version> = others.iter().filter_map(version).collect();
+    let range = versions_to_join(is_downgrading(&others, timeout, tls));
+    for (id, version) in &versions {
+        if !range.contains(version) {
+            let how = if version < range.start() { "low" } else { "high" };
+            warn!(
+                "remote-member-id" = format!("{id:x}"),
+                "remote-member-cluster-version" = version.to_string(),
+                "minimum-cluster-version-supported" = range.start().to_string(),
+                "maximum-cluster-version-supported" = range.end().to_string(),
+                "cluster version of remote member is not compatible; too {how}"
+            );
+            return false;
+        }
+    }
+    info!(members = versions.len(), "asked the members for the cluster's version");
+    !versions.is_empty()
+}
+
+/// The cluster versions that this server may join. During a downgrade that is only the next minor version, which the
+/// cluster still has while it goes down to the version of this server.
+fn versions_to_join(is_downgrading: bool) -> RangeInclusive<Version> {
+    let own = VERSION.cluster();
+    if is_downgrading {
+        let next = Version { minor: own.minor + 1, ..own };
+        next..=next
+    } else {
+        Version::CLUSTER_MIN..=own
+    }
+}
+
+/// Whether a downgrade is enabled, according to the first member that answers.
+fn is_downgrading(others: &[&Member], timeout: Duration, tls: &Tls) -> bool {
+    for member in others {
+        for url in PeerUrl::parse_all(&member.peer_urls).unwrap_or_default() {
+            let call = Call::get(url.clone(), "/downgrade/enabled", timeout).with_tls(Some(tls));
+            match call.send_blocking() {
+                Ok(answer) if answer.status == 200 => return answer.body.trim_ascii() == b"true",
+                // Releases before 3.5 have no such page.
+                Ok(answer) if answer.status == 404 => {}
+                Ok(answer) => {
+                    warn!(%url, status = answer.status, "failed to get downgrade enabled status");
+                }
+                Err(error) => warn!(%url, %error, "failed to get downgrade enabled status"),
+            }
+        }
+    }
+    false
+}
+
+fn cluster_version(member: &Member, timeout: Duration, tls: &Tls) -> Option<Version> {
+    for url in PeerUrl::parse_all(&member.peer_urls).ok()? {
+        match Call::get(url.clone(), "/version", timeout).with_tls(Some(tls)).send_blocking() {
+            Ok(answer) => {
+                let text = String::from_utf8_lossy(&answer.body).into_owned();
+                match version_page::field(&text, "etcdcluster").and_then(Version::parse) {
+                    Some(version) => return Some(version),
+                    None => error!(%url, text, "failed to parse cluster version of remote member"),
+                }
+            }
+            Err(error) => warn!(%url, %error, "failed to reach the peer URL"),
+        }
+    }
+    None
+}
+
+/// The cluster as in etcd's error text, where Go prints it as a structure.
+fn describe(cluster: &Cluster) -> String {
+    let members = cluster.members().map(|member| {
+        format!(
+            "&{{ID:{:x} RaftAttributes:{{PeerURLs:[{}] IsLearner:{}}} Attributes:{{Name:{} ClientURLs:[{}]}}}}",
+            member.id,
+            member.peer_urls.join(" "),
+            member.is_learner,
+            member.name,
+            member.client_urls.join(" ")
+        )
+    });
+    let members: Vec<String> = members.collect();
+    format!("{{ClusterID:{:x} Members:[{}] RemovedMemberIDs:[]}}", cluster.id(), members.join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_downgrading_cluster_accepts_only_members_of_its_target_version() {
+        let is_allowed = |minor, is_downgrading| {
+            versions_to_join(is_downgrading).contains(&Version::new(3, minor, 0))
+        };
+        assert_eq!([0, 6, 7, 8].map(|minor| is_allowed(minor, false)), [true, true, true, false]);
+        assert_eq!([6, 7, 8, 9].map(|minor| is_allowed(minor, true)), [false, false, true, false]);
+    }
+
+    #[test]
+    fn a_cluster_is_described_as_go_does() {
+        let member = Member {
+            id: 0x8e9e,
+            peer_urls: vec!["http://a:1".to_owned(), "http://b:1".to_owned()],
+            name: "n1".to_owned(),
+            ..Member::default()
+        };
+        assert_eq!(
+            describe(&Cluster::from_members(0xcdf8, [member])),
+            "{ClusterID:cdf8 Members:[&{ID:8e9e RaftAttributes:{PeerURLs:[http://a:1 http://b:1] IsLearner:false} Attributes:{Name:n1 ClientURLs:[]}}] RemovedMemberIDs:[]}"
+        );
+    }
+}

@@ -1,0 +1,82 @@
+//! Restores the state machine and raft from what the data directory has.
+
+use std::path::PathBuf;
+
+use apply::Applier;
+use backend::Committer;
+use cluster::Version;
+use mvcc::watch::Hub;
+use platform::{Clock, Disk};
+use replica::heal::Start;
+use replica::{Boot, LogWriter, Replica};
+use rpc::{RequestIds, SERVER_CORE};
+use tracing::info;
+use transport::Tls;
+
+use super::announce;
+use super::data_dir::Loaded;
+use super::force_new_cluster::Forced;
+use crate::config::options;
+use crate::monitors::corruption;
+use crate::shared::Shared;
+use crate::storage::Storage;
+use crate::{StartError, VERSION};
+
+/// The parts of a member, ready to be given to their threads.
+pub(crate) struct Restored<D: Disk> {
+    pub(crate) applier: Applier,
+    pub(crate) hub: Hub,
+    pub(crate) replica: Replica,
+    pub(crate) committer: Committer<D>,
+    pub(crate) writer: LogWriter<D>,
+    pub(crate) wal_dir: PathBuf,
+    /// See [`Loaded::forced`].
+    pub(crate) forced: Option<Forced>,
+    /// See [`Loaded::peers`].
+    pub(crate) peers: Vec<(u64, Vec<String>)>,
+}
+
+/// Restores everything. A member that is started again may first compare its data with that of the other members.
+pub(crate) fn restore<D: Disk>(
+    shared: &Shared<'_>,
+    tls: &Tls,
+    loaded: Loaded<D>,
+    start: &Start,
+) -> Result<Restored<D>, StartError> {
+    let Shared { config, resources, clock, .. } = *shared;
+    let Loaded { member_id, cluster, storage, boot, peers, forced, .. } = loaded;
+    let Storage { backend, committer, log, snapshotter, wal_dir, db } = storage;
+    if config.self_heal && !matches!(start, Start::Damaged(_) | Start::Forced) {
+        replica::heal::check_pages(&backend.reader()).map_err(StartError::Database)?;
+    }
+    let first_request_id = RequestIds::new(member_id, SERVER_CORE, clock.unix_time()).next_id();
+    // With several members, the version is raised once the versions of all of them are known.
+    let is_alone = peers.is_empty() && cluster.members().len() < 2;
+    let first_version = if is_alone { VERSION.cluster() } else { Version::CLUSTER_MIN };
+    let (applier, hub) = Applier::restore(
+        backend,
+        options::apply(config, resources, member_id, first_request_id, first_version, clock),
+        cluster,
+        loaded.conf_state,
+        loaded.snapshot_index,
+        clock.monotonic(),
+    )
+    .map_err(|err| StartError::database(&db, &err))?;
+    if let Some(record) = &shared.self_heal {
+        record.history.lock().start_at(applier.applied(), applier.reader().current_revision());
+    }
+    let reader = applier.reader();
+    // With self-healing the first audit takes the place of this check, which cannot tell which member is wrong.
+    let compares = config.feature_gates.initial_corrupt_check && !config.self_heal;
+    if compares && matches!(boot, Boot::Restart { .. }) {
+        corruption::check_at_start(&reader, applier.cluster(), config.request_timeout(), tls)?;
+    }
+    info!("current-rev" = reader.current_revision(), "kvstore restored");
+    announce::quota(config);
+    let replica = match Replica::new(options::replica(config, resources, member_id, clock), boot) {
+        Ok(replica) => replica,
+        Err(source) => return Err(StartError::Boot { wal_dir, db, source }),
+    };
+    let writer = LogWriter { log, snapshotter };
+    Ok(Restored { applier, hub, replica, committer, writer, wal_dir, forced, peers })
+}

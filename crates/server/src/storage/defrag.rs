@@ -1,0 +1,206 @@
+//! Defragments the backend's file: in steps between the commits, and at the start if that frees enough space.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use backend::{Backend, Committed, Committer, DefragProgress};
+use gotext::std_duration;
+use platform::{Clock, Disk, OsClock};
+use tracing::info;
+use transport::human_size;
+
+use super::step_size::StepSize;
+
+const STEP_BYTES: RangeInclusive<usize> = 128 << 10..=4 << 20;
+/// Without a commit for this long, the member counts as idle: steps are as large as they can be, and have no pauses.
+const IDLE_TIME: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// When the last commit has ended, and how long a commit takes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CommitTimes {
+    last_end: Duration,
+    usual: Duration,
+}
+
+impl CommitTimes {
+    /// The times after one more commit. The usual time follows quick commits at once and slow ones gradually.
+    pub(crate) fn after(before: Option<Self>, begin: Duration, end: Duration) -> Self {
+        let most = before.map_or(Duration::MAX, |before| before.usual + before.usual / 4);
+        Self { last_end: end, usual: most.min(end - begin) }
+    }
+}
+
+/// A defragmentation under way. While clients write, a step takes as long as a commit, which they wait behind anyway, and
+/// the disk is then left to them for as long again.
+#[derive(Debug)]
+pub(crate) struct Defragmentation {
+    pub(crate) begun: Duration,
+    /// When the next step is due.
+    pub(crate) step_at: Duration,
+    step_size: StepSize,
+    progress_at: Duration,
+    size_before: u64,
+    in_use_before: u64,
+}
+
+impl Defragmentation {
+    /// Logs the beginning in etcd's words.
+    pub(crate) fn begin(before: &bolt::ReadTx, now: Duration) -> Self {
+        info!(
+            path = %before.path().display(),
+            "current-db-size-bytes" = before.size(),
+            "current-db-size" = human_size(before.size()),
+            "current-db-size-in-use-bytes" = before.size_in_use(),
+            "current-db-size-in-use" = human_size(before.size_in_use()),
+            "defragmenting"
+        );
+        Self {
+            begun: now,
+            step_at: now,
+            step_size: StepSize::new(STEP_BYTES),
+            progress_at: now + PROGRESS_INTERVAL,
+            size_before: before.size(),
+            in_use_before: before.size_in_use(),
+        }
+    }
+
+    /// Does the next step. The last one returns the new state of the file.
+    ///
+    /// # Errors
+    /// If the disk fails; see [`Committer::defrag`].
+    pub(crate) fn step<D: Disk>(
+        &mut self,
+        committer: &mut Committer<D>,
+        commits: Option<CommitTimes>,
+        clock: &impl Clock,
+    ) -> Result<Option<Committed>, backend::Error> {
+        let begin = clock.monotonic();
+        let commits = commits.filter(|commits| begin < commits.last_end + IDLE_TIME);
+        let bytes = if commits.is_some() { self.step_size.bytes() } else { *STEP_BYTES.end() };
+        let progress = committer.defrag_step(bytes)?;
+        let now = clock.monotonic();
+        if let Some(commits) = commits {
+            self.step_size.adapt(now - begin, commits.usual);
+            self.step_at = now + commits.usual.min(now - begin);
+        }
+        match progress {
+            DefragProgress::Finished(done) => {
+                self.log_end(&committer.view(), now);
+                return Ok(Some(done));
+            }
+            DefragProgress::Copied(bytes) if now >= self.progress_at => {
+                self.progress_at = now + PROGRESS_INTERVAL;
+                info!(
+                    copied = human_size(bytes),
+                    "of-at-most" = human_size(committer.view().size_in_use()),
+                    "still defragmenting"
+                );
+            }
+            DefragProgress::Copied(_) => {}
+        }
+        Ok(None)
+    }
+
+    fn log_end(&self, after: &bolt::ReadTx, now: Duration) {
+        let difference = |after: u64, before: u64| after.cast_signed() - before.cast_signed();
+        info!(
+            path = %after.path().display(),
+            "current-db-size-bytes-diff" = difference(after.size(), self.size_before),
+            "current-db-size-bytes" = after.size(),
+            "current-db-size" = human_size(after.size()),
+            "current-db-size-in-use-bytes-diff" = difference(after.size_in_use(), self.in_use_before),
+            "current-db-size-in-use-bytes" = after.size_in_use(),
+            "current-db-size-in-use" = human_size(after.size_in_use()),
+            took = std_duration(now - self.begun),
+            "finished defragmenting directory"
+        );
+    }
+}
+
+/// Defragments the file if that frees at least `threshold` bytes; 0 means never.
+///
+/// # Errors
+/// If the disk fails. The old file remains then.
+pub(crate) fn at_start<D: Disk>(
+    backend: &mut Backend,
+    committer: &mut Committer<D>,
+    threshold: u64,
+) -> Result<(), backend::Error> {
+    if threshold == 0 {
+        return Ok(());
+    }
+    let (before, in_use) = (backend.size(), backend.size_in_use());
+    if before.saturating_sub(in_use) < threshold {
+        info!(
+            "current-db-size-bytes" = before,
+            "current-db-size" = human_size(before),
+            "current-db-size-in-use-bytes" = in_use,
+            "current-db-size-in-use" = human_size(in_use),
+            "bootstrap-defrag-threshold-bytes" = threshold,
+            "bootstrap-defrag-threshold" = human_size(threshold),
+            "Skipping defragmentation"
+        );
+        return Ok(());
+    }
+    let clock = OsClock::new();
+    let mut defragmentation = Defragmentation::begin(&committer.view(), clock.monotonic());
+    loop {
+        if let Some(done) = defragmentation.step(committer, None, &clock)? {
+            backend.handle_committed(done);
+            return Ok(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use backend::Bucket;
+    use bytes::Bytes;
+    use platform::MemDisk;
+
+    use super::*;
+
+    #[test]
+    fn a_file_is_rewritten_from_the_threshold_on() {
+        let fill = |backend: &mut Backend, value: Option<&Bytes>| {
+            for n in 0_u64..256 {
+                match value {
+                    Some(value) => backend.put(Bucket::Key, &n.to_be_bytes(), value.clone()),
+                    None => backend.delete(Bucket::Key, &n.to_be_bytes()),
+                }
+            }
+        };
+        let (mut backend, mut committer) = open();
+        fill(&mut backend, Some(&Bytes::from(vec![7; 4_000])));
+        commit(&mut backend, &mut committer);
+        fill(&mut backend, None);
+        commit(&mut backend, &mut committer);
+        // The pages that a commit frees count as free from the next commit on.
+        backend.put(Bucket::Key, b"k", Bytes::from_static(b"v"));
+        commit(&mut backend, &mut committer);
+        let full = backend.size();
+        let free = full - backend.size_in_use();
+        assert!(free > 1_000_000, "{free} bytes are free");
+
+        for (threshold, is_rewritten) in [(0, false), (free + 1, false), (free, true)] {
+            at_start(&mut backend, &mut committer, threshold).expect("a rewrite");
+            assert_eq!(backend.size() < full, is_rewritten, "{threshold}");
+        }
+        let value = backend.get(Bucket::Key, b"k").expect("a read");
+        assert_eq!(value.as_deref(), Some(b"v".as_slice()));
+    }
+
+    fn open() -> (Backend, Committer<MemDisk>) {
+        let path = Path::new("/db");
+        Backend::open(MemDisk::new(), path, backend::Options::default()).expect("a backend")
+    }
+
+    fn commit(backend: &mut Backend, committer: &mut Committer<MemDisk>) {
+        let batch = backend.freeze().expect("a batch");
+        let done = committer.commit(batch).expect("a commit");
+        backend.handle_committed(done);
+    }
+}

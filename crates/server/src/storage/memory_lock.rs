@@ -1,0 +1,62 @@
+//! `--memory-mlock`: keeps the pages of the database in RAM, so that a read never waits for the disk.
+//!
+//! The lock has a map of its own. All maps of a file share its pages, so the storage crates need not know of it.
+
+use std::io;
+use std::path::PathBuf;
+
+use platform::{Disk, File as _, Map as _, Open, OsDisk, OsMap};
+use tracing::warn;
+
+use super::Storage;
+
+const HINT: &str = "--memory-mlock needs a limit for locked memory above the size of the database (ulimit -l, LimitMEMLOCK), or CAP_IPC_LOCK";
+
+/// Locks the part of the database's file that has pages. The space that is reserved after them is left out.
+#[derive(Debug)]
+pub(crate) struct MemoryLock {
+    path: PathBuf,
+    /// The map, and how many of its bytes are locked.
+    locked: Option<(OsMap, u64)>,
+    has_failed: bool,
+}
+
+impl MemoryLock {
+    /// Locks the pages that the database has at the start.
+    pub(crate) fn new<D: Disk>(storage: &Storage<D>) -> Self {
+        let mut lock = Self { path: storage.db.clone(), locked: None, has_failed: false };
+        lock.update(storage.committer.view().size(), true);
+        lock
+    }
+
+    /// Follows the database, which has grown to `size` or is another file now.
+    ///
+    /// DIFF(etcd): etcd stops if it can't lock the pages.
+    pub(crate) fn update(&mut self, size: u64, is_new_file: bool) {
+        if is_new_file {
+            (self.locked, self.has_failed) = (None, false);
+        }
+        if !self.has_failed
+            && let Err(error) = self.extend(size)
+        {
+            warn!(%error, size, hint = HINT, "failed to lock the database in memory");
+            self.has_failed = true;
+        }
+    }
+
+    fn extend(&mut self, size: u64) -> io::Result<()> {
+        let (map, locked) = match &mut self.locked {
+            Some(current) if current.0.len() >= size => current,
+            outgrown => {
+                let map = OsDisk.open(&self.path, Open::Read)?.map(size.next_power_of_two())?;
+                // The old map goes first, because the limit counts a page once for each map.
+                let locked = outgrown.take().map_or(0, |(_, locked)| locked);
+                map.lock(0..locked)?;
+                outgrown.insert((map, locked))
+            }
+        };
+        map.lock(*locked..size)?;
+        *locked = size.max(*locked);
+        Ok(())
+    }
+}

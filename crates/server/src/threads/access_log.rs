@@ -1,0 +1,143 @@
+//! The thread that writes the access log. A log that cannot be written loses lines and says so, and the member goes on.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use daemon::log::RotatedFile;
+use rpc::{AccessLog, Lines, Metrics};
+use tracing::{info, warn};
+
+use crate::StartError;
+use crate::shared::spawn::{join, start_thread};
+
+/// How long lines wait in memory. A process that is killed loses them.
+const WRITE_INTERVAL: Duration = Duration::from_millis(100);
+/// About this much is written at once, so that a file is rotated close to its limit.
+const WRITE_BYTES: usize = 64 << 10;
+/// The capacity that a buffer keeps after a burst.
+const BUFFER_BYTES_KEPT: usize = 8 << 20;
+/// How often the warning about lost lines is repeated.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The running thread.
+#[derive(Debug)]
+pub(crate) struct AccessLogWriter {
+    pub(crate) queue: Arc<AccessLog>,
+    stop: Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl AccessLogWriter {
+    pub(crate) fn start(file: RotatedFile, metrics: &Metrics) -> Result<Self, StartError> {
+        let (queue, (stop, stopped)) = (Arc::new(AccessLog::default()), mpsc::channel());
+        let (from, counter) = (Arc::clone(&queue), metrics.count_dropped_access_lines());
+        let thread = start_thread("access-log", move || {
+            let (mut output, mut lines) = (Output::new(file), Lines::default());
+            let write = |file: &mut RotatedFile, part: &[u8]| {
+                file.write(part).inspect(|()| from.note_progress())
+            };
+            loop {
+                let waited = stopped.recv_timeout(WRITE_INTERVAL);
+                let is_last = waited != Err(RecvTimeoutError::Timeout);
+                if is_last {
+                    from.take_last(&mut lines)
+                } else {
+                    from.take(&mut lines)
+                }
+                counter.inc_by(output.write(&lines, write));
+                lines.dropped = 0;
+                lines.text.clear();
+                lines.text.shrink_to(BUFFER_BYTES_KEPT);
+                if is_last {
+                    // This logs a gap after the last lines.
+                    output.write(&lines, write);
+                    return;
+                }
+            }
+        })?;
+        Ok(Self { queue, stop, thread })
+    }
+
+    /// Writes the lines that are left.
+    pub(crate) fn stop(self) {
+        drop(self.stop);
+        join(self.thread);
+    }
+}
+
+/// The file, and what is missing in it.
+struct Output<F> {
+    file: F,
+    /// Lines that were lost since the last one in the file.
+    gap: u64,
+    warned_at: Option<Instant>,
+}
+
+impl<F> Output<F> {
+    fn new(file: F) -> Self {
+        Self { file, gap: 0, warned_at: None }
+    }
+
+    /// Writes lines with `write`, which writes all that it is given or nothing. Returns how many were lost.
+    fn write(&mut self, lines: &Lines, write: impl Fn(&mut F, &[u8]) -> io::Result<()>) -> u64 {
+        let mut rest = lines.text.as_bytes();
+        let mut write_all = || {
+            if self.gap > 0 {
+                write(&mut self.file, AccessLog::gap(self.gap).as_bytes())?;
+                self.gap = 0;
+            }
+            while !rest.is_empty() {
+                let line_end = rest.iter().skip(WRITE_BYTES).position(|byte| *byte == b'\n');
+                let (part, later) =
+                    rest.split_at(line_end.map_or(rest.len(), |at| WRITE_BYTES + at + 1));
+                write(&mut self.file, part)?;
+                rest = later;
+            }
+            Ok::<_, io::Error>(())
+        };
+        let failure = write_all().err();
+        let lost = lines.dropped + rest.iter().filter(|byte| **byte == b'\n').count() as u64;
+        self.gap += lost;
+        if lost > 0 && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            self.warned_at = Some(Instant::now());
+            let error = failure.map_or("the disk has stalled".to_owned(), |err| err.to_string());
+            warn!(
+                error,
+                "dropped-lines" = self.gap,
+                "cannot write the access log; requests are served without it until its disk takes lines again"
+            );
+        } else if self.gap == 0 && self.warned_at.take().is_some() {
+            info!("the access log is written again");
+        }
+        lost
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_lines_are_counted_in_the_file_when_there_is_room_again() {
+        let mut output = Output::new(Vec::new());
+        let mut write = |text: &str, dropped, room: usize| {
+            output.write(&Lines { text: text.to_owned(), dropped }, |file, part| {
+                let fits = file.len() + part.len() <= room;
+                fits.then(|| file.extend(part)).ok_or(io::ErrorKind::StorageFull.into())
+            })
+        };
+        let long = "x".repeat(WRITE_BYTES) + "\n";
+        assert_eq!(write(&format!("{long}a\nb\n"), 0, long.len()), 2);
+        assert_eq!(write("c\n", 4, long.len()), 5);
+        assert_eq!(write("d\n", 3, usize::MAX), 3);
+        assert_eq!(write("", 0, usize::MAX), 0);
+        let text = String::from_utf8(output.file).expect("text");
+        let lines: Vec<_> = text.lines().skip(1).collect();
+        assert!(lines[0].ends_with(r#""method":"AccessLog/Gap","dropped":7}"#), "{}", lines[0]);
+        assert_eq!(lines[1], "d");
+        assert!(lines[2].ends_with(r#""dropped":3}"#) && lines.len() == 3, "{lines:?}");
+    }
+}

@@ -1,0 +1,363 @@
+//! The apply thread: applies committed entries to the state, and passes the results to the other threads.
+
+mod outbox;
+mod slow;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, TrySendError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use apply::{Applier, Input, Output};
+use platform::Clock;
+use rpc::{CoreMessage, Inbox, PEER_CORE, SERVER_CORE, Token, WatchInput};
+use tracing::{info, warn};
+
+use self::outbox::ConsensusOutbox;
+use self::slow::Stopwatch;
+use super::commit::CommitInput;
+use super::publisher::Publisher;
+use crate::StartError;
+use crate::heal::monitor::MonitorInput;
+use crate::peers::{Peers, members, snapshot};
+use crate::shared::Shared;
+use crate::shared::failpoint::reach;
+use crate::shared::heal_record::HealRecord;
+use crate::shared::inboxes::{deliver, deliver_all};
+use crate::shared::notices::Notices;
+use crate::shared::own_request_durations::OwnRequests;
+use crate::shared::queues::APPLY_BATCH_MAX;
+use crate::shared::spawn::start_thread;
+
+/// How long a removed member keeps running, as in etcd. A removed leader must still tell the other members that its
+/// removal is committed; if only one is left, that one can't find out otherwise.
+const REMOVAL_DELAY: Duration = Duration::from_secs(1);
+
+/// The longest time between two ticks of the applier.
+const TICK_IDLE: Duration = Duration::from_millis(50);
+
+/// Where the thread sends its results, besides consensus and the front door.
+pub(crate) struct Outputs {
+    /// The queue of the commit thread.
+    pub(crate) commit: Sender<CommitInput>,
+    /// The queue of the watch thread.
+    pub(crate) watch: SyncSender<WatchInput>,
+    pub(crate) peers: Peers,
+    /// The queue of the thread `self-heal`, if it runs.
+    pub(crate) monitor: Option<Sender<MonitorInput>>,
+}
+
+/// Starts the thread. `inputs` is its queue. The thread ends at [`Input::Stop`], after it has written what is still in
+/// memory into the backend's file.
+pub(crate) fn start(
+    shared: &Shared<'_>,
+    inputs: Receiver<Input>,
+    applier: Applier,
+    publisher: Publisher,
+    outputs: Outputs,
+) -> Result<JoinHandle<()>, StartError> {
+    let thread = ApplyThread {
+        applier,
+        clock: shared.clock,
+        warning_duration: shared.config.warning_apply_duration,
+        inputs,
+        consensus: ConsensusOutbox::new(shared.consensus.clone(), Arc::clone(&shared.applied)),
+        outputs,
+        unsent_events: Vec::new(),
+        is_watched: Arc::clone(&shared.is_watched),
+        inboxes: Arc::clone(&shared.inboxes),
+        notices: shared.notices.clone(),
+        publisher,
+        self_heal: shared.self_heal.clone(),
+        own_requests: OwnRequests::new(&shared.metrics, shared.config.request_timeout()),
+    };
+    start_thread("apply", move || thread.run())
+}
+
+struct ApplyThread<C> {
+    applier: Applier,
+    clock: C,
+    /// An entry that takes longer to apply is logged.
+    warning_duration: Duration,
+    inputs: Receiver<Input>,
+    consensus: ConsensusOutbox,
+    outputs: Outputs,
+    /// Events that the watch thread has not taken yet.
+    unsent_events: Vec<Arc<mvcc::EventBatch>>,
+    is_watched: Arc<AtomicBool>,
+    inboxes: Arc<[Arc<Inbox>]>,
+    notices: Notices,
+    publisher: Publisher,
+    self_heal: Option<Arc<HealRecord>>,
+    own_requests: OwnRequests,
+}
+
+impl<C: Clock> ApplyThread<C> {
+    fn run(mut self) {
+        let mut out = Output::default();
+        let mut next_tick = self.clock.monotonic();
+        let mut is_stopping = false;
+        while !is_stopping {
+            next_tick = self.applier.next_tick().map_or(next_tick, |at| at.min(next_tick));
+            let mut wait = next_tick.saturating_sub(self.clock.monotonic());
+            if !self.consensus.is_empty() || !self.unsent_events.is_empty() {
+                wait = wait.min(Duration::from_millis(1));
+            }
+            match self.inputs.recv_timeout(wait) {
+                Ok(input) => is_stopping |= self.handle(input, &mut out),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+            let mut taken = 1;
+            while taken < APPLY_BATCH_MAX
+                && let Ok(input) = self.inputs.try_recv()
+            {
+                is_stopping |= self.handle(input, &mut out);
+                taken += 1;
+            }
+            // Replies don't wait for the work of a tick.
+            self.dispatch(&mut out);
+            let now = self.clock.monotonic();
+            if now >= next_tick {
+                let is_compacting = self.applier.is_busy();
+                self.applier.tick(now, &mut out);
+                let took = self.clock.monotonic() - now;
+                self.publisher.on_tick(&self.applier, is_compacting, now, took);
+                self.dispatch(&mut out);
+                next_tick = now + TICK_IDLE;
+            }
+        }
+        close(&mut self.applier, &self.inputs, &self.outputs.commit, &self.clock, &mut out);
+        info!("applied-index" = self.applier.applied_index(), "stopped applying");
+    }
+
+    /// Applies one input. Returns whether it is the last one.
+    fn handle(&mut self, input: Input, out: &mut Output) -> bool {
+        let is_last = matches!(input, Input::Stop);
+        if let Input::Reconfigure(settings) = &input {
+            self.warning_duration = settings.warning_duration;
+        }
+        let begin = self.clock.monotonic();
+        let entries = if let Input::Entries(entries) = &input { entries.len() } else { 0 };
+        if let Some(record) = &self.self_heal {
+            record.history.lock().follow(&input);
+        }
+        #[cfg(feature = "failpoints")]
+        reach_input(&input);
+        let mut stopwatch = Stopwatch {
+            clock: &self.clock,
+            state: &self.publisher.state,
+            metrics: &self.publisher.metrics,
+            expected: self.warning_duration,
+            since: begin,
+        };
+        self.applier.handle_observed(input, begin, out, &mut |entry, result| {
+            stopwatch.on_applied(entry, result);
+        });
+        if entries > 0 {
+            reach!(afterWritebackBuf);
+            let took = self.clock.monotonic() - begin;
+            self.publisher.on_applied(&self.applier, entries, took);
+        }
+        // The applier freezes a batch only after the previous one was committed, so there is at most one here.
+        self.hand_to_commit(out);
+        is_last
+    }
+
+    /// Passes work to the commit thread, in this order: when the file is rewritten, it must have the rows of the batch.
+    fn hand_to_commit(&self, out: &mut Output) {
+        commit(&self.outputs.commit, out);
+        if let Some(snapshot) = out.install.take() {
+            let _ = self.outputs.commit.send(CommitInput::Install(snapshot));
+        }
+        if std::mem::take(&mut out.defragment) {
+            // An automatic one does not count: all members would report NOT_SERVING at the same time.
+            self.publisher
+                .state
+                .defragmenting
+                .store(self.applier.is_defragmenting(), Ordering::Relaxed);
+            let _ = self.outputs.commit.send(CommitInput::Defragment);
+        }
+    }
+
+    /// Passes the output on. Where the order matters, a comment says why.
+    fn dispatch(&mut self, out: &mut Output) {
+        self.hand_to_commit(out);
+        for apply::Skipped { index, reason } in out.skipped.drain(..) {
+            warn!(index, reason, "skipped a committed entry that this release can't read");
+        }
+        self.publisher.publish(&self.applier);
+        self.publisher.publish_output(out, self.clock.monotonic(), self.clock.unix_time());
+        if let Some(reader) = out.restored.take() {
+            self.replace_reader(&reader);
+        }
+        // Events are sent before replies: a client that gets the reply to its write and then starts a watch must not
+        // see that write again.
+        self.unsent_events.append(&mut out.events);
+        self.send_events();
+        self.tell_peers(out);
+        let leader_proposals = out.leader_proposals.iter().map(|(_, request)| request);
+        for request in out.proposals.iter().chain(leader_proposals) {
+            self.own_requests.on_proposed(request);
+        }
+        if !out.conf_changes.is_empty() {
+            // Sent before the replies: a client that gets the reply to a change of members may ask for the next change
+            // at once, which raft refuses until it knows that the first one is applied.
+            self.consensus.add(out, self.applier.applied_index());
+            self.consensus.send();
+        }
+        self.deliver_replies(out);
+        self.deliver_answers(out);
+        self.consensus.add(out, self.applier.applied_index());
+        self.consensus.send();
+    }
+
+    /// Passes the new reader on after a snapshot has replaced the state.
+    fn replace_reader(&mut self, reader: &mvcc::Reader) {
+        for inbox in self.inboxes.iter() {
+            inbox.push(CoreMessage::Restored(reader.clone()));
+        }
+        self.outputs.peers.requests.replace_reader(reader.clone());
+        let _ = self.outputs.watch.send(WatchInput::Restored(reader.clone()));
+        self.publisher.publish_all(&self.applier);
+        self.publisher.report_ready(&self.applier);
+        members::replace(&self.outputs.peers.transport, self.applier.cluster());
+        if let Some(monitor) = &self.outputs.monitor {
+            let _ = monitor.send(MonitorInput::Installed);
+        }
+    }
+
+    fn send_events(&mut self) {
+        if self.unsent_events.is_empty() {
+            return;
+        }
+        // The store has the revision of these events already, and a hub that gets its first stream starts from there.
+        if !self.is_watched.load(Ordering::SeqCst) {
+            return self.unsent_events.clear();
+        }
+        let events = std::mem::take(&mut self.unsent_events);
+        match self.outputs.watch.try_send(WatchInput::Events(events)) {
+            Ok(()) | Err(TrySendError::Disconnected(_)) => {}
+            // The hub notices the gap before the last batch of events, and reads the missing events from the store.
+            Err(TrySendError::Full(WatchInput::Events(unsent))) => {
+                self.unsent_events.extend(unsent.last().cloned());
+            }
+            Err(TrySendError::Full(_)) => unreachable!("events were sent"),
+        }
+    }
+
+    /// Passes changes of the members and snapshots to the transport.
+    fn tell_peers(&self, out: &mut Output) {
+        let transport = &self.outputs.peers.transport;
+        for change in out.membership.drain(..) {
+            members::change(transport, self.publisher.state.member_id, &change);
+        }
+        for (message, view) in out.snapshots.drain(..) {
+            snapshot::send(transport, &self.publisher.metrics, message, view);
+        }
+        if std::mem::take(&mut out.is_removed) {
+            let notices = self.notices.clone();
+            transport.handle().spawn(async move {
+                tokio::time::sleep(REMOVAL_DELAY).await;
+                notices.report_removed();
+            });
+        }
+    }
+
+    /// Delivers the results of proposals to the threads that made them.
+    fn deliver_replies(&mut self, out: &mut Output) {
+        if out.replies.is_empty() {
+            return;
+        }
+        let replies = out.replies.drain(..).filter_map(|reply| {
+            match rpc::core_of(reply.id) {
+                SERVER_CORE => self.own_requests.on_applied(reply.id),
+                PEER_CORE => {
+                    self.outputs.peers.requests.on_reply(reply.id, reply.result.map(drop));
+                }
+                core => return Some((core, reply)),
+            }
+            None
+        });
+        deliver_all(&self.inboxes, replies, CoreMessage::Replies);
+    }
+
+    /// Delivers the answers to commands, which do not go through the log.
+    fn deliver_answers(&self, out: &mut Output) {
+        for (token, answer) in out.answers.drain(..) {
+            if matches!(answer, apply::Answer::Defragmented(_)) {
+                // The next defragmentation may have begun already.
+                let is_active = self.applier.is_defragmenting();
+                self.publisher.state.defragmenting.store(is_active, Ordering::Relaxed);
+            }
+            match Token(token).core() {
+                PEER_CORE => self.outputs.peers.requests.on_answer(token, answer),
+                core => deliver(&self.inboxes, core, CoreMessage::Answer { token, answer }),
+            }
+        }
+    }
+}
+
+/// Passes a frozen batch to the commit thread.
+fn commit(commit: &Sender<CommitInput>, out: &mut Output) {
+    if let Some(batch) = out.commit.take() {
+        // etcd adds the applied index here. The batch has it since it was frozen.
+        reach!(commitBeforePreCommitHook, commitAfterPreCommitHook);
+        let _ = commit.send(CommitInput::Commit(batch));
+    }
+}
+
+/// Writes what is still in memory to the file. The log would bring it back, but then the next start would have to apply
+/// it again.
+fn close(
+    applier: &mut Applier,
+    inputs: &Receiver<Input>,
+    to_file: &Sender<CommitInput>,
+    clock: &impl Clock,
+    out: &mut Output,
+) {
+    loop {
+        // The last commit may have frozen another batch, for an operation that waits for it, like a snapshot.
+        out.commit = out.commit.take().or_else(|| applier.close());
+        if out.commit.is_none() && !applier.is_committing() {
+            return;
+        }
+        commit(to_file, out);
+        let done = inputs.iter().find(|input| matches!(input, Input::Committed(_)));
+        let Some(done) = done else { return };
+        applier.handle(done, clock.monotonic(), out);
+    }
+}
+
+/// Reaches the failpoints before an input is applied.
+#[cfg(feature = "failpoints")]
+fn reach_input(input: &Input) {
+    match input {
+        Input::Entries(entries) => {
+            for entry in entries {
+                match entry.entry_type {
+                    raft::EntryType::Normal => {
+                        reach!(beforeApplyOneEntryNormal);
+                    }
+                    _ => {
+                        reach!(beforeApplyOneConfChange);
+                    }
+                }
+            }
+            reach!(beforeWritebackBuf);
+        }
+        Input::Command { command: apply::Command::LeaseRenew(_), .. } => {
+            reach!(beforeCheckpointInLeaseRenew);
+        }
+        Input::Command { token, command: apply::Command::LeaseTimeToLive(..) }
+            if Token(*token).core() != PEER_CORE =>
+        {
+            reach!(beforeLookupWhenLeaseTimeToLive);
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,223 @@
+//! The commit thread: writes frozen batches to the backend's file, and defragments it between them.
+
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use backend::{Backend, Batch, CommitStep, Committed, Committer};
+use platform::{Clock, Disk, OsClock, Yielder};
+use rpc::Metrics;
+use tracing::{error, info};
+use wal::snap::Snapshotter;
+
+use super::reclaim::{OldFile, Reclaimer};
+use crate::StartError;
+use crate::heal::DamageExit;
+use crate::shared::Shared;
+use crate::shared::failpoint::reach;
+use crate::shared::fatal::fatal;
+use crate::shared::spawn::start_thread;
+use crate::storage::defrag::{CommitTimes, Defragmentation};
+use crate::storage::memory_lock::MemoryLock;
+use crate::storage::metered_disk::{Meter, MeteredDisk};
+
+/// What the thread is asked to do, in order. There is at most one batch at a time, because the backend freezes the next
+/// one only after the previous one was committed.
+#[derive(Debug)]
+pub(crate) enum CommitInput {
+    /// Write a batch.
+    Commit(Batch),
+    /// Begin to defragment the file. Later inputs are handled between the steps.
+    Defragment,
+    /// Replace the file by the database that came with a snapshot.
+    Install(raft::Snapshot),
+}
+
+/// Starts the thread. Returns its queue. The thread ends when apply has ended and its last batch is written.
+pub(crate) fn start<D: Disk>(
+    shared: &Shared<'_>,
+    disk: &MeteredDisk<D, OsClock>,
+    committer: Committer<MeteredDisk<D, OsClock>>,
+    options: backend::Options,
+    snapshotter: Snapshotter<MeteredDisk<D, OsClock>>,
+    memory_lock: Option<MemoryLock>,
+    reclaimer: &Reclaimer,
+) -> Result<(Sender<CommitInput>, JoinHandle<()>), StartError> {
+    let (queue, inputs) = mpsc::channel();
+    let thread = CommitThread {
+        committer,
+        options,
+        snapshotter,
+        memory_lock,
+        on_damage: DamageExit::new(shared.config),
+        defragmentation: None,
+        commit_times: None,
+        reclaimer: reclaimer.clone(),
+        meter: disk.layer().meter(),
+        clock: shared.clock,
+        inputs,
+        apply: shared.apply.clone(),
+        metrics: Arc::clone(&shared.metrics),
+    };
+    Ok((queue, start_thread("commit", move || thread.run())?))
+}
+
+struct CommitThread<D: Disk, C> {
+    committer: Committer<D>,
+    /// How the backend was opened.
+    options: backend::Options,
+    snapshotter: Snapshotter<D>,
+    memory_lock: Option<MemoryLock>,
+    on_damage: DamageExit,
+    /// The defragmentation under way, and the file that it replaces.
+    defragmentation: Option<(Defragmentation, Option<OldFile>)>,
+    commit_times: Option<CommitTimes>,
+    reclaimer: Reclaimer,
+    meter: Meter,
+    clock: C,
+    inputs: Receiver<CommitInput>,
+    apply: SyncSender<apply::Input>,
+    metrics: Arc<Metrics>,
+}
+
+impl<D: Disk, C: Clock> CommitThread<D, C> {
+    fn run(mut self) {
+        loop {
+            let wait =
+                self.defragmentation.as_ref().map_or(Duration::MAX, |(defragmentation, _)| {
+                    defragmentation.step_at.saturating_sub(self.clock.monotonic())
+                });
+            match self.inputs.recv_timeout(wait) {
+                Ok(input) => self.handle(input),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+            self.continue_defragmentation();
+        }
+    }
+
+    fn handle(&mut self, input: CommitInput) {
+        let begin = self.clock.monotonic();
+        match input {
+            CommitInput::Commit(batch) => {
+                let done = self.commit(batch, begin);
+                self.report(apply::Input::Committed(done));
+            }
+            CommitInput::Install(snapshot) => {
+                let backend = self.install(&snapshot.metadata);
+                if let Some((_, old_file)) = &mut self.defragmentation {
+                    *old_file = OldFile::open(self.committer.view().path());
+                }
+                self.report(apply::Input::Installed(backend));
+            }
+            CommitInput::Defragment => {
+                self.metrics.disk_defrag_inflight.set(1);
+                reach!(defragBeforeCopy);
+                let view = self.committer.view();
+                self.defragmentation =
+                    Some((Defragmentation::begin(&view, begin), OldFile::open(view.path())));
+            }
+        }
+    }
+
+    fn report(&mut self, done: apply::Input) {
+        if let Some(lock) = &mut self.memory_lock {
+            let is_new_file = !matches!(done, apply::Input::Committed(_));
+            lock.update(self.committer.view().size(), is_new_file);
+        }
+        // Apply may have ended without waiting for a defragmentation.
+        let _ = self.apply.send(done);
+    }
+
+    fn commit(&mut self, batch: Batch, begin: Duration) -> Committed {
+        #[cfg(feature = "failpoints")]
+        let compaction = crate::shared::failpoint::CompactionSteps::of(&batch);
+        #[cfg(feature = "failpoints")]
+        compaction.before_commit();
+        reach!(beforeCommit);
+        let (mut rows_set, mut merged) = (begin, begin);
+        let (clock, yielder) = (&self.clock, Yielder::default());
+        let committed = self.committer.commit_in_steps(batch, |step| match step {
+            // The commits of a compaction follow each other closely, and must not keep a processor from requests.
+            CommitStep::RowsRemoved => yielder.yield_if_due(),
+            CommitStep::RowsSet => rows_set = clock.monotonic(),
+            CommitStep::PagesMerged => merged = clock.monotonic(),
+        });
+        let done = match committed {
+            Ok(done) => done,
+            Err(err) => self.on_damage.backend_failed("failed to commit the backend", &err),
+        };
+        reach!(afterCommit);
+        #[cfg(feature = "failpoints")]
+        compaction.after_commit();
+        let end = self.clock.monotonic();
+        self.measure(end - begin, merged - rows_set);
+        self.commit_times = Some(CommitTimes::after(self.commit_times, begin, end));
+        // etcd opens its next transaction here. This thread does so with the next batch, and has nothing to do between
+        // the points.
+        reach!(beforeStartDBTxn, afterStartDBTxn);
+        done
+    }
+
+    /// Records the durations of a commit. All time that is not spent on merging pages or on writing counts as splitting
+    /// pages. That includes setting the rows, which etcd does before the commit.
+    fn measure(&mut self, took: Duration, merging: Duration) {
+        let spent = self.meter.take();
+        let written = spent.writes + spent.syncs;
+        let metrics = &self.metrics;
+        metrics.disk_backend_commit_duration_seconds.observe(took.as_secs_f64());
+        metrics.debugging_disk_backend_commit_write_duration_seconds.observe(written.as_secs_f64());
+        metrics
+            .debugging_disk_backend_commit_spill_duration_seconds
+            .observe(took.saturating_sub(written + merging).as_secs_f64());
+        metrics
+            .debugging_disk_backend_commit_rebalance_duration_seconds
+            .observe(merging.as_secs_f64());
+    }
+
+    fn install(&mut self, incoming: &raft::SnapshotMetadata) -> Backend {
+        reach!(applyBeforeOpenSnapshot);
+        let path = match self.snapshotter.db_path(incoming.index) {
+            Ok(path) => path,
+            Err(err) => fatal("failed to find database snapshot file", &err),
+        };
+        let installed = self.committer.install(&path, self.options.clone());
+        reach!(applyAfterOpenSnapshot);
+        self.meter.take();
+        match installed {
+            Ok(backend) => {
+                info!(
+                    "incoming-leader-snapshot-index" = incoming.index,
+                    "incoming-leader-snapshot-term" = incoming.term,
+                    "applied snapshot"
+                );
+                backend
+            }
+            Err(err) => self.on_damage.backend_failed("failed to open snapshot backend", &err),
+        }
+    }
+
+    /// Does the next step of a defragmentation if it is due.
+    fn continue_defragmentation(&mut self) {
+        let due = self.defragmentation.take_if(|(it, _)| it.step_at <= self.clock.monotonic());
+        let Some((mut defragmentation, old_file)) = due else { return };
+        let old_view = self.committer.view();
+        let step = defragmentation.step(&mut self.committer, self.commit_times, &self.clock);
+        self.meter.take();
+        let Some(result) = step.transpose() else {
+            self.defragmentation = Some((defragmentation, old_file));
+            return;
+        };
+        self.metrics.disk_defrag_inflight.set(0);
+        match &result {
+            Ok(_) => {
+                let took = self.clock.monotonic() - defragmentation.begun;
+                self.metrics.disk_backend_defrag_duration_seconds.observe(took.as_secs_f64());
+                self.reclaimer.reclaim_database(old_file, old_view);
+            }
+            Err(err) => error!(error = %err, "failed to defragment"),
+        }
+        self.report(apply::Input::Defragmented(result.map_err(|err| err.to_string())));
+    }
+}

@@ -1,0 +1,332 @@
+//! The consensus thread: passes events to the replica, and the replica's effects to the other threads.
+
+mod heartbeats;
+mod observer;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use gotext::std_duration;
+use platform::Clock;
+use replica::heal::Loss;
+use replica::{Effect, Event, Persist, Promoter, Replica};
+use rpc::{CoreMessage, Inbox, Metrics, PEER_CORE, State, Token};
+use tracing::{debug, error, info, warn};
+
+use self::observer::Observer;
+use super::disk::DiskInput;
+use crate::StartError;
+use crate::heal::DamageExit;
+use crate::heal::monitor::MonitorInput;
+use crate::peers::Peers;
+use crate::shared::Shared;
+use crate::shared::applied_index::{self, AppliedIndex};
+use crate::shared::failpoint::reach;
+use crate::shared::inboxes::deliver;
+use crate::shared::queues::CONSENSUS_BATCH_MAX;
+use crate::shared::spawn::start_thread;
+
+/// How long after the start connections to peers can bring the first election forward, as in etcd.
+const ADVANCE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Starts the thread. `events` is its queue, `disk` that of the disk thread. The thread ends when all senders of events
+/// are gone, or at [`Event::Stop`]. Before that it hands leadership over, if another member can lead, which may take
+/// one election timeout.
+pub(crate) fn start(
+    shared: &Shared<'_>,
+    events: Receiver<Event>,
+    replica: Replica,
+    disk: Sender<DiskInput>,
+    peers: &Peers,
+    monitor: Option<Sender<MonitorInput>>,
+) -> Result<JoinHandle<()>, StartError> {
+    let mut thread = ConsensusThread {
+        replica,
+        clock: shared.clock,
+        tick: Duration::from_millis(shared.config.heartbeat_ms),
+        events,
+        applied: Arc::clone(&shared.applied),
+        disk,
+        unwritten: Persist::default(),
+        apply: shared.apply.clone(),
+        inboxes: Arc::clone(&shared.inboxes),
+        peers: peers.clone(),
+        monitor,
+        on_damage: DamageExit::new(shared.config),
+        promoter: shared.config.feature_gates.auto_promote_learners.then(Promoter::default),
+        election_ticks: shared.config.election_ticks() as u32,
+        advances: shared.config.initial_election_tick_advance,
+        state: Arc::clone(&shared.state),
+        metrics: Arc::clone(&shared.metrics),
+    };
+    start_thread("consensus", move || {
+        thread.run();
+        thread.write_unwritten();
+    })
+}
+
+struct ConsensusThread<C> {
+    replica: Replica,
+    clock: C,
+    tick: Duration,
+    events: Receiver<Event>,
+    applied: Arc<AppliedIndex>,
+    disk: Sender<DiskInput>,
+    /// A new commit index, for which the disk thread is not woken: the log would keep it in memory until the next sync, too.
+    unwritten: Persist,
+    apply: SyncSender<apply::Input>,
+    inboxes: Arc<[Arc<Inbox>]>,
+    peers: Peers,
+    /// The queue of the thread `self-heal`, if it runs.
+    monitor: Option<Sender<MonitorInput>>,
+    on_damage: DamageExit,
+    /// Set if learners are promoted automatically.
+    promoter: Option<Promoter>,
+    /// The number of ticks in an election timeout.
+    election_ticks: u32,
+    /// Whether the first election comes earlier once peers are connected.
+    advances: bool,
+    state: Arc<State>,
+    metrics: Arc<Metrics>,
+}
+
+impl<C: Clock> ConsensusThread<C> {
+    fn run(&mut self) {
+        let mut effects = Vec::new();
+        let (state, metrics) = (Arc::clone(&self.state), Arc::clone(&self.metrics));
+        let mut observer = Observer::new(self.tick, state, metrics);
+        let mut next_tick = self.clock.monotonic() + self.tick;
+        let advance_until = next_tick + ADVANCE_TIMEOUT;
+        let mut stop_at = None;
+        self.replica.flush(&mut effects);
+        self.dispatch(&mut effects, &mut observer);
+        let mut batch = VecDeque::new();
+        loop {
+            let wait = next_tick.saturating_sub(self.clock.monotonic());
+            if self.receive(wait, &mut batch).is_err() {
+                return;
+            }
+            for event in batch.drain(..) {
+                if matches!(event, Event::Stop) {
+                    stop_at = Some(self.clock.monotonic() + self.tick * self.election_ticks);
+                }
+                observer.on_event(&event, &self.replica, self.clock.monotonic());
+                #[cfg(feature = "failpoints")]
+                if matches!(event, Event::Persisted(_)) {
+                    reach!(raftAfterSave);
+                }
+                self.replica.handle(event, &mut effects);
+            }
+            let now = self.clock.monotonic();
+            if now >= next_tick {
+                // Ticks that were missed while the process was suspended are not made up for: the leader could not be
+                // heard in that time, so it must not count against the leader.
+                next_tick = (next_tick + self.tick).max(now);
+                self.replica.handle(Event::Tick, &mut effects);
+                self.note_connections();
+                self.promote_learner();
+                if self.advances && now < advance_until {
+                    self.advance(&mut effects);
+                }
+            }
+            self.replica.flush(&mut effects);
+            self.dispatch(&mut effects, &mut observer);
+            if stop_at.is_some_and(|at| now >= at || !self.replica.is_handing_over()) {
+                return;
+            }
+        }
+    }
+
+    /// Waits for events and takes a batch of them, together with the applied index if that has come without an event.
+    fn receive(&self, wait: Duration, batch: &mut VecDeque<Event>) -> Result<(), RecvTimeoutError> {
+        let known = self.replica.applied();
+        if !self.applied.set_awaited(self.replica.awaits_applied(), known) {
+            match self.events.recv_timeout(wait) {
+                Ok(event) => batch.push_back(event),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(closed) => return Err(closed),
+            }
+        }
+        // Read before the queue is emptied, so that the batch has the changes of members up to this index.
+        let index = self.applied.get();
+        batch.extend(self.events.try_iter().take(CONSENSUS_BATCH_MAX));
+        // Events may be left in the queue after a full batch. The index then waits for the next one.
+        if index > known && batch.len() < CONSENSUS_BATCH_MAX {
+            applied_index::add_to(batch, index);
+        }
+        Ok(())
+    }
+
+    /// Brings the first election forward. A restarted member need not wait for a whole election timeout, only long
+    /// enough to hear from a leader.
+    fn advance(&mut self, effects: &mut Vec<Effect>) {
+        if self.peers.transport.active_peers() < 2 {
+            return;
+        }
+        self.advances = false;
+        let ticks = self.election_ticks.saturating_sub(2);
+        info!(
+            "local-member-id" = format!("{:x}", self.state.member_id),
+            "forward-ticks" = ticks,
+            "forward-duration" = std_duration(self.tick * ticks),
+            "election-ticks" = self.election_ticks,
+            "election-timeout" = std_duration(self.tick * self.election_ticks),
+            "active-remote-members" = self.peers.transport.active_peers(),
+            "initialized peer connections; fast-forwarding election ticks"
+        );
+        for _ in 0..ticks {
+            self.replica.handle(Event::Tick, effects);
+        }
+    }
+
+    /// Promotes a learner that has caught up, in the same way as on a client's request.
+    fn promote_learner(&mut self) {
+        let Some(promoter) = &mut self.promoter else { return };
+        let Some(id) = promoter.tick(&self.replica, &self.state.cluster()) else { return };
+        let requests = Arc::clone(&self.peers.requests);
+        self.peers.transport.handle().spawn(async move {
+            let learner = cluster::hex(id);
+            match requests.promote(id).await {
+                Ok(_) => info!(learner, "promoted a learner that has caught up"),
+                Err(error) => info!(learner, %error, "could not promote a learner yet"),
+            }
+        });
+    }
+
+    /// Publishes since when each of the other members has been connected.
+    fn note_connections(&self) {
+        let cluster = self.state.cluster();
+        let active_since = cluster
+            .members()
+            .filter_map(|member| Some((member.id, self.peers.transport.active_since(member.id)?)))
+            .collect();
+        if *self.state.active_since.read() != active_since {
+            *self.state.active_since.write() = active_since;
+        }
+    }
+
+    fn dispatch(&mut self, effects: &mut Vec<Effect>, observer: &mut Observer) {
+        #[cfg(feature = "failpoints")]
+        self.reach_sends(effects);
+        let now = self.clock.monotonic();
+        for effect in effects.drain(..) {
+            observer.on_effect(&effect, now);
+            self.perform(effect);
+        }
+        reach!(raftBeforeAdvance);
+        let committed = self.replica.committed();
+        self.state.committed.store(committed, Ordering::Relaxed);
+        self.metrics.server_proposals_committed_total.set(committed as i64);
+    }
+
+    /// Reaches the failpoints before sending. A leader sends while its disk writes, a follower when its disk has
+    /// written.
+    #[cfg(feature = "failpoints")]
+    fn reach_sends(&self, effects: &[Effect]) {
+        let has = |what: fn(&Effect) -> bool| effects.iter().any(what);
+        if self.state.is_leader() {
+            if has(|effect| matches!(effect, Effect::Send(_) | Effect::Persist(_))) {
+                reach!(raftBeforeLeaderSend);
+            }
+        } else if has(|effect| matches!(effect, Effect::Send(_))) {
+            reach!(raftBeforeFollowerSend);
+        }
+    }
+
+    fn perform(&mut self, effect: Effect) {
+        match effect {
+            // The receiving threads end only after this one. A closed queue means that one of them has failed, and has
+            // logged why.
+            Effect::Persist(persist) => {
+                // In etcd, consensus itself waits for the disk, so a sleep at this point must delay consensus.
+                reach!(raftBeforeSave);
+                self.persist(persist);
+            }
+            Effect::SaveSnapshot(snapshot) => {
+                self.write_unwritten();
+                drop(self.disk.send(DiskInput::SaveSnapshot(snapshot)));
+            }
+            Effect::Apply(entries) => drop(self.apply.send(apply::Input::Entries(entries))),
+            Effect::Send(message) => self.peers.transport.send([message]),
+            Effect::SendSnapshot(message) => match &self.monitor {
+                Some(monitor) => drop(monitor.send(MonitorInput::SendSnapshot(message))),
+                None => drop(self.apply.send(apply::Input::SendSnapshot(message))),
+            },
+            Effect::Install(snapshot) => {
+                // `Publisher::publish_all` sets this to 0 again when it publishes the state of the snapshot.
+                self.metrics.server_snapshot_apply_in_progress_total.set(1);
+                drop(self.apply.send(apply::Input::Install(snapshot)));
+            }
+            Effect::Fatal(err) => {
+                self.on_damage.exit_with(Loss::Entries, "this member cannot continue safely", &err)
+            }
+            Effect::ReadReady(ids) => {
+                for id in ids {
+                    match Token(id).core() {
+                        PEER_CORE => self.peers.requests.on_read_ready(id),
+                        core => self.deliver(core, CoreMessage::ReadReady { id, result: Ok(()) }),
+                    }
+                }
+            }
+            Effect::Refused(ids, refusal) => {
+                for id in ids {
+                    match rpc::core_of(id) {
+                        PEER_CORE => self.peers.requests.on_reply(id, Err(refusal)),
+                        core => self.deliver(core, CoreMessage::Refused(vec![id], refusal)),
+                    }
+                }
+            }
+            Effect::LeaderChanged { term, leader, is_leader } => {
+                self.on_leader_changed(term, leader, is_leader)
+            }
+            Effect::ReadDelayed(_) => {}
+            Effect::Log(lines) => lines.into_iter().for_each(log_line),
+        }
+    }
+
+    fn persist(&mut self, persist: Persist) {
+        let is_urgent = persist.must_sync || !persist.responses.is_empty();
+        if let Some(alone) = self.unwritten.merge(persist) {
+            self.write_unwritten();
+            self.unwritten = alone;
+        }
+        if is_urgent {
+            self.write_unwritten();
+        }
+    }
+
+    fn write_unwritten(&mut self) {
+        if !self.unwritten.is_empty() {
+            drop(self.disk.send(DiskInput::Persist(std::mem::take(&mut self.unwritten))));
+        }
+    }
+
+    fn deliver(&self, core: u8, message: CoreMessage) {
+        deliver(&self.inboxes, core, message);
+    }
+
+    fn on_leader_changed(&self, term: u64, leader: u64, is_leader: bool) {
+        let before = self.state.leader.swap(leader, Ordering::Relaxed);
+        self.state.term.store(term, Ordering::Relaxed);
+        self.metrics.server_has_leader.set(i64::from(leader != 0));
+        self.metrics.server_is_leader.set(i64::from(is_leader));
+        if leader != 0 && leader != before {
+            self.metrics.server_leader_changes_seen_total.inc();
+        }
+        drop(self.apply.send(apply::Input::LeaderChanged { term, leader }));
+    }
+}
+
+fn log_line(line: raft::LogLine) {
+    let text = line.text;
+    match line.level {
+        raft::Level::Debug => debug!("{text}"),
+        raft::Level::Info => info!("{text}"),
+        raft::Level::Warning => warn!("{text}"),
+        raft::Level::Error => error!("{text}"),
+    }
+}

@@ -1,0 +1,229 @@
+//! The disk thread: writes the log, with one sync for all appends that have arrived in the meantime.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use platform::{Clock, Disk, Layered, OsClock};
+use replica::{Event, LogStep, LogWriter, Persist};
+use rpc::Metrics;
+use tracing::{info, warn};
+use wal::SnapshotRecord;
+
+use super::reclaim::Reclaimer;
+use crate::StartError;
+use crate::shared::Shared;
+use crate::shared::failpoint::reach;
+use crate::shared::fatal::fatal;
+use crate::shared::queues::DISK_BATCH_MAX;
+use crate::shared::spawn::start_thread;
+use crate::storage::metered_disk::{Meter, MeteredDisk, Spent};
+
+/// A sync that takes longer is logged as a warning, as in etcd.
+const SLOW_SYNC: Duration = Duration::from_secs(1);
+
+/// How often surplus files are removed, as in etcd.
+const PURGE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// What the thread is asked to do, in order.
+#[derive(Debug)]
+pub(crate) enum DiskInput {
+    /// Append to the log.
+    Persist(Persist),
+    /// Save a snapshot file and record it.
+    SaveSnapshot(raft::Snapshot),
+}
+
+/// Starts the thread. Returns its queue. The thread closes the log and ends when consensus has ended.
+pub(crate) fn start<D: Disk>(
+    shared: &Shared<'_>,
+    disk: MeteredDisk<D, OsClock>,
+    writer: LogWriter<MeteredDisk<D, OsClock>>,
+    wal_dir: PathBuf,
+    reclaimer: &Reclaimer,
+) -> Result<(Sender<DiskInput>, JoinHandle<()>), StartError> {
+    let (queue, inputs) = mpsc::channel();
+    let thread = DiskThread {
+        meter: disk.layer().meter(),
+        disk: Layered::new(disk, reclaimer.clone()),
+        writer,
+        wal_dir,
+        max_wals: shared.config.max_wals as usize,
+        max_snapshots: shared.config.max_snapshots as usize,
+        clock: shared.clock,
+        inputs,
+        consensus: shared.consensus.clone(),
+        metrics: Arc::clone(&shared.metrics),
+    };
+    Ok((queue, start_thread("disk", move || thread.run())?))
+}
+
+struct DiskThread<D: Disk, C> {
+    /// The disk on which old segments are removed.
+    disk: Layered<D, Reclaimer>,
+    meter: Meter,
+    writer: LogWriter<D>,
+    wal_dir: PathBuf,
+    max_wals: usize,
+    max_snapshots: usize,
+    clock: C,
+    inputs: Receiver<DiskInput>,
+    consensus: SyncSender<Event>,
+    metrics: Arc<Metrics>,
+}
+
+impl<D: Disk, C: Clock> DiskThread<D, C> {
+    fn run(mut self) {
+        let mut purge_at = self.clock.monotonic() + PURGE_INTERVAL;
+        let mut batch = Vec::new();
+        loop {
+            let wait = purge_at.saturating_sub(self.clock.monotonic());
+            match self.inputs.recv_timeout(wait) {
+                Ok(input) => batch.push(input),
+                Err(RecvTimeoutError::Timeout) => {
+                    self.purge();
+                    purge_at = self.clock.monotonic() + PURGE_INTERVAL;
+                    continue;
+                }
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+            while batch.len() < DISK_BATCH_MAX
+                && let Ok(input) = self.inputs.try_recv()
+            {
+                batch.push(input);
+            }
+            self.write(&mut batch);
+            if let Err(err) = self.writer.log.prepare_next() {
+                fatal("failed to prepare the next log segment", &err);
+            }
+            // No request waits for this, so its time is not measured.
+            self.meter.take();
+        }
+        if let Err(err) = self.writer.log.close() {
+            fatal("failed to close the log", &err);
+        }
+    }
+
+    /// Writes a batch. Appends that arrived together are merged into one append with one sync.
+    fn write(&mut self, batch: &mut Vec<DiskInput>) {
+        let mut merged = Persist::default();
+        for input in batch.drain(..) {
+            match input {
+                DiskInput::Persist(persist) => {
+                    if let Some(alone) = merged.merge(persist) {
+                        self.append(std::mem::replace(&mut merged, alone));
+                    }
+                }
+                DiskInput::SaveSnapshot(snapshot) => {
+                    self.append(std::mem::take(&mut merged));
+                    self.save_snapshot(&snapshot);
+                }
+            }
+        }
+        self.append(merged);
+    }
+
+    fn append(&mut self, persist: Persist) {
+        let must_sync = persist.must_sync;
+        let written = self.writer.log.bytes_written();
+        if let Err(err) = self.perform(&persist) {
+            fatal("failed to save hard state and entries", &err);
+        }
+        let responses = persist.responses;
+        let written = self.writer.log.bytes_written() - written;
+        let spent = self.meter.take();
+        if written > 0 || must_sync {
+            self.measure(spent, must_sync, written);
+        }
+        if !responses.is_empty() {
+            // Consensus may have ended, and does not need this then.
+            let _ = self.consensus.send(Event::Persisted(responses));
+        }
+    }
+
+    fn perform(&mut self, persist: &Persist) -> Result<(), wal::Error> {
+        for step in persist.steps() {
+            match step {
+                LogStep::RecordSnapshot(_) => {
+                    reach!(raftBeforeSaveSnap);
+                    self.writer.perform(step)?;
+                    reach!(raftAfterSaveSnap);
+                }
+                LogStep::Save { .. } => self.writer.perform(step)?,
+                LogStep::Release(_) => {
+                    // Raft has already taken over the snapshot in memory.
+                    reach!(raftBeforeApplySnap, raftAfterApplySnap);
+                    self.writer.perform(step)?;
+                    reach!(raftAfterWALRelease);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn measure(&self, spent: Spent, was_synced: bool, bytes: u64) {
+        self.metrics.disk_wal_write_bytes_total.add(bytes as i64);
+        self.metrics.disk_wal_write_duration_seconds.observe(spent.writes.as_secs_f64());
+        if !was_synced {
+            return;
+        }
+        self.metrics.disk_wal_fsync_duration_seconds.observe(spent.syncs.as_secs_f64());
+        if spent.syncs > SLOW_SYNC {
+            warn!(
+                took = format!("{:?}", spent.syncs),
+                "expected-duration" = format!("{SLOW_SYNC:?}"),
+                "slow fdatasync"
+            );
+        }
+    }
+
+    /// Saves the file first and then its record, because a record without a file could not be opened.
+    fn save_snapshot(&mut self, snapshot: &raft::Snapshot) {
+        let begin = self.clock.monotonic();
+        self.meter.take();
+        if let Err(err) = self.writer.snapshotter.save(snapshot) {
+            fatal("failed to save snapshot", &err);
+        }
+        let (took, spent) = (self.clock.monotonic() - begin, self.meter.take());
+        let marshalling = took.saturating_sub(spent.writes + spent.syncs).as_secs_f64();
+        self.metrics.debugging_snap_save_marshalling_duration_seconds.observe(marshalling);
+        self.metrics.snap_fsync_duration_seconds.observe(spent.syncs.as_secs_f64());
+        let metadata = &snapshot.metadata;
+        let record = SnapshotRecord {
+            index: metadata.index,
+            term: metadata.term,
+            conf_state: Some(metadata.conf_state.clone()),
+        };
+        reach!(raftBeforeWALSaveSnaphot);
+        if let Err(err) = self.writer.log.save_snapshot(&record) {
+            fatal("failed to record snapshot", &err);
+        }
+        self.writer.log.release(metadata.index);
+        self.meter.take();
+        let seconds = (self.clock.monotonic() - begin).as_secs_f64();
+        self.metrics.debugging_snap_save_total_duration_seconds.observe(seconds);
+        info!("snapshot-index" = metadata.index, "saved snapshot to disk");
+    }
+
+    fn purge(&self) {
+        let wals = match self.max_wals {
+            0 => Ok(Vec::new()),
+            keep => wal::purge(&self.disk, &self.wal_dir, keep),
+        };
+        let snaps = match self.max_snapshots {
+            0 => Ok(Vec::new()),
+            keep => {
+                let recorded = self.writer.log.snapshot_index();
+                self.writer.snapshotter.purge(keep, recorded)
+            }
+        };
+        for result in [wals, snaps] {
+            match result {
+                Ok(names) => names.iter().for_each(|name| info!(path = %name, "purged")),
+                Err(err) => warn!(error = %err, "failed to purge files"),
+            }
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! The front-door threads, which serve the connections of clients.
+
+use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
+use std::thread::JoinHandle;
+
+use platform::Clock;
+use rpc::{
+    AccessLog, Activity, AskLeader, Core, Inbox, Link, RequestIds, SettingsRequest, Tracer,
+    WatchInput,
+};
+
+use crate::StartError;
+use crate::config::options;
+use crate::shared::Shared;
+use crate::shared::fatal::fatal;
+use crate::shared::spawn::start_thread;
+
+/// Starts one thread for each inbox. `watch` is the queue of the watch thread, `leader` the queue for questions to the
+/// leader, and `settings` that for requests about the settings.
+pub(crate) fn start(
+    shared: &Shared<'_>,
+    watch: SyncSender<WatchInput>,
+    leader: tokio::sync::mpsc::Sender<AskLeader>,
+    reader: mvcc::Reader,
+    tracer: Option<Tracer>,
+    access_log: Option<Arc<AccessLog>>,
+    settings: Option<SyncSender<SettingsRequest>>,
+) -> Result<Vec<JoinHandle<()>>, StartError> {
+    let link = Link {
+        consensus: shared.consensus.clone(),
+        apply: shared.apply.clone(),
+        watch,
+        leader,
+        reader,
+        state: Arc::clone(&shared.state),
+        limits: Arc::new(options::front_door(shared.config, shared.resources)),
+        metrics: Arc::clone(&shared.metrics),
+        tracer,
+        activity: Arc::new(Activity::new(access_log)),
+        settings,
+    };
+    let start = |(number, inbox): (u8, &Arc<Inbox>)| {
+        let ids = RequestIds::new(shared.state.member_id, number, shared.clock.unix_time());
+        let core = Core::new(link.clone(), ids, Arc::clone(inbox));
+        start_thread(&format!("front-door-{number}"), move || {
+            if let Err(err) = core.run() {
+                fatal("a front-door thread failed", &err);
+            }
+        })
+    };
+    (0..).zip(shared.inboxes.iter()).map(start).collect()
+}

@@ -1,0 +1,152 @@
+//! The thread `peers`: starts the transport and the tasks that talk to other members, and passes its events on.
+
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, TrySendError};
+use std::time::Duration;
+
+use apply::Applier;
+use platform::Disk;
+use replica::Event;
+use rpc::{AccessLog, AskLeader};
+use tokio::sync::{mpsc, oneshot};
+use transport::{Caller, MinThroughput, Owner, Request, Tls, Transport};
+use wal::snap::Snapshotter;
+
+use crate::monitors::defrag_turns::TurnTaker;
+use crate::monitors::{cluster_version, corruption};
+use crate::peers::requests::PeerRequests;
+use crate::peers::{Peers, ask_leader, members};
+use crate::shared::Shared;
+use crate::shared::heal_record::HealRecord;
+use crate::shared::notices::Notices;
+use crate::shared::queues::LEADER_QUESTIONS_MAX;
+use crate::{ETCD_VERSION, StartError};
+
+/// Starts the thread. Also returns the queue for questions to the leader. `named` has the members that the flags or the
+/// running cluster name, with their URLs.
+pub(crate) fn start<D: Disk>(
+    shared: &Shared<'_>,
+    tls: &Tls,
+    applier: &Applier,
+    snapshotter: Snapshotter<D>,
+    named: &[(u64, Vec<String>)],
+    access_log: Option<Arc<AccessLog>>,
+) -> Result<(Peers, mpsc::Sender<AskLeader>), StartError> {
+    let requests = Arc::new(PeerRequests::new(shared, applier.reader(), tls.clone(), access_log));
+    let transport = start_transport(shared, tls, snapshotter, Arc::clone(&requests))?;
+    members::replace(&transport, applier.cluster());
+    members::add(&transport, named);
+    if applier.cluster().is_removed(shared.state.member_id) {
+        shared.notices.report_removed();
+    }
+    let (leader, questions) = mpsc::channel(LEADER_QUESTIONS_MAX);
+    let inboxes = Arc::clone(&shared.inboxes);
+    let intervals = corruption::Intervals::new(shared.config);
+    transport.handle().spawn(ask_leader::run(questions, Arc::clone(&requests), inboxes));
+    transport.handle().spawn(cluster_version::run(Arc::clone(&requests)));
+    let check_time = shared.config.downgrade_check_time;
+    transport.handle().spawn(cluster_version::end_downgrades(Arc::clone(&requests), check_time));
+    transport.handle().spawn(corruption::run(Arc::clone(&requests), intervals));
+    Ok((Peers { transport, requests }, leader))
+}
+
+fn start_transport<D: Disk>(
+    shared: &Shared<'_>,
+    tls: &Tls,
+    snapshotter: Snapshotter<D>,
+    requests: Arc<PeerRequests>,
+) -> Result<Arc<Transport>, StartError> {
+    let cannot = |err: &dyn std::fmt::Display| StartError::Listen(err.to_string());
+    let metrics = transport::Metrics::new().map_err(|err| cannot(&err))?;
+    shared.metrics.show(metrics.collectors());
+    let config = transport::Config {
+        id: shared.state.member_id,
+        cluster_id: shared.state.cluster_id,
+        urls: shared.config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
+        version: ETCD_VERSION.to_owned(),
+        dial_timeout: Duration::from_secs(1) + Duration::from_millis(shared.config.election_ms),
+        read_timeout: shared.config.raft_read_timeout,
+        write_timeout: shared.config.raft_write_timeout,
+        pace: MinThroughput::default(),
+        tls: Some(tls.clone()),
+    };
+    let (consensus, notices) = (shared.consensus.clone(), shared.notices.clone());
+    let turns = TurnTaker::new(shared, &requests);
+    let owner = Arc::new(EventReceiver {
+        requests,
+        consensus,
+        notices,
+        turns: Arc::clone(&turns),
+        self_heal: shared.self_heal.clone(),
+    });
+    let transport =
+        Transport::start(config, owner, snapshotter, metrics).map_err(|err| cannot(&err))?;
+    transport.handle().spawn(turns.run());
+    Ok(Arc::new(transport))
+}
+
+/// Takes the events and requests of the transport.
+struct EventReceiver {
+    requests: Arc<PeerRequests>,
+    consensus: SyncSender<Event>,
+    notices: Notices,
+    turns: Arc<TurnTaker>,
+    self_heal: Option<Arc<HealRecord>>,
+}
+
+impl Owner for EventReceiver {
+    fn event(&self, event: transport::Event) -> Option<transport::Event> {
+        let event = match event {
+            transport::Event::Message(message) => Event::Peer(message),
+            transport::Event::Unreachable(id) => Event::Unreachable(id),
+            transport::Event::Snapshot { to, status } => Event::SnapshotSent { to, status },
+            transport::Event::Gone(id) => Event::Gone(id),
+            transport::Event::Removed => {
+                match self.self_heal.as_ref().filter(|record| !record.is_dry_run) {
+                    Some(record) => record.removed.notify_one(),
+                    None => self.notices.report_removed(),
+                }
+                return None;
+            }
+        };
+        match self.consensus.try_send(event) {
+            Err(TrySendError::Full(Event::Peer(message))) => {
+                Some(transport::Event::Message(message))
+            }
+            Err(TrySendError::Full(Event::Unreachable(id))) => {
+                Some(transport::Event::Unreachable(id))
+            }
+            Err(TrySendError::Full(Event::SnapshotSent { to, status })) => {
+                Some(transport::Event::Snapshot { to, status })
+            }
+            Err(TrySendError::Full(Event::Gone(id))) => Some(transport::Event::Gone(id)),
+            // The event was taken, or the member is stopping.
+            _ => None,
+        }
+    }
+
+    fn history(&self) -> Option<oneshot::Receiver<String>> {
+        let (record, requests) = (self.self_heal.clone()?, Arc::clone(&self.requests));
+        let (reply, page) = oneshot::channel();
+        tokio::spawn(async move {
+            if let Some(testimony) = requests.testify(&record).await {
+                // The other member may have given up.
+                let _ = reply.send(testimony.to_json());
+            }
+        });
+        Some(page)
+    }
+
+    fn defrag_turn(&self) -> Option<String> {
+        self.turns.page()
+    }
+
+    fn request(&self, request: Request) {
+        self.request_from(request, Caller::default());
+    }
+
+    fn request_from(&self, request: Request, caller: Caller) {
+        // The transport calls this on its own runtime.
+        tokio::spawn(Arc::clone(&self.requests).answer(request, caller));
+    }
+}

@@ -1,0 +1,289 @@
+//! Publishes what apply knows, for requests and for the metrics.
+
+mod compactions;
+mod members;
+mod users;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::Sender;
+use std::time::Duration;
+
+use apply::{Applier, Output, Stats};
+use cluster::{Cluster, Version, hex};
+use rpc::{Metrics, State};
+use tracing::{debug, info};
+
+use self::compactions::CompactionMeter;
+use crate::ETCD_VERSION;
+use crate::shared::Shared;
+
+/// Copies facts from the applier to where other threads read them.
+pub(crate) struct Publisher {
+    pub(crate) state: Arc<State>,
+    pub(crate) metrics: Arc<Metrics>,
+    /// Notified once, when the member has a name and the cluster a version.
+    ready: Option<Sender<bool>>,
+    /// The client URLs that the cluster must know before the member counts as ready.
+    client_urls: Vec<String>,
+    compactions: CompactionMeter,
+    defrag_state: tokio::sync::watch::Sender<apply::DefragState>,
+    last: Stats,
+    /// The requests that the histogram of apply durations has already.
+    timed: Stats,
+}
+
+impl Publisher {
+    pub(crate) fn new(shared: &Shared<'_>, ready: Sender<bool>) -> Self {
+        let client_urls = shared.config.advertise_client_urls.iter();
+        Self {
+            state: Arc::clone(&shared.state),
+            metrics: Arc::clone(&shared.metrics),
+            ready: Some(ready),
+            client_urls: client_urls.map(ToString::to_string).collect(),
+            compactions: CompactionMeter::default(),
+            defrag_state: shared.defrag_state.clone(),
+            last: Stats::default(),
+            timed: Stats::default(),
+        }
+    }
+
+    /// Publishes everything: for the first time, or because all of it was replaced.
+    pub(crate) fn publish_all(&self, applier: &Applier) {
+        self.publish_cluster(applier);
+        self.publish_alarms(applier);
+        self.publish_numbers(applier);
+        self.publish_auth(applier);
+        self.metrics.server_snapshot_apply_in_progress_total.set(0);
+    }
+
+    /// Publishes what has changed.
+    pub(crate) fn publish(&mut self, applier: &Applier) {
+        self.publish_numbers(applier);
+        let now = *applier.stats();
+        let last = std::mem::replace(&mut self.last, now);
+        if now == last {
+            return;
+        }
+        if now.cluster_changes != last.cluster_changes {
+            self.publish_cluster(applier);
+            self.report_ready(applier);
+        }
+        if now.alarm_changes != last.alarm_changes {
+            self.publish_alarms(applier);
+        }
+        let metrics = &self.metrics;
+        metrics.mvcc_range_total.inc_by(now.ranges - last.ranges);
+        metrics.mvcc_put_total.inc_by(now.puts - last.puts);
+        metrics.mvcc_delete_total.inc_by(now.deletes - last.deletes);
+        metrics.mvcc_txn_total.inc_by(now.txns - last.txns);
+        metrics.debugging_lease_granted_total.inc_by(now.leases_granted - last.leases_granted);
+        metrics.debugging_lease_renewed_total.inc_by(now.leases_renewed - last.leases_renewed);
+        metrics.debugging_lease_revoked_total.inc_by(now.leases_revoked - last.leases_revoked);
+        metrics
+            .debugging_server_lease_expired_total
+            .inc_by(now.leases_expired - last.leases_expired);
+        metrics.debugging_mvcc_total_put_size_in_bytes.set(now.put_bytes as i64);
+    }
+
+    /// Measures a batch that was applied. Its duration is divided evenly among its requests.
+    pub(crate) fn on_applied(&mut self, applier: &Applier, entries: usize, took: Duration) {
+        debug!(
+            entries,
+            "applied-index" = applier.applied_index(),
+            took = ?took,
+            "applied entries"
+        );
+        let each = took.as_secs_f64() / entries.max(1) as f64;
+        let timed = std::mem::replace(&mut self.timed, *applier.stats());
+        for (count, (op, succeeded)) in applier.stats().newer_than(&timed) {
+            let labels = ["v3", op, if succeeded { "true" } else { "false" }];
+            let histogram =
+                self.metrics.server_apply_duration_seconds.with_label_values(&labels).local();
+            (0..count).for_each(|_| histogram.observe(each));
+        }
+    }
+
+    /// Publishes what has happened, like compactions, new leases and changes of users.
+    pub(crate) fn publish_output(&mut self, out: &mut Output, now: Duration, wall: Duration) {
+        out.notes.drain(..).for_each(users::log);
+        for ttl in out.granted_ttls.drain(..) {
+            self.metrics.debugging_lease_ttl_total.observe(ttl as f64);
+        }
+        for compacted in out.compacted.drain(..) {
+            self.compactions.on_compacted(&self.state, &self.metrics, &compacted, now, wall);
+        }
+        if let Some(reader) = out.auth.take() {
+            self.state.set_auth(reader);
+        }
+        if !out.tokens.is_empty() {
+            self.state.change_tokens(std::mem::take(&mut out.tokens));
+        }
+    }
+
+    /// Measures a tick, which took this long. `was_busy` says whether a compaction was under way before it.
+    pub(crate) fn on_tick(
+        &mut self,
+        applier: &Applier,
+        was_busy: bool,
+        now: Duration,
+        took: Duration,
+    ) {
+        self.compactions.on_tick(&self.metrics, applier.stats(), was_busy, now, took);
+        let state = applier.defrag_state(now);
+        self.defrag_state.send_if_modified(|last| std::mem::replace(last, state) != state);
+    }
+
+    /// Reports, once, that the member has a name and the cluster a version.
+    pub(crate) fn report_ready(&mut self, applier: &Applier) {
+        let cluster = applier.cluster();
+        let is_started = cluster
+            .member(cluster.local_id())
+            .is_some_and(|member| member.is_started() && member.client_urls == self.client_urls);
+        if is_started
+            && cluster.version().is_some()
+            && let Some(ready) = self.ready.take()
+        {
+            let attributes =
+                cluster.member(cluster.local_id()).map_or_else(String::new, |member| {
+                    format!(
+                        "{{Name:{} ClientURLs:[{}]}}",
+                        member.name,
+                        member.client_urls.join(" ")
+                    )
+                });
+            info!(
+                "local-member-id" = hex(cluster.local_id()),
+                "local-member-attributes" = attributes,
+                "cluster-id" = hex(cluster.id()),
+                "published local member to cluster through raft"
+            );
+            // The receiver is gone if the start was given up.
+            let _ = ready.send(true);
+        }
+    }
+
+    /// Publishes users and roles, at the start and after a snapshot has replaced them.
+    fn publish_auth(&self, applier: &Applier) {
+        self.state.set_auth(applier.auth().clone());
+        if applier.auth().is_enabled() {
+            self.state.change_tokens(vec![auth::TokenChange::Enabled]);
+        }
+    }
+
+    fn publish_numbers(&self, applier: &Applier) {
+        let state = &self.state;
+        let applied = applier.applied_index();
+        state.applied.store(applied, Ordering::Relaxed);
+        let (size, in_use) =
+            (applier.backend().size() as i64, applier.backend().size_in_use() as i64);
+        state.db_size.store(size, Ordering::Relaxed);
+        state.db_size_in_use.store(in_use, Ordering::Relaxed);
+        let metrics = &self.metrics;
+        metrics.server_proposals_applied_total.set(applied as i64);
+        metrics.mvcc_db_total_size_in_bytes.set(size);
+        metrics.mvcc_db_total_size_in_use_in_bytes.set(in_use);
+        metrics.mvcc_db_open_read_transactions.set(applier.backend().open_read_txs() as i64);
+        metrics.debugging_auth_revision.set(applier.auth().revision() as i64);
+        let reader = applier.reader();
+        metrics.debugging_mvcc_current_revision.set(reader.current_revision());
+        metrics.debugging_mvcc_compact_revision.set(reader.compact_revision());
+        metrics.debugging_mvcc_keys_total.set(reader.keys() as i64);
+    }
+
+    fn publish_cluster(&self, applier: &Applier) {
+        let cluster = applier.cluster();
+        let is_learner = cluster.is_local_learner();
+        self.state.is_learner.store(is_learner, Ordering::Relaxed);
+        self.metrics.server_is_learner.set(i64::from(is_learner));
+        let before = std::mem::replace(&mut *self.state.cluster.write(), Arc::new(cluster.clone()));
+        // The id is 0 until a cluster has been published.
+        if before.id() == 0 {
+            members::log_found(cluster);
+        } else {
+            members::log_changes(&before, cluster);
+        }
+        let local = hex(cluster.local_id());
+        let members = cluster.members().map(|member| (member.id, 1));
+        for (id, is_known) in cluster.removed().map(|id| (id, 0)).chain(members) {
+            let gauge = self.metrics.network_known_peers.with_label_values(&[&local, &hex(id)]);
+            gauge.set(is_known);
+        }
+        self.publish_version(cluster);
+    }
+
+    fn publish_version(&self, cluster: &Cluster) {
+        let version = cluster.version().map(|version| version.to_string());
+        let mut published = self.state.cluster_version.write();
+        if *published != version {
+            let before = published.as_deref().and_then(Version::parse);
+            if let Some(version) = cluster.version() {
+                self.note_version(cluster, before, version);
+            }
+            published.clone_from(&version);
+        }
+        // Releases before 3.6 store no storage version, and count as 3.5.
+        let storage = cluster.version().map(|version| version.max(Version::new(3, 5, 0)));
+        *self.state.storage_version.write() = storage.map(|version| version.to_string());
+    }
+
+    fn note_version(&self, cluster: &Cluster, before: Option<Version>, now: Version) {
+        let gauge = &self.metrics.cluster_version;
+        let text = now.major_minor();
+        let (id, local) = (hex(cluster.id()), hex(cluster.local_id()));
+        match before {
+            None => info!(
+                "cluster-id" = id,
+                "local-member-id" = local,
+                "cluster-version" = text,
+                "set initial cluster version"
+            ),
+            Some(before) => {
+                info!(
+                    "cluster-id" = id,
+                    "local-member-id" = local,
+                    from = before.major_minor(),
+                    to = text,
+                    "updated cluster version"
+                );
+                gauge.with_label_values(&[&before.major_minor()]).set(0);
+            }
+        }
+        gauge.with_label_values(&[&text]).set(1);
+        info!("cluster-version" = text, "enabled capabilities for version");
+        let target = cluster.downgrade().target_version.as_str();
+        if Version::parse(target) == Some(now) {
+            info!(
+                "target-version" = target,
+                "server-version" = ETCD_VERSION,
+                "The server is ready to downgrade"
+            );
+        }
+    }
+
+    fn publish_alarms(&self, applier: &Applier) {
+        let alarms: Vec<apply::Alarm> = applier
+            .alarms()
+            .get(0)
+            .into_iter()
+            .map(|(member_id, alarm)| apply::Alarm { member_id, alarm })
+            .collect();
+        let gauge = &self.metrics.debugging_server_alarms;
+        for alarm in self.state.alarms.read().iter() {
+            gauge.with_label_values(&alarm_labels(alarm)).set(0);
+        }
+        for alarm in &alarms {
+            gauge.with_label_values(&alarm_labels(alarm)).set(1);
+        }
+        *self.state.alarms.write() = alarms;
+    }
+}
+
+fn alarm_labels(alarm: &apply::Alarm) -> [String; 2] {
+    let kind = match alarm.alarm {
+        1 => "NOSPACE",
+        2 => "CORRUPT",
+        _ => "NONE",
+    };
+    [format!("{:x}", alarm.member_id), kind.to_owned()]
+}

@@ -1,0 +1,124 @@
+//! The reclaim thread: gives the space of removed files back in small steps.
+//!
+//! The last close of a removed file frees all its blocks and cached pages at once. For a database, that holds up the
+//! closing thread and the disk for hundreds of milliseconds. So a large file is opened once more before it is removed, and
+//! this thread shortens it when no other reader is left.
+
+use std::io;
+use std::path::Path;
+use std::sync::mpsc::{self, SyncSender};
+use std::thread::sleep;
+use std::time::Duration;
+
+use platform::{Call, Clock, Disk, File, Layer, Open, OsClock, OsDisk, OsFile};
+
+use crate::StartError;
+use crate::shared::spawn::start_thread;
+
+/// The most files that wait. Further ones are closed at once, so that their space does not pile up.
+const RECLAIM_FILES_MAX: usize = 16;
+/// How much a file is shortened at a time. Smaller steps are worse where the file system discards freed blocks: a disk can
+/// stall for hundreds of milliseconds under thousands of discards.
+const STEP_BYTES: u64 = 1 << 20;
+/// The longest pause between two steps. Below that, it is as long as the step.
+const PAUSE_MAX: Duration = Duration::from_millis(5);
+/// The time after which requests have stopped reading a replaced file.
+const READERS_TIME: Duration = Duration::from_millis(100);
+
+/// Passes files to the thread. As a layer of a disk, it does so for each file that is removed.
+#[derive(Clone, Debug)]
+pub(crate) struct Reclaimer(SyncSender<OldFile>);
+
+/// A file that is about to be removed or replaced.
+#[derive(Debug)]
+pub(crate) struct OldFile {
+    file: OsFile,
+    /// Keeps the memory map of a database, because removing that takes long, too.
+    view: Option<bolt::ReadTx>,
+}
+
+/// Starts the thread. It ends after the last [`Reclaimer`], and need not be awaited: it only has files without a name.
+pub(crate) fn start(clock: OsClock) -> Result<Reclaimer, StartError> {
+    let (queue, files) = mpsc::sync_channel(RECLAIM_FILES_MAX);
+    start_thread("reclaim", move || {
+        for OldFile { file, view } in files {
+            sleep(READERS_TIME);
+            drop(view);
+            // After an error, closing the file frees the rest.
+            let _ = shorten(&file, clock);
+        }
+    })?;
+    Ok(Reclaimer(queue))
+}
+
+fn shorten(file: &OsFile, clock: OsClock) -> io::Result<()> {
+    // A snapshot that is still being sent, or a backup program, must find the file unchanged.
+    if !file.is_last_reference()? {
+        return Ok(());
+    }
+    for step in (0..file.len()?.div_ceil(STEP_BYTES)).rev() {
+        let begin = clock.monotonic();
+        file.set_len(step * STEP_BYTES)?;
+        sleep((clock.monotonic() - begin).min(PAUSE_MAX));
+    }
+    Ok(())
+}
+
+impl OldFile {
+    /// Opens a file, unless it is small or the disk needs its space at once.
+    pub(crate) fn open(path: &Path) -> Option<Self> {
+        let file = OsDisk.open(path, Open::ReadWrite).ok()?;
+        let (len, free) = (file.len().ok()?, OsDisk.free_bytes(path.parent()?)?);
+        (len > STEP_BYTES && free / 4 > len).then_some(Self { file, view: None })
+    }
+}
+
+impl Reclaimer {
+    /// Reclaims a database that was replaced. `view` is its last state.
+    pub(crate) fn reclaim_database(&self, old: Option<OldFile>, view: bolt::ReadTx) {
+        self.reclaim(old.map(|old| OldFile { view: Some(view), ..old }));
+    }
+
+    fn reclaim(&self, old: Option<OldFile>) {
+        if let Some(old) = old {
+            let _ = self.0.try_send(old);
+        }
+    }
+}
+
+impl Layer for Reclaimer {
+    fn around<T>(
+        &self,
+        path: &Path,
+        call: Call<'_>,
+        go: impl FnOnce() -> io::Result<T>,
+    ) -> io::Result<T> {
+        let old = if call == Call::Remove { OldFile::open(path) } else { None };
+        go().inspect(|_| self.reclaim(old))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_not_shortened_while_it_can_be_read() {
+        let path = std::env::temp_dir().join(format!("reclaim-{}", std::process::id()));
+        let file = OsDisk.open(&path, Open::Truncate(0o600)).expect("a file");
+        file.set_len(3 * STEP_BYTES).expect("a length");
+        let steps_left = || {
+            shorten(&file, OsClock::new()).expect("an attempt");
+            file.len().expect("a length") / STEP_BYTES
+        };
+        assert_eq!(steps_left(), 3, "it has a name");
+        let reader = OsDisk.open(&path, Open::Read).expect("a reader");
+        OsDisk.remove(&path).expect("removed");
+        assert_eq!(steps_left(), 3, "it is open");
+        let map = reader.map(STEP_BYTES).expect("a map");
+        drop(reader);
+        assert_eq!(steps_left(), 3, "it is mapped");
+        drop(map);
+        assert_eq!(steps_left(), 0);
+    }
+}

@@ -1,0 +1,118 @@
+//! The thread `trace-export`: collects the spans of the front door into batches, and sends them to a collector.
+
+mod collector;
+mod report;
+mod retry;
+
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use api::otlp::{
+    Attribute, ExportRequest, Resource, ResourceSpans, Scope, ScopeSpans, Span, Value,
+};
+use rpc::Tracer;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
+use tracing::info;
+
+use crate::shared::queues::SPANS_MAX;
+use crate::shared::spawn::{join, new_runtime, start_thread};
+use crate::{StartError, Tracing};
+use collector::Collector;
+use report::Report;
+
+/// The most spans in one request, and how long a span waits for others.
+const BATCH_SPANS_MAX: usize = 512;
+const BATCH_DELAY: Duration = Duration::from_secs(1);
+/// How long the last spans may delay the stop of the member.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The names of the libraries that record etcd's spans. Queries and filters use them.
+const CALL_SCOPE: &str =
+    "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
+const OPERATION_SCOPE: &str = "go.etcd.io/etcd";
+
+/// The running thread.
+#[derive(Debug)]
+pub(crate) struct Exporter {
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl Exporter {
+    /// Sends the remaining spans, and ends the thread. All tracers must have been dropped.
+    pub(crate) fn stop(self) {
+        drop(self.stop);
+        join(self.thread);
+    }
+}
+
+/// Starts the thread. It connects when it has the first batch.
+pub(crate) fn start(settings: &Tracing) -> Result<(Tracer, Exporter), StartError> {
+    let (spans, queue) = mpsc::channel(SPANS_MAX);
+    let (stop, stopped) = oneshot::channel();
+    let (runtime, work) = (new_runtime()?, run(settings.clone(), queue));
+    let thread = start_thread("trace-export", move || {
+        let task = runtime.spawn(work);
+        runtime.block_on(async {
+            let _ = stopped.await;
+            let _ = timeout(FLUSH_TIMEOUT, task).await;
+        });
+    })?;
+    info!("distributed tracing setup enabled");
+    Ok((
+        Tracer { samples_per_million: settings.samples_per_million, spans },
+        Exporter { stop, thread },
+    ))
+}
+
+async fn run(settings: Tracing, mut queue: mpsc::Receiver<Span>) {
+    let mut collector = Collector::new(&settings.address);
+    let mut report = Report::new(&settings.address);
+    while let Some(batch) = next_batch(&mut queue).await {
+        send(&request(&settings, batch), &mut collector, &mut report).await;
+    }
+}
+
+/// Sends a batch until the collector has taken it, or it is given up.
+async fn send(request: &ExportRequest, collector: &mut Collector<'_>, report: &mut Report<'_>) {
+    for attempt in 0.. {
+        let failure = match collector.export(request).await {
+            Ok(partial) => return report.on_success(&partial, Instant::now()),
+            Err(failure) => failure,
+        };
+        report.on_failure(&failure);
+        let next = retry::after(&failure, attempt);
+        sleep(next.pause).await;
+        if !next.repeats {
+            return;
+        }
+    }
+}
+
+async fn next_batch(queue: &mut mpsc::Receiver<Span>) -> Option<Vec<Span>> {
+    let mut batch = vec![queue.recv().await?];
+    let fill = async {
+        while batch.len() < BATCH_SPANS_MAX
+            && let Some(span) = queue.recv().await
+        {
+            batch.push(span);
+        }
+    };
+    let _ = timeout(BATCH_DELAY, fill).await;
+    Some(batch)
+}
+
+fn request(settings: &Tracing, spans: Vec<Span>) -> ExportRequest {
+    let (calls, operations): (Vec<_>, _) =
+        spans.into_iter().partition(|span| span.kind == Span::SERVER);
+    let scope_spans = [(CALL_SCOPE, calls), (OPERATION_SCOPE, operations)]
+        .into_iter()
+        .filter(|(_, spans)| !spans.is_empty())
+        .map(|(name, spans)| ScopeSpans { scope: Scope { name: name.to_owned() }, spans })
+        .collect();
+    let attributes = settings.resource.iter();
+    let attributes = attributes.map(|(key, value)| Attribute::new(key, Value::Text(value.clone())));
+    let resource = Resource { attributes: attributes.collect() };
+    ExportRequest { resource_spans: vec![ResourceSpans { resource, scope_spans }] }
+}
