@@ -5,7 +5,7 @@ use std::sync::mpsc::{self, SyncSender};
 
 use platform::{OsClock, Resources};
 use replica::heal::Start;
-use rpc::{DebugPages, SettingsRequest, State};
+use rpc::{SettingsRequest, State};
 use tracing::info;
 use wal::snap::Snapshotter;
 
@@ -38,6 +38,22 @@ pub struct Member {
     acceptors: Acceptors,
     threads: Threads,
     start_report: StartReport,
+}
+
+/// What a launch has prepared before it opens the data directory. Self-healing may try several starts with it.
+struct Launch<'a> {
+    /// The configuration with its defaults filled in.
+    config: Config,
+    options: &'a LaunchOptions,
+    resources: Resources,
+    security: Security,
+    pipes: StartPipes,
+    notices: Notices,
+    report: StartReport,
+    /// The queue for requests about the settings.
+    settings: Option<SyncSender<SettingsRequest>>,
+    /// Whether the data directory has been used before.
+    is_initialized: bool,
 }
 
 impl Member {
@@ -125,65 +141,67 @@ impl Member {
                 notify(notice);
             }
         });
-        let assemble = |start: &Start, record| {
-            match is_initialized {
-                true => report.working("reading the data directory"),
-                false => report.waiting("looking for the other members"),
-            }
-            Self::assemble(
-                (config.clone(), resources),
-                (&security, &pipes),
-                (&notices, &report),
-                &options.pages,
-                settings.clone(),
-                is_initialized,
-                (start, record),
-            )
+        let launch = Launch {
+            config,
+            options,
+            resources,
+            security,
+            pipes,
+            notices,
+            report,
+            settings,
+            is_initialized,
         };
+        let assemble = |start: &Start, record| Self::assemble(&launch, start, record);
+        let config = &launch.config;
         match config.self_heal {
-            true => heal::launch(&config, &security.peers, &report, assemble),
-            false if options.is_self_heal_dry_run => heal::launch_dry(&config, assemble),
-            false => assemble(&heal::plain_start(&config), None),
+            true => heal::launch(config, &launch.security.peers, &launch.report, assemble),
+            false if options.is_self_heal_dry_run => heal::launch_dry(config, assemble),
+            false => assemble(&heal::plain_start(config), None),
         }
     }
 
-    /// Binds the ports, opens the data directory, and starts the threads.
+    /// Binds the ports, opens the data directory, and starts the threads. `start` is what self-healing has decided, and
+    /// `record` is set if it runs.
     fn assemble(
-        (config, resources): (Config, Resources),
-        (security, pipes): (&Security, &StartPipes),
-        (notices, report): (&Notices, &StartReport),
-        pages: &DebugPages,
-        settings: Option<SyncSender<SettingsRequest>>,
-        is_initialized: bool,
-        (start, record): (&Start, Option<Arc<HealRecord>>),
+        launch: &Launch<'_>,
+        start: &Start,
+        record: Option<Arc<HealRecord>>,
     ) -> Result<Self, StartError> {
+        let Launch { ref config, resources, ref security, ref report, is_initialized, .. } =
+            *launch;
+        match is_initialized {
+            true => report.working("reading the data directory"),
+            false => report.waiting("looking for the other members"),
+        }
         let clock = OsClock::new();
-        let login = options::login(&config)?;
-        let ports = Ports::bind(&config)?;
+        let login = options::login(config)?;
+        let ports = Ports::bind(config)?;
         let access_log = config.access_log.as_ref().map(AccessLogFile::open).transpose()?;
-        announce::configuration(&config, resources, is_initialized);
+        announce::configuration(config, resources, is_initialized);
 
         // Two threads measure their writes, so the log and the database each have a disk of their own.
-        let [log_disk, backend_disk] =
-            [(); 2].map(|()| MeteredDisk::new(SystemDisk::default(), Metered::new(clock)));
-        let loaded = data_dir::load(&log_disk, &backend_disk, &config, &security.peers, start)?;
+        let log_disk = MeteredDisk::new(SystemDisk::default(), Metered::new(clock));
+        let backend_disk = MeteredDisk::new(SystemDisk::default(), Metered::new(clock));
+        let loaded = data_dir::load(&log_disk, &backend_disk, config, &security.peers, start)?;
         let memory_lock = config.memory_mlock.then(|| MemoryLock::new(&loaded.storage));
         let (tracer, exporter) =
             config.tracing.as_ref().map(threads::trace_export::start).transpose()?.unzip();
         let mut state = State::new(loaded.cluster.id(), loaded.member_id, ETCD_VERSION);
         state.login = login;
-        state.debug_pages = pages.clone();
+        state.debug_pages = launch.options.pages.clone();
         let reclaimer = threads::reclaim::start(clock)?;
         let (shared, events, inputs) =
-            Shared::new(&config, resources, clock, state, notices.clone(), record);
+            Shared::new(config, resources, clock, state, launch.notices.clone(), record);
         let access_log =
             access_log.map(|file| AccessLogWriter::start(file, &shared.metrics)).transpose()?;
         let access_lines = access_log.as_ref().map(|writer| Arc::clone(&writer.queue));
         let certificate_check = CertificateCheck::start(security.certificates(), &shared.metrics)?;
-        announce::starting(&config, &loaded.cluster, loaded.member_id);
+        announce::starting(config, &loaded.cluster, loaded.member_id);
         let Restored { applier, hub, replica, committer, mut writer, wal_dir, forced, peers } =
             restore(&shared, &security.peers, loaded, start)?;
-        let (reader, options) = (applier.reader(), applier.backend().options().clone());
+        let reader = applier.reader();
+        let backend_options = applier.backend().options().clone();
         let (ready, became_ready) = mpsc::channel();
         let (to_monitor, published) = mpsc::channel();
         let publisher =
@@ -216,7 +234,7 @@ impl Member {
             &shared,
             &backend_disk,
             committer,
-            options,
+            backend_options,
             snapshotter,
             memory_lock,
             &reclaimer,
@@ -240,7 +258,7 @@ impl Member {
             reader,
             tracer,
             access_lines.clone(),
-            settings,
+            launch.settings.clone(),
         )?;
         let client_addresses = ports.client_addresses();
         let acceptors = ports.start(&shared, security, &peers.transport, ready, became_ready)?;
@@ -248,10 +266,10 @@ impl Member {
         let Shared { state, consensus: to_consensus, apply: to_apply, inboxes, metrics, .. } =
             shared;
         let reconfigurer = Reconfigurer {
-            config,
+            config: config.clone(),
             security: security.clone(),
             resources,
-            pipes: pipes.clone(),
+            pipes: launch.pipes.clone(),
             apply: to_apply.clone(),
             inboxes: Arc::clone(&inboxes),
             metrics,
