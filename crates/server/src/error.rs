@@ -71,7 +71,8 @@ impl StartError {
 
     /// An error of the database. The path is added if the text does not name it yet.
     pub(crate) fn database(path: &Path, err: &dyn std::fmt::Display) -> Self {
-        let (path, text) = (path.display().to_string(), err.to_string());
+        let path = path.display().to_string();
+        let text = err.to_string();
         Self::Database(if text.contains(&path) { text } else { format!("{path}: {text}") })
     }
 

@@ -27,7 +27,8 @@ impl Journal {
     /// If no journal listens there.
     pub fn open(path: &Path, identifier: &str) -> io::Result<Self> {
         UnixDatagram::unbound()?.connect(path)?;
-        let (socket, address) = (UnixDatagram::unbound()?, SocketAddrUnix::new(path)?);
+        let socket = UnixDatagram::unbound()?;
+        let address = SocketAddrUnix::new(path)?;
         Ok(Self { socket, address, identifier: identifier.to_owned() })
     }
 

@@ -69,13 +69,13 @@ impl RotatedFile {
         let zone = if rotation.is_local_time { TimeZone::system() } else { TimeZone::UTC };
         // One waiting signal is enough, because the thread looks at all files.
         let (full, wakes) = mpsc::sync_channel(1);
-        let keeper =
-            Keeper { path: path.to_owned(), rotation: rotation.clone(), zone: zone.clone() };
+        let cleaner =
+            Cleaner { path: path.to_owned(), rotation: rotation.clone(), zone: zone.clone() };
         thread::Builder::new().name("log-files".to_owned()).spawn(move || {
             // An earlier process may have left full files.
-            keeper.tend();
+            cleaner.clean_up();
             while wakes.recv().is_ok() {
-                keeper.tend();
+                cleaner.clean_up();
             }
         })?;
         Ok(Self { path: path.to_owned(), file, len, max, zone, full })
@@ -186,15 +186,15 @@ fn backup_path(path: &Path, zone: &TimeZone, now: Timestamp) -> PathBuf {
 }
 
 /// Compresses and removes full files.
-struct Keeper {
+struct Cleaner {
     path: PathBuf,
     rotation: Rotation,
     zone: TimeZone,
 }
 
-impl Keeper {
+impl Cleaner {
     /// Compresses and removes files. What fails is tried again after the next full file.
-    fn tend(&self) {
+    fn clean_up(&self) {
         let Ok(mut backups) = self.backups() else { return };
         // The newest first.
         backups.sort_by(|(a, _), (b, _)| b.cmp(a));
@@ -305,8 +305,8 @@ mod tests {
         }
     }
 
-    fn keeper(folder: &Folder, rotation: Rotation) -> Keeper {
-        Keeper { path: folder.0.join("etcd.log"), rotation, zone: TimeZone::UTC }
+    fn cleaner(folder: &Folder, rotation: Rotation) -> Cleaner {
+        Cleaner { path: folder.0.join("etcd.log"), rotation, zone: TimeZone::UTC }
     }
 
     #[test]
@@ -406,7 +406,8 @@ mod tests {
     #[test]
     fn a_link_is_renamed_and_the_new_file_has_the_permissions_of_its_target() {
         let folder = Folder::new("link");
-        let (path, target) = (folder.0.join("etcd.log"), folder.0.join("target"));
+        let path = folder.0.join("etcd.log");
+        let target = folder.0.join("target");
         fs::write(&target, "").expect("a file");
         fs::set_permissions(&target, fs::Permissions::from_mode(0o700)).expect("permissions");
         symlink(&target, &path).expect("a link");
@@ -440,11 +441,11 @@ mod tests {
         for name in all {
             fs::write(folder.0.join(name), "x").expect("a file");
         }
-        keeper(&folder, Rotation::default()).tend();
+        cleaner(&folder, Rotation::default()).clean_up();
         assert_eq!(folder.names(), all);
-        keeper(&folder, Rotation { max_backups: 2, ..Rotation::default() }).tend();
+        cleaner(&folder, Rotation { max_backups: 2, ..Rotation::default() }).clean_up();
         assert_eq!(folder.names(), all[1..]);
-        keeper(&folder, Rotation { max_days: 1, ..Rotation::default() }).tend();
+        cleaner(&folder, Rotation { max_days: 1, ..Rotation::default() }).clean_up();
         assert_eq!(folder.names(), all[4..]);
     }
 
@@ -455,7 +456,7 @@ mod tests {
         fs::write(folder.0.join(name), "a line\n").expect("a file");
         // Left over from an attempt that was interrupted.
         fs::write(folder.0.join(format!("{name}.gz")), "half").expect("a file");
-        keeper(&folder, Rotation { compresses: true, ..Rotation::default() }).tend();
+        cleaner(&folder, Rotation { compresses: true, ..Rotation::default() }).clean_up();
         assert_eq!(folder.names(), [format!("{name}.gz")]);
         let file = File::open(folder.0.join(format!("{name}.gz"))).expect("a file");
         let mut text = String::new();

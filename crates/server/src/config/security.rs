@@ -124,7 +124,8 @@ fn or_self_signed<'a>(
         );
     }
     own.cipher_suites = given.cipher_suites;
-    (own.min_version, own.max_version) = (given.min_version, given.max_version);
+    own.min_version = given.min_version;
+    own.max_version = given.max_version;
     Ok(own)
 }
 

@@ -62,11 +62,13 @@ pub(super) fn admit(
     let text = if admission.is_empty_founder() { EMPTY } else { "this member waits to join" };
     let runtime = new_runtime()?;
     let stopper = Stopper::new().map_err(|err| StartError::Listen(err.to_string()))?;
-    let (handle, port_tls) = (runtime.handle().clone(), tls.clone());
+    let handle = runtime.handle().clone();
+    let port_tls = tls.clone();
     let limit = ConnectionLimits::by_descriptors(config)?.peers;
     let (called, mut calls) = mpsc::channel(CALLS_MAX);
     let acceptor = port.accept(limit, &stopper, move |socket, permit, is_secure| {
-        let (tls, called) = (is_secure.then(|| port_tls.clone()), called.clone());
+        let tls = is_secure.then(|| port_tls.clone());
+        let called = called.clone();
         handle.spawn(async move {
             let request = transport::decline_request(socket, tls.as_ref(), text).await;
             if let Declined { ids: Some((from, to)), peer_urls, .. } = request {
@@ -98,7 +100,8 @@ fn precheck(tls: &Tls, files: &Files<OsDisk>) -> Result<bool, StartError> {
     let failed = |err| disk_error(files, &err);
     let check = Precheck::new(files).map_err(failed)?;
     let survey = Survey { tls: tls.clone(), timeout: PRECHECK_TIMEOUT };
-    let (urls, runtime) = (check.urls(), new_runtime()?);
+    let urls = check.urls();
+    let runtime = new_runtime()?;
     let testimonies = on_own_thread(move || runtime.block_on(survey.testimonies(urls)));
     check.finish(&testimonies).map_err(failed)
 }

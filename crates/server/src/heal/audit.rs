@@ -37,8 +37,10 @@ impl Auditor {
         let cluster = state.cluster();
         let mut asking = JoinSet::new();
         for voter in cluster.voters().filter(|voter| voter.id != cluster.local_id()) {
-            let (id, urls) = (voter.id, voter.peer_urls.clone());
-            let (survey, question) = (self.survey.clone(), question.clone());
+            let id = voter.id;
+            let urls = voter.peer_urls.clone();
+            let survey = self.survey.clone();
+            let question = question.clone();
             asking.spawn(
                 async move { Some((id, hear(&survey, &urls, &question, is_current).await?)) },
             );

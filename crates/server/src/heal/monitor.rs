@@ -144,7 +144,8 @@ impl MonitorThread {
         let mut asking = JoinSet::new();
         let others = own.members().filter(|member| member.id != own.local_id());
         for url in others.flat_map(|member| member.peer_urls.clone()) {
-            let (survey, own) = (self.auditor.survey.clone(), own.clone());
+            let survey = self.auditor.survey.clone();
+            let own = own.clone();
             asking.spawn(async move {
                 // In this order, the addition of the successor cannot fall between the two answers unseen.
                 survey.testimony(&url).await.is_some_and(|it| it.keeps_place_of(&own))
@@ -198,7 +199,8 @@ impl MonitorThread {
     fn publish(&mut self) {
         self.auditor.record.is_sound.store(self.monitor.is_sound(), Ordering::SeqCst);
         let state = &self.auditor.requests.state;
-        let (old, new) = (state.self_heal().unwrap_or_default(), self.monitor.status());
+        let old = state.self_heal().unwrap_or_default();
+        let new = self.monitor.status();
         if let Some(verdict) = self.monitor.verdict()
             && old.last_audit.is_none_or(|audit| audit.verdict != verdict)
         {

@@ -26,26 +26,28 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks the cluster version while this member leads. Runs as long as the runtime.
 pub(crate) async fn run(requests: Arc<PeerRequests>) {
-    let (mut term, mut looks, mut proposed) = (0, 0, None);
+    let mut term = 0;
+    let mut checks_in_term = 0;
+    let mut proposed = None;
     loop {
-        let is_news = looks < SHORT_INTERVALS;
-        tokio::time::sleep(if is_news { INTERVAL_SHORT } else { INTERVAL }).await;
+        let is_new_term = checks_in_term < SHORT_INTERVALS;
+        tokio::time::sleep(if is_new_term { INTERVAL_SHORT } else { INTERVAL }).await;
         let now = requests.state.term.load(Ordering::Relaxed);
-        looks = if now == term { looks + 1 } else { 0 };
+        checks_in_term = if now == term { checks_in_term + 1 } else { 0 };
         term = now;
         let cluster = requests.state.cluster();
         // Apply sets the first version. At the beginning of a term, other members may still be starting, so they are
         // asked only if the version may have to change.
         if !requests.state.is_leader()
             || cluster.version().is_none()
-            || is_news && !may_change(&cluster)
+            || is_new_term && !may_change(&cluster)
         {
             continue;
         }
-        let versions = versions(&cluster, &requests.tls, !is_news).await;
+        let versions = versions(&cluster, &requests.tls, !is_new_term).await;
         if let Some(version) = decide(&cluster, &versions) {
             let proposal = Some((term, version));
-            if is_news && proposed == proposal {
+            if is_new_term && proposed == proposal {
                 // The same proposal is already under way.
                 continue;
             }
@@ -65,8 +67,8 @@ pub(crate) async fn run(requests: Arc<PeerRequests>) {
 pub(crate) async fn end_downgrades(requests: Arc<PeerRequests>, interval: Duration) {
     while !interval.is_zero() {
         tokio::time::sleep(interval).await;
-        let (term, cluster) =
-            (requests.state.term.load(Ordering::Relaxed), requests.state.cluster());
+        let term = requests.state.term.load(Ordering::Relaxed);
+        let cluster = requests.state.cluster();
         if requests.state.is_leader()
             && cluster.downgrade().enabled
             && is_downgraded(&cluster, &versions(&cluster, &requests.tls, false).await)
@@ -87,7 +89,8 @@ fn may_change(cluster: &Cluster) -> bool {
 /// The version that the cluster should have, if that is another one. `versions` has those of all members, or is empty
 /// if one is unknown.
 fn decide(cluster: &Cluster, versions: &[Version]) -> Option<Version> {
-    let (current, lowest) = (cluster.version()?, versions.iter().min()?.cluster());
+    let current = cluster.version()?;
+    let lowest = versions.iter().min()?.cluster();
     let downgrade = cluster.downgrade();
     if downgrade.enabled {
         let target = Version::parse(&downgrade.target_version)?;
@@ -107,7 +110,8 @@ fn is_downgraded(cluster: &Cluster, versions: &[Version]) -> bool {
 
 /// The server versions of all members. Empty if one does not answer, which is logged if `warns` is set.
 async fn versions(cluster: &Cluster, tls: &Tls, warns: bool) -> Vec<Version> {
-    let (mut versions, mut is_complete) = (vec![VERSION], true);
+    let mut versions = vec![VERSION];
+    let mut is_complete = true;
     for member in cluster.members().filter(|member| member.id != cluster.local_id()) {
         match server_version(member, tls, warns).await {
             Ok(version) => versions.push(version),

@@ -94,7 +94,8 @@ impl TurnTaker {
         let cluster = self.requests.state.cluster();
         let mut asking = JoinSet::new();
         for member in cluster.members().filter(|member| member.id != cluster.local_id()) {
-            let (member, tls) = (member.clone(), self.requests.tls.clone());
+            let member = member.clone();
+            let tls = self.requests.tls.clone();
             asking.spawn(async move { (member.id, ask(&member, &tls).await) });
         }
         asking.join_all().await.into_iter().collect()

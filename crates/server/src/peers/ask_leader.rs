@@ -33,10 +33,11 @@ pub(crate) async fn run(
     inboxes: Arc<[Arc<Inbox>]>,
 ) {
     while let Some(question) = questions.recv().await {
-        let (requests, inboxes) = (Arc::clone(&requests), Arc::clone(&inboxes));
+        let requests = Arc::clone(&requests);
+        let inboxes = Arc::clone(&inboxes);
         tokio::spawn(async move {
             let user = question.user.as_ref().map(auth::Token::as_str);
-            let result = ask((question.request, user), question.deadline, &requests).await;
+            let result = ask(question.request, user, question.deadline, &requests).await;
             let token = question.token;
             deliver(&inboxes, Token(token).core(), CoreMessage::Leader { token, result });
         });
@@ -51,8 +52,8 @@ pub(crate) async fn promote(
     requests: &PeerRequests,
 ) -> Result<String, Error> {
     requests.state.check_admin(token.as_deref())?;
-    let question = (LeaderRequest::Promote(id), token.as_deref());
-    match ask(question, Instant::now() + timeout, requests).await {
+    let deadline = Instant::now() + timeout;
+    match ask(LeaderRequest::Promote(id), token.as_deref(), deadline, requests).await {
         Ok(LeaderAnswer::Members(members)) => Ok(cluster::members_to_json(members.iter())),
         Ok(_) => Err(Error::Stopped),
         Err(error) => Err(error),
@@ -74,7 +75,8 @@ pub(crate) fn promote_refusal(error: Error) -> Refusal {
 
 /// Asks the current leader until there is a conclusive answer or the deadline has passed.
 async fn ask(
-    (request, user): (LeaderRequest, Option<&str>),
+    request: LeaderRequest,
+    user: Option<&str>,
     deadline: Instant,
     requests: &PeerRequests,
 ) -> Result<LeaderAnswer, Error> {
@@ -91,7 +93,7 @@ async fn ask(
                 let cluster = requests.state.cluster();
                 let urls = cluster.member(leader).map_or(&[][..], |member| &member.peer_urls);
                 let timeout = deadline - now;
-                ask_there((request, user), urls, timeout, &requests.tls).await
+                ask_there(request, user, urls, timeout, &requests.tls).await
             }
         };
         match tokio::time::timeout_at(deadline, asking).await {
@@ -130,7 +132,8 @@ async fn ask_here(
 
 /// Asks the leader at each of its URLs. Returns `None` if there is no conclusive answer.
 async fn ask_there(
-    (request, user): (LeaderRequest, Option<&str>),
+    request: LeaderRequest,
+    user: Option<&str>,
     urls: &[String],
     timeout: Duration,
     tls: &Tls,

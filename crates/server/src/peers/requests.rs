@@ -25,7 +25,7 @@ use self::waiting::Waiting;
 use crate::shared::Shared;
 use crate::shared::failpoint::reach_in_task;
 use crate::shared::heal_record::HealRecord;
-use crate::shared::own_request_durations::OwnRequests;
+use crate::shared::own_request_durations::OwnRequestDurations;
 
 /// How long a request about a lease waits until the state is up to date, as in etcd.
 const FRESH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -66,7 +66,10 @@ impl PeerRequests {
             consensus: shared.consensus.clone(),
             apply: shared.apply.clone(),
             reader: Mutex::new(reader),
-            waiting: Mutex::new(Waiting::new(ids, OwnRequests::new(&shared.metrics, timeout))),
+            waiting: Mutex::new(Waiting::new(
+                ids,
+                OwnRequestDurations::new(&shared.metrics, timeout),
+            )),
         }
     }
 

@@ -20,22 +20,22 @@ use crate::{Config, StartError, Url};
 #[derive(Debug)]
 pub(crate) struct ClientPorts {
     /// These are served once the member is ready.
-    clients: Vec<(Listener, About)>,
+    clients: Vec<(Listener, Protocols)>,
     /// These are served from the start, because probes ask here whether the process is alive, also while it waits for
     /// other members.
-    metrics: Vec<(Listener, About)>,
+    metrics: Vec<(Listener, Protocols)>,
 }
 
 /// What is served at an address, and whether in plain text or over TLS. Both are possible, if there are URLs of both
 /// kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct About {
+struct Protocols {
     port: Port,
     is_plain: bool,
     is_secure: bool,
 }
 
-impl About {
+impl Protocols {
     fn new(url: &Url, port: Port) -> Self {
         Self { port, is_plain: !url.is_secure(), is_secure: url.is_secure() }
     }
@@ -50,10 +50,11 @@ impl ClientPorts {
         );
         let clients = client_ports(&config.listen_client_urls, &config.listen_client_http_urls)?;
         let reuse_port = config.socket_reuse_port;
-        let bind = |(url, about)| Ok::<_, StartError>((Listener::bind(url, reuse_port)?, about));
+        let bind =
+            |(url, protocols)| Ok::<_, StartError>((Listener::bind(url, reuse_port)?, protocols));
         let clients = clients.into_iter().map(bind).collect::<Result<_, _>>()?;
         let metrics = config.listen_metrics_urls.iter();
-        let metrics = metrics.map(|url| bind((url, About::new(url, Port::Metrics))));
+        let metrics = metrics.map(|url| bind((url, Protocols::new(url, Port::Metrics))));
         Ok(Self { clients, metrics: metrics.collect::<Result<_, _>>()? })
     }
 
@@ -97,21 +98,21 @@ impl ClientPorts {
 fn client_ports<'a>(
     urls: &'a [Url],
     http_urls: &'a [Url],
-) -> Result<Vec<(&'a Url, About)>, StartError> {
+) -> Result<Vec<(&'a Url, Protocols)>, StartError> {
     let port = if http_urls.is_empty() { Port::Client } else { Port::Grpc };
-    let mut ports: Vec<(&Url, About)> = Vec::new();
+    let mut ports: Vec<(&Url, Protocols)> = Vec::new();
     let all = urls.iter().map(|url| (url, port));
     for (url, port) in all.chain(http_urls.iter().map(|url| (url, Port::Http))) {
-        let about = About::new(url, port);
+        let protocols = Protocols::new(url, port);
         let is_any = url.host_port().is_some_and(|(_, port)| matches!(port, "" | "0"));
         match ports.iter_mut().find(|(other, _)| other.address() == url.address()) {
-            None => ports.push((url, about)),
+            None => ports.push((url, protocols)),
             Some((_, before)) if before.port == port => {
-                before.is_plain |= about.is_plain;
-                before.is_secure |= about.is_secure;
+                before.is_plain |= protocols.is_plain;
+                before.is_secure |= protocols.is_secure;
             }
             // The system chooses a different port for each.
-            Some(_) if is_any => ports.push((url, about)),
+            Some(_) if is_any => ports.push((url, protocols)),
             Some(_) => {
                 return Err(StartError::Listen(format!(
                     "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
@@ -125,7 +126,7 @@ fn client_ports<'a>(
 /// Accepts clients and hands their connections to the cores in turn.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
-    listeners: Vec<(Listener, About)>,
+    listeners: Vec<(Listener, Protocols)>,
     limit: ConnectionLimit,
     /// Set if a listener speaks TLS.
     tls: Option<tls::Acceptor>,
@@ -136,8 +137,8 @@ pub(crate) struct Acceptor {
 impl Acceptor {
     /// Serves metrics until it is stopped.
     pub(crate) fn serve_metrics(self) {
-        for (listener, about) in &self.listeners {
-            let scheme = if about.is_secure { "https" } else { "http" };
+        for (listener, protocols) in &self.listeners {
+            let scheme = if protocols.is_secure { "https" } else { "http" };
             info!(address = format!("{scheme}://{}", listener.address()), "serving metrics");
         }
         self.accept();
@@ -150,15 +151,16 @@ impl Acceptor {
         }
         info!("ready to serve client requests");
         info!(service = "", status = "SERVING", "grpc service status changed");
-        for (listener, about) in &self.listeners {
-            let (traffic, address) = (about.port.traffic(), listener.address());
-            if about.is_plain {
+        for (listener, protocols) in &self.listeners {
+            let traffic = protocols.port.traffic();
+            let address = listener.address();
+            if protocols.is_plain {
                 info!(
                     traffic,
                     address, "serving client traffic insecurely; this is strongly discouraged!"
                 );
             }
-            if about.is_secure {
+            if protocols.is_secure {
                 info!(traffic, address, "serving client traffic securely");
             }
         }
@@ -168,15 +170,15 @@ impl Acceptor {
 
     fn accept(self) {
         let mut inboxes = self.inboxes.iter().cycle();
-        let take = |socket: Socket, permit: ConnectionPermit, about: About| {
+        let take = |socket: Socket, permit: ConnectionPermit, protocols: Protocols| {
             let Some(inbox) = inboxes.next() else { return };
             inbox.push(match &self.tls {
-                Some(acceptor) if about.is_secure => {
+                Some(acceptor) if protocols.is_secure => {
                     let first =
-                        Handshake { acceptor: acceptor.clone(), is_optional: about.is_plain };
-                    CoreMessage::SecureSocket(socket, permit, about.port, first)
+                        Handshake { acceptor: acceptor.clone(), is_optional: protocols.is_plain };
+                    CoreMessage::SecureSocket(socket, permit, protocols.port, first)
                 }
-                _ => CoreMessage::Socket(socket, permit, about.port),
+                _ => CoreMessage::Socket(socket, permit, protocols.port),
             });
         };
         accept_loop(&self.listeners, &self.limit, &self.stopper, take);
@@ -193,12 +195,13 @@ mod tests {
             text.split_whitespace().map(|url| Url::parse(url).expect("a URL")).collect()
         };
         let ports = |clients: &str, http: &str| {
-            let (clients, http) = (urls(clients), urls(http));
+            let clients = urls(clients);
+            let http = urls(http);
             let ports = client_ports(&clients, &http).map_err(|error| error.to_string())?;
-            let ports = ports.iter().map(|(url, about)| {
-                let secure = if about.is_secure { " secure" } else { "" };
-                let plain = if about.is_plain { "" } else { " only" };
-                format!("{} {:?}{secure}{plain}", url.address(), about.port)
+            let ports = ports.iter().map(|(url, protocols)| {
+                let secure = if protocols.is_secure { " secure" } else { "" };
+                let plain = if protocols.is_plain { "" } else { " only" };
+                format!("{} {:?}{secure}{plain}", url.address(), protocols.port)
             });
             Ok::<_, String>(ports.collect::<Vec<_>>().join(", "))
         };

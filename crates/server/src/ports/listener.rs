@@ -107,10 +107,10 @@ pub(crate) fn accept_loop<A: Copy>(
     stopper: &Stopper,
     mut take: impl FnMut(Socket, ConnectionPermit, A),
 ) {
-    let mut is_told = false;
+    let mut has_warned = false;
     loop {
         let is_full = limit.is_reached();
-        if is_full && !std::mem::replace(&mut is_told, true) {
+        if is_full && !std::mem::replace(&mut has_warned, true) {
             warn!(
                 limit = limit.max,
                 "connection limit reached; new connections wait until one is closed"
@@ -133,8 +133,8 @@ pub(crate) fn accept_loop<A: Copy>(
         if ready.last() == Some(&true) {
             return;
         }
-        for ((listener, about), _) in listeners.iter().zip(ready).filter(|(_, ready)| *ready) {
-            accept_all(listener, limit, |socket, permit| take(socket, permit, *about));
+        for ((listener, data), _) in listeners.iter().zip(ready).filter(|(_, ready)| *ready) {
+            accept_all(listener, limit, |socket, permit| take(socket, permit, *data));
         }
     }
 }

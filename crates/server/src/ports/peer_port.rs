@@ -22,7 +22,8 @@ pub(crate) struct PeerPort {
 impl PeerPort {
     /// Binds the peer URLs.
     pub(crate) fn bind(config: &Config) -> Result<Self, StartError> {
-        let (reuse_address, reuse_port) = (config.socket_reuse_address, config.socket_reuse_port);
+        let reuse_address = config.socket_reuse_address;
+        let reuse_port = config.socket_reuse_port;
         if reuse_address || reuse_port {
             info!(
                 "reuse-address" = reuse_address,

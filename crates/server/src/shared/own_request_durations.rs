@@ -10,13 +10,13 @@ use rpc::Metrics;
 
 /// The requests that are under way, by their ids.
 #[derive(Debug)]
-pub(crate) struct OwnRequests {
+pub(crate) struct OwnRequestDurations {
     metrics: Arc<Metrics>,
     timeout: Duration,
     under_way: BTreeMap<u64, (&'static str, Instant)>,
 }
 
-impl OwnRequests {
+impl OwnRequestDurations {
     /// `timeout` is the time limit for requests of clients. A request that takes longer counts as lost.
     pub(crate) fn new(metrics: &Arc<Metrics>, timeout: Duration) -> Self {
         Self { metrics: Arc::clone(metrics), timeout, under_way: BTreeMap::new() }
@@ -24,7 +24,7 @@ impl OwnRequests {
 
     /// Notes that an encoded request is sent to consensus.
     pub(crate) fn on_proposed(&mut self, request: &[u8]) {
-        self.give_up();
+        self.count_lost();
         if let Ok(InternalRequestRef { id, op: Some(op), .. }) = InternalRequestRef::decode(request)
         {
             self.under_way.insert(id, (apply::op_name(op), Instant::now()));
@@ -39,7 +39,7 @@ impl OwnRequests {
     }
 
     /// Counts requests as failed that were lost, because this member stopped leading or there was no leader.
-    fn give_up(&mut self) {
+    fn count_lost(&mut self) {
         let mut lost = Vec::new();
         self.under_way.retain(|_, (op, since)| {
             let is_late = since.elapsed() > self.timeout;
@@ -77,7 +77,7 @@ mod tests {
                 durations.with_label_values(&["LeaseRevoke", success]).get_sample_count()
             })
         };
-        let mut own = OwnRequests::new(&metrics, Duration::MAX);
+        let mut own = OwnRequestDurations::new(&metrics, Duration::MAX);
         own.on_proposed(&request(1));
         own.on_proposed(&request(2));
         own.on_proposed(b"junk");

@@ -204,7 +204,8 @@ pub(crate) fn quota(config: &Config) {
 
 /// Logs who starts, and at which addresses, once all listeners are bound and the data directory is open.
 pub(crate) fn starting(config: &Config, cluster: &Cluster, member_id: u64) {
-    let (local_id, version) = (hex(member_id), cluster.version());
+    let local_id = hex(member_id);
+    let version = cluster.version();
     info!(
         "local-member-id" = local_id,
         "local-server-version" = ETCD_VERSION,

@@ -36,10 +36,10 @@ pub(crate) fn join(
     initial.verify_join(&config.name)?;
     let mut cluster = Cluster::bootstrap(initial, &config.initial_cluster_token)?;
     let urls = urls_of_others(&cluster, &config.name);
-    let complain = |address: &str, message: &str, error: &dyn Display| {
+    let log_failure = |address: &str, message: &str, error: &dyn Display| {
         warn!(address, %error, "{message}");
     };
-    let existing = fetch(&urls, MEMBERS_TIMEOUT, tls, complain).map_err(|err| {
+    let existing = fetch(&urls, MEMBERS_TIMEOUT, tls, log_failure).map_err(|err| {
         StartError::Join(format!("cannot fetch cluster info from peer urls: {err}"))
     })?;
     let names = resolve::look_up(cluster.names_to_resolve(&existing));
@@ -87,13 +87,13 @@ fn urls_of_others(cluster: &Cluster, name: &str) -> Vec<String> {
     urls
 }
 
-/// Gets the members of the cluster from the first of `urls` that answers. `complain` is called for each that does not,
+/// Gets the members of the cluster from the first of `urls` that answers. `log_failure` is called for each that does not,
 /// with its address, what happened, and why.
 fn fetch(
     urls: &[String],
     timeout: Duration,
     tls: &Tls,
-    complain: impl Fn(&str, &str, &dyn Display),
+    log_failure: impl Fn(&str, &str, &dyn Display),
 ) -> Result<Cluster, String> {
     const NO_ANSWER: &str = "could not retrieve cluster information from the given URLs";
     let end = Instant::now() + timeout;
@@ -107,24 +107,24 @@ fn fetch(
             Ok(answer) if answer.status == 200 => answer,
             Ok(answer) => {
                 let status = format!("status {}", answer.status);
-                complain(&address, "failed to get cluster response", &status);
+                log_failure(&address, "failed to get cluster response", &status);
                 continue;
             }
             Err(error) => {
-                complain(&address, "failed to get cluster response", &error);
+                log_failure(&address, "failed to get cluster response", &error);
                 continue;
             }
         };
         let members = match cluster::members_from_json(&answer.body) {
             Ok(members) => members,
             Err(error) => {
-                complain(&address, "failed to unmarshal cluster response", &error);
+                log_failure(&address, "failed to unmarshal cluster response", &error);
                 continue;
             }
         };
         let id = answer.headers.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
         let Some(id) = id.and_then(|id| u64::from_str_radix(id, 16).ok()) else {
-            complain(&address, "failed to parse cluster ID", &id.unwrap_or("no such header"));
+            log_failure(&address, "failed to parse cluster ID", &id.unwrap_or("no such header"));
             continue;
         };
         if members.is_empty() {

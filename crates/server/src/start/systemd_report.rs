@@ -102,7 +102,8 @@ impl Reporter {
     fn run(mut self, stages: &Receiver<Stage>) {
         let begun = Instant::now();
         let mut stage = Stage::Working("starting".to_owned());
-        let (mut messages, mut due) = (Messages::default(), INTERVAL);
+        let mut messages = Messages::default();
+        let mut due = INTERVAL;
         loop {
             match stages.recv_timeout(due.saturating_sub(begun.elapsed())) {
                 Ok(next) => stage = next,
@@ -110,7 +111,8 @@ impl Reporter {
                     let elapsed = begun.elapsed();
                     let message = messages.next(&stage, received_bytes(&self.snap_dir), elapsed);
                     let _ = self.manager.send(&message, Delivery::Optional);
-                    (self.has_status, due) = (true, elapsed + INTERVAL);
+                    self.has_status = true;
+                    due = elapsed + INTERVAL;
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
             }
@@ -144,7 +146,8 @@ impl Messages {
             Stage::Waiting(status) => (status.clone(), false),
             Stage::Running(_) if received > 0 => {
                 if received > self.most_received {
-                    (self.most_received, self.grown_at) = (received, elapsed);
+                    self.most_received = received;
+                    self.grown_at = elapsed;
                 }
                 (format!("receiving a snapshot: {} MiB so far", received >> 20), true)
             }
@@ -206,7 +209,8 @@ mod tests {
 
     #[test]
     fn only_a_growing_snapshot_is_extended_for_more_than_an_hour() {
-        let (mut messages, stage) = (Messages::default(), running(2, 0, 0));
+        let mut messages = Messages::default();
+        let stage = running(2, 0, 0);
         for (second, received, expected) in [
             (1, 0, Some(15)),
             (40, 0, Some(40)),

@@ -130,7 +130,8 @@ pub(crate) fn at_start<D: Disk>(
     if threshold == 0 {
         return Ok(());
     }
-    let (before, in_use) = (backend.size(), backend.size_in_use());
+    let before = backend.size();
+    let in_use = backend.size_in_use();
     if before.saturating_sub(in_use) < threshold {
         info!(
             "current-db-size-bytes" = before,

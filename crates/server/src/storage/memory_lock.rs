@@ -34,7 +34,8 @@ impl MemoryLock {
     /// DIFF(etcd): etcd stops if it can't lock the pages.
     pub(crate) fn update(&mut self, size: u64, is_new_file: bool) {
         if is_new_file {
-            (self.locked, self.has_failed) = (None, false);
+            self.locked = None;
+            self.has_failed = false;
         }
         if !self.has_failed
             && let Err(error) = self.extend(size)

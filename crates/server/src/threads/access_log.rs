@@ -32,22 +32,25 @@ pub(crate) struct AccessLogWriter {
 
 impl AccessLogWriter {
     pub(crate) fn start(file: RotatedFile, metrics: &Metrics) -> Result<Self, StartError> {
-        let (queue, (stop, stopped)) = (Arc::new(AccessLog::default()), mpsc::channel());
-        let (from, counter) = (Arc::clone(&queue), metrics.count_dropped_access_lines());
+        let queue = Arc::new(AccessLog::default());
+        let (stop, stopped) = mpsc::channel();
+        let source = Arc::clone(&queue);
+        let dropped_lines = metrics.count_dropped_access_lines();
         let thread = start_thread("access-log", move || {
-            let (mut output, mut lines) = (Output::new(file), Lines::default());
+            let mut output = Output::new(file);
+            let mut lines = Lines::default();
             let write = |file: &mut RotatedFile, part: &[u8]| {
-                file.write(part).inspect(|()| from.note_progress())
+                file.write(part).inspect(|()| source.note_progress())
             };
             loop {
                 let waited = stopped.recv_timeout(WRITE_INTERVAL);
                 let is_last = waited != Err(RecvTimeoutError::Timeout);
                 if is_last {
-                    from.take_last(&mut lines)
+                    source.take_last(&mut lines)
                 } else {
-                    from.take(&mut lines)
+                    source.take(&mut lines)
                 }
-                counter.inc_by(output.write(&lines, write));
+                dropped_lines.inc_by(output.write(&lines, write));
                 lines.dropped = 0;
                 lines.text.clear();
                 lines.text.shrink_to(BUFFER_BYTES_KEPT);

@@ -1,7 +1,7 @@
 //! The apply thread: applies committed entries to the state, and passes the results to the other threads.
 
 mod outbox;
-mod slow;
+mod slow_entries;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use rpc::{CoreMessage, Inbox, PEER_CORE, SERVER_CORE, Token, WatchInput};
 use tracing::{info, warn};
 
 use self::outbox::ConsensusOutbox;
-use self::slow::Stopwatch;
+use self::slow_entries::Stopwatch;
 use super::commit::CommitInput;
 use super::publisher::Publisher;
 use crate::StartError;
@@ -26,7 +26,7 @@ use crate::shared::failpoint::reach;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::inboxes::{deliver, deliver_all};
 use crate::shared::notices::Notices;
-use crate::shared::own_request_durations::OwnRequests;
+use crate::shared::own_request_durations::OwnRequestDurations;
 use crate::shared::queues::APPLY_BATCH_MAX;
 use crate::shared::spawn::start_thread;
 
@@ -70,7 +70,7 @@ pub(crate) fn start(
         notices: shared.notices.clone(),
         publisher,
         self_heal: shared.self_heal.clone(),
-        own_requests: OwnRequests::new(&shared.metrics, shared.config.request_timeout()),
+        own_requests: OwnRequestDurations::new(&shared.metrics, shared.config.request_timeout()),
     };
     start_thread("apply", move || thread.run())
 }
@@ -90,7 +90,7 @@ struct ApplyThread<C> {
     notices: Notices,
     publisher: Publisher,
     self_heal: Option<Arc<HealRecord>>,
-    own_requests: OwnRequests,
+    own_requests: OwnRequestDurations,
 }
 
 impl<C: Clock> ApplyThread<C> {

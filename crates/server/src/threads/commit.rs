@@ -136,8 +136,10 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         #[cfg(feature = "failpoints")]
         compaction.before_commit();
         reach!(beforeCommit);
-        let (mut rows_set, mut merged) = (begin, begin);
-        let (clock, yielder) = (&self.clock, Yielder::default());
+        let mut rows_set = begin;
+        let mut merged = begin;
+        let clock = &self.clock;
+        let yielder = Yielder::default();
         let committed = self.committer.commit_in_steps(batch, |step| match step {
             // The commits of a compaction follow each other closely, and must not keep a processor from requests.
             CommitStep::RowsRemoved => yielder.yield_if_due(),

@@ -97,7 +97,8 @@ struct ConsensusThread<C> {
 impl<C: Clock> ConsensusThread<C> {
     fn run(&mut self) {
         let mut effects = Vec::new();
-        let (state, metrics) = (Arc::clone(&self.state), Arc::clone(&self.metrics));
+        let state = Arc::clone(&self.state);
+        let metrics = Arc::clone(&self.metrics);
         let mut observer = Observer::new(self.tick, state, metrics);
         let mut next_tick = self.clock.monotonic() + self.tick;
         let advance_until = next_tick + ADVANCE_TIMEOUT;

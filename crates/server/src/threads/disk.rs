@@ -186,7 +186,8 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         if let Err(err) = self.writer.snapshotter.save(snapshot) {
             fatal("failed to save snapshot", &err);
         }
-        let (took, spent) = (self.clock.monotonic() - begin, self.meter.take());
+        let took = self.clock.monotonic() - begin;
+        let spent = self.meter.take();
         let marshalling = took.saturating_sub(spent.writes + spent.syncs).as_secs_f64();
         self.metrics.debugging_snap_save_marshalling_duration_seconds.observe(marshalling);
         self.metrics.snap_fsync_duration_seconds.observe(spent.syncs.as_secs_f64());

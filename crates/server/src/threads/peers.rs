@@ -70,7 +70,8 @@ fn start_transport<D: Disk>(
         pace: MinThroughput::default(),
         tls: Some(tls.clone()),
     };
-    let (consensus, notices) = (shared.consensus.clone(), shared.notices.clone());
+    let consensus = shared.consensus.clone();
+    let notices = shared.notices.clone();
     let turns = TurnTaker::new(shared, &requests);
     let owner = Arc::new(EventReceiver {
         requests,
@@ -126,7 +127,8 @@ impl Owner for EventReceiver {
     }
 
     fn history(&self) -> Option<oneshot::Receiver<String>> {
-        let (record, requests) = (self.self_heal.clone()?, Arc::clone(&self.requests));
+        let record = self.self_heal.clone()?;
+        let requests = Arc::clone(&self.requests);
         let (reply, page) = oneshot::channel();
         tokio::spawn(async move {
             if let Some(testimony) = requests.testify(&record).await {

@@ -105,13 +105,13 @@ impl Publisher {
     }
 
     /// Publishes what has happened, like compactions, new leases and changes of users.
-    pub(crate) fn publish_output(&mut self, out: &mut Output, now: Duration, wall: Duration) {
+    pub(crate) fn publish_output(&mut self, out: &mut Output, now: Duration, unix_time: Duration) {
         out.notes.drain(..).for_each(users::log);
         for ttl in out.granted_ttls.drain(..) {
             self.metrics.debugging_lease_ttl_total.observe(ttl as f64);
         }
         for compacted in out.compacted.drain(..) {
-            self.compactions.on_compacted(&self.state, &self.metrics, &compacted, now, wall);
+            self.compactions.on_compacted(&self.state, &self.metrics, &compacted, now, unix_time);
         }
         if let Some(reader) = out.auth.take() {
             self.state.set_auth(reader);
@@ -175,8 +175,8 @@ impl Publisher {
         let state = &self.state;
         let applied = applier.applied_index();
         state.applied.store(applied, Ordering::Relaxed);
-        let (size, in_use) =
-            (applier.backend().size() as i64, applier.backend().size_in_use() as i64);
+        let size = applier.backend().size() as i64;
+        let in_use = applier.backend().size_in_use() as i64;
         state.db_size.store(size, Ordering::Relaxed);
         state.db_size_in_use.store(in_use, Ordering::Relaxed);
         let metrics = &self.metrics;
@@ -230,7 +230,8 @@ impl Publisher {
     fn note_version(&self, cluster: &Cluster, before: Option<Version>, now: Version) {
         let gauge = &self.metrics.cluster_version;
         let text = now.major_minor();
-        let (id, local) = (hex(cluster.id()), hex(cluster.local_id()));
+        let id = hex(cluster.id());
+        let local = hex(cluster.local_id());
         match before {
             None => info!(
                 "cluster-id" = id,

@@ -68,7 +68,8 @@ impl OldFile {
     /// Opens a file, unless it is small or the disk needs its space at once.
     pub(crate) fn open(path: &Path) -> Option<Self> {
         let file = OsDisk.open(path, Open::ReadWrite).ok()?;
-        let (len, free) = (file.len().ok()?, OsDisk.free_bytes(path.parent()?)?);
+        let len = file.len().ok()?;
+        let free = OsDisk.free_bytes(path.parent()?)?;
         (len > STEP_BYTES && free / 4 > len).then_some(Self { file, view: None })
     }
 }

@@ -51,7 +51,8 @@ impl Exporter {
 pub(crate) fn start(settings: &Tracing) -> Result<(Tracer, Exporter), StartError> {
     let (spans, queue) = mpsc::channel(SPANS_MAX);
     let (stop, stopped) = oneshot::channel();
-    let (runtime, work) = (new_runtime()?, run(settings.clone(), queue));
+    let runtime = new_runtime()?;
+    let work = run(settings.clone(), queue);
     let thread = start_thread("trace-export", move || {
         let task = runtime.spawn(work);
         runtime.block_on(async {

@@ -10,7 +10,8 @@ use crate::log::{Format, Log, LogOptions, Sink};
 
 /// Receives an entry as journald does: in a datagram, or in a file that comes with an empty one.
 fn receive_entry(socket: &UnixDatagram) -> Vec<String> {
-    let (mut entry, mut space) = (vec![0; 2 << 20], [MaybeUninit::uninit(); 64]);
+    let mut entry = vec![0; 2 << 20];
+    let mut space = [MaybeUninit::uninit(); 64];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let buffers = &mut [io::IoSliceMut::new(&mut entry)];
     let received = rustix::net::recvmsg(socket, buffers, &mut control, RecvFlags::DONTWAIT);
@@ -19,7 +20,8 @@ fn receive_entry(socket: &UnixDatagram) -> Vec<String> {
         let mut file = File::from(files.next().expect("a file"));
         file.rewind().and_then(|()| file.read_to_end(&mut entry)).expect("its contents");
     }
-    let (mut fields, mut rest) = (Vec::new(), &entry[..]);
+    let mut fields = Vec::new();
+    let mut rest = &entry[..];
     while let Some(end) = rest.iter().position(|&byte| byte == b'\n') {
         let (len, tail) = rest[end + 1..].split_first_chunk().expect("a length");
         let (value, tail) = tail.split_at(u64::from_le_bytes(*len) as usize);

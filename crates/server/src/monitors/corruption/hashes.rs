@@ -47,14 +47,17 @@ pub(super) async fn fetch_all(
     timeout: Duration,
     tls: &Tls,
 ) -> Vec<Peer> {
-    let (local_id, cluster_id) = (hex(cluster.local_id()), hex(cluster.id()));
+    let local_id = hex(cluster.local_id());
+    let cluster_id = hex(cluster.id());
     let mut asking = JoinSet::new();
     for member in cluster.members() {
         if member.id == cluster.local_id() || member.peer_urls.is_empty() {
             continue;
         }
-        let (id, urls) = (member.id, member.peer_urls.clone());
-        let (local_id, cluster_id) = (local_id.clone(), cluster_id.clone());
+        let id = member.id;
+        let urls = member.peer_urls.clone();
+        let local_id = local_id.clone();
+        let cluster_id = cluster_id.clone();
         let tls = tls.clone();
         asking.spawn(async move {
             let mut answer = Err(Refusal::Failed("no URL".to_owned()));

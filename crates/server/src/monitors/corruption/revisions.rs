@@ -16,7 +16,7 @@ pub(super) async fn check(requests: &PeerRequests) -> Result<(), String> {
     requests.linearizable_read().await.map_err(|err| err.to_string())?;
     let (after, current) = requests.hash_kv(0).await?;
     let answered = peers.iter().filter(|peer| peer.answer.is_ok()).count();
-    if let Some(id) = find_corrupt(requests.state.member_id, (before, after), current, &peers) {
+    if let Some(id) = find_corrupt(requests.state.member_id, before, after, current, &peers) {
         requests.raise_corrupt_alarm(id);
     }
     info!("number-of-peers-checked" = answered, "finished peer corruption check");
@@ -27,7 +27,8 @@ pub(super) async fn check(requests: &PeerRequests) -> Result<(), String> {
 /// be the leader itself. `current` is the leader's revision when it computed the second of its hashes.
 pub(super) fn find_corrupt(
     local_id: u64,
-    (before, after): (KvHash, KvHash),
+    before: KvHash,
+    after: KvHash,
     current: i64,
     peers: &[Peer],
 ) -> Option<u64> {

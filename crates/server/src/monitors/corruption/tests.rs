@@ -39,7 +39,8 @@ fn only_a_hash_mismatch_prevents_a_start() {
 
 #[test]
 fn the_first_member_inconsistent_with_the_leader_is_found() {
-    let (before, after) = (local(7, 3, 9), local(8, 3, 11));
+    let before = local(7, 3, 9);
+    let after = local(8, 3, 11);
     for (peers, expected) in [
         (vec![], None),
         (vec![peer(2, 7, 3, 9), peer(3, 7, 3, 11)], None),
@@ -50,11 +51,11 @@ fn the_first_member_inconsistent_with_the_leader_is_found() {
         (vec![peer(2, 7, 3, 12)], Some(2)),
         (vec![peer(2, 6, 3, 9), peer(3, 6, 3, 9)], Some(2)),
     ] {
-        assert_eq!(find_corrupt(1, (before, after), 11, &peers), expected, "{peers:?}");
+        assert_eq!(find_corrupt(1, before, after, 11, &peers), expected, "{peers:?}");
     }
     // The leader's own data has changed although nothing was written.
     let changed = local(8, 3, 9);
-    assert_eq!(find_corrupt(1, (before, changed), 9, &[peer(2, 7, 3, 9)]), Some(1));
+    assert_eq!(find_corrupt(1, before, changed, 9, &[peer(2, 7, 3, 9)]), Some(1));
 }
 
 #[test]

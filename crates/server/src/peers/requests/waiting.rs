@@ -6,7 +6,7 @@ use api::Error;
 use rpc::{PEER_CORE, RequestIds, Token};
 use tokio::sync::oneshot;
 
-use crate::shared::own_request_durations::OwnRequests;
+use crate::shared::own_request_durations::OwnRequestDurations;
 
 /// All tasks that wait, by what they wait for.
 pub(super) struct Waiting {
@@ -15,11 +15,11 @@ pub(super) struct Waiting {
     pub(super) reads: Waiters<Result<(), Error>>,
     pub(super) answers: Waiters<apply::Answer>,
     pub(super) proposals: Waiters<Result<(), Error>>,
-    pub(super) own_requests: OwnRequests,
+    pub(super) own_requests: OwnRequestDurations,
 }
 
 impl Waiting {
-    pub(super) fn new(ids: RequestIds, own_requests: OwnRequests) -> Self {
+    pub(super) fn new(ids: RequestIds, own_requests: OwnRequestDurations) -> Self {
         Self {
             ids,
             last_token: Token::start(PEER_CORE),

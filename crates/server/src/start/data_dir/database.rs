@@ -45,17 +45,17 @@ fn wait_for_lock<T>(
     mut open: impl FnMut() -> Result<T, backend::Error>,
 ) -> Result<T, backend::Error> {
     let begun = Instant::now();
-    let mut is_told = false;
+    let mut has_logged = false;
     loop {
         match open() {
             Err(backend::Error::Bolt(bolt::Error::Locked(_))) => thread::sleep(LOCK_INTERVAL),
             other => return other,
         }
-        if !is_told && begun.elapsed() > LOCK_TIME_USUAL {
+        if !has_logged && begun.elapsed() > LOCK_TIME_USUAL {
             let took = format!("{:?}", begun.elapsed());
             let message = "db file is flocked by another process, or taking too long";
             info!(path = %db.display(), took, "{message}");
-            is_told = true;
+            has_logged = true;
         }
     }
 }

@@ -35,7 +35,8 @@ pub(super) fn members(
     let alone = Cluster::bootstrap(&own, &settings.token)?;
     let id = alone.member_by_name(&config.name).expect("the only member").id;
     let keys = Keys::new(&settings.token, id);
-    let (runtime, work) = (new_runtime()?, join(settings, &keys, own.to_string()));
+    let runtime = new_runtime()?;
+    let work = join(settings, &keys, own.to_string());
     // The caller's thread may belong to another runtime, within which this one must not block.
     let joined = thread::scope(|scope| scope.spawn(move || runtime.block_on(work)).join());
     let joined = joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
@@ -110,7 +111,8 @@ impl Candidate<'_> {
     }
 
     async fn register(&mut self) -> client::Result<()> {
-        let (key, value) = (self.keys.own.as_str(), self.registration.as_str());
+        let key = self.keys.own.as_str();
+        let value = self.registration.as_str();
         self.client.put(key, value).await?;
         self.has_registered = true;
         info!(memberKey = key, memberInfo = value, "register member itself successfully");

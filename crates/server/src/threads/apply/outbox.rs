@@ -79,8 +79,9 @@ impl ConsensusOutbox {
             if let Err(TrySendError::Full(Event::Applied { index, conf_changes, snapshot })) =
                 self.queue.try_send(event)
             {
-                (self.index, self.conf_changes, self.snapshot) =
-                    (Some(index), conf_changes, snapshot);
+                self.index = Some(index);
+                self.conf_changes = conf_changes;
+                self.snapshot = snapshot;
                 return;
             }
             self.told = index;

@@ -17,7 +17,8 @@ fn applier(disk: &MemDisk) -> (Applier, Committer<MemDisk>) {
 fn applier_with(disk: &MemDisk, options: apply::Options) -> (Applier, Committer<MemDisk>) {
     let opened = Backend::open(disk.clone(), Path::new("db"), backend::Options::default());
     let (backend, committer) = opened.expect("a file in memory");
-    let (cluster, voters) = (Cluster::from_members(1, []), ConfState::from_voters(vec![1]));
+    let cluster = Cluster::from_members(1, []);
+    let voters = ConfState::from_voters(vec![1]);
     let restored = Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO);
     (restored.expect("a state").0, committer)
 }
@@ -32,7 +33,9 @@ fn snapshots_are_saved_while_writes_outrun_the_file() {
     for snapshot_count in [0, 10_000] {
         let options = apply::Options { snapshot_count, snapshot_bytes: 150, ..Default::default() };
         let (mut applier, mut committer) = applier_with(&MemDisk::new(), options);
-        let (mut out, mut index, mut saved) = (Output::default(), 0, 0);
+        let mut out = Output::default();
+        let mut index = 0;
+        let mut saved = 0;
         for _ in 0..10 {
             for _ in 0..5 {
                 index += 1;

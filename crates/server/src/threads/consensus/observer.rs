@@ -88,7 +88,8 @@ impl Observer {
 
     fn on_leader_changed(&mut self, term: u64, leader: u64, now: Duration) {
         self.heartbeats.clear();
-        let (id, before) = (self.state.member_id, self.state.leader.load(Ordering::Relaxed));
+        let id = self.state.member_id;
+        let before = self.state.leader.load(Ordering::Relaxed);
         match (before, leader) {
             _ if before == leader => {}
             (_, 0) => info!("raft.node: {id:x} lost leader {before:x} at term {term}"),
@@ -109,7 +110,8 @@ impl Observer {
     }
 
     fn log_skipped_transfer(&self) {
-        let (id, leader) = (self.state.member_id, self.state.leader.load(Ordering::Relaxed));
+        let id = self.state.member_id;
+        let leader = self.state.leader.load(Ordering::Relaxed);
         let why = if id == leader {
             "skipped leadership transfer for single voting member cluster"
         } else {

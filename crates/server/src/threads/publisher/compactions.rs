@@ -50,16 +50,16 @@ impl CompactionMeter {
         metrics: &Metrics,
         Compacted { revision, hash, rows }: &Compacted,
         now: Duration,
-        wall: Duration,
+        unix_time: Duration,
     ) {
         metrics.debugging_mvcc_db_compaction_keys_total.inc_by(*rows);
         let took = now.saturating_sub(self.began.take().unwrap_or(now));
-        metrics.debugging_mvcc_db_compaction_last.set(wall.as_secs() as i64);
+        metrics.debugging_mvcc_db_compaction_last.set(unix_time.as_secs() as i64);
         metrics
             .debugging_mvcc_db_compaction_total_duration_milliseconds
             .observe(took.as_secs_f64() * 1e3);
-        let [bytes, in_use] = [&state.db_size, &state.db_size_in_use]
-            .map(|size| size.load(Ordering::Relaxed).unsigned_abs());
+        let bytes = state.db_size.load(Ordering::Relaxed).unsigned_abs();
+        let in_use = state.db_size_in_use.load(Ordering::Relaxed).unsigned_abs();
         info!(
             "compact-revision" = revision,
             took = std_duration(took),

@@ -6,11 +6,11 @@ use tracing::info;
 
 /// Logs the members that were found in the store.
 pub(super) fn log_found(cluster: &Cluster) {
-    let (id, local) = ids(cluster);
+    let (cluster_id, local_id) = ids(cluster);
     for member in cluster.members() {
         info!(
-            "cluster-id" = id,
-            "local-member-id" = local,
+            "cluster-id" = cluster_id,
+            "local-member-id" = local_id,
             "recovered-remote-peer-id" = cluster::hex(member.id),
             "recovered-remote-peer-urls" = ?List::new(&member.peer_urls),
             "recovered-remote-peer-is-learner" = member.is_learner,
@@ -21,24 +21,24 @@ pub(super) fn log_found(cluster: &Cluster) {
 
 /// Logs the members that were added, changed or removed between two states of a cluster.
 pub(super) fn log_changes(before: &Cluster, now: &Cluster) {
-    let (id, local) = ids(now);
+    let (cluster_id, local_id) = ids(now);
     for member in now.members() {
         match before.member(member.id) {
             None => info!(
-                "cluster-id" = id,
-                "local-member-id" = local,
+                "cluster-id" = cluster_id,
+                "local-member-id" = local_id,
                 "added-peer-id" = cluster::hex(member.id),
                 "added-peer-peer-urls" = ?List::new(&member.peer_urls),
                 "added-peer-is-learner" = member.is_learner,
                 "added member"
             ),
-            Some(known) => log_change((&id, &local), known, member),
+            Some(known) => log_change(&cluster_id, &local_id, known, member),
         }
     }
     for member in before.members().filter(|member| now.member(member.id).is_none()) {
         info!(
-            "cluster-id" = id,
-            "local-member-id" = local,
+            "cluster-id" = cluster_id,
+            "local-member-id" = local_id,
             "removed-remote-peer-id" = cluster::hex(member.id),
             "removed-remote-peer-urls" = ?List::new(&member.peer_urls),
             "removed-remote-peer-is-learner" = member.is_learner,
@@ -47,19 +47,19 @@ pub(super) fn log_changes(before: &Cluster, now: &Cluster) {
     }
 }
 
-fn log_change((id, local): (&str, &str), before: &Member, now: &Member) {
+fn log_change(cluster_id: &str, local_id: &str, before: &Member, now: &Member) {
     if before.is_learner && !now.is_learner {
         info!(
-            "cluster-id" = id,
-            "local-member-id" = local,
+            "cluster-id" = cluster_id,
+            "local-member-id" = local_id,
             "promoted-member-id" = cluster::hex(now.id),
             "promote member"
         );
     }
     if before.peer_urls != now.peer_urls {
         info!(
-            "cluster-id" = id,
-            "local-member-id" = local,
+            "cluster-id" = cluster_id,
+            "local-member-id" = local_id,
             "updated-remote-peer-id" = cluster::hex(now.id),
             "updated-remote-peer-urls" = ?List::new(&now.peer_urls),
             "updated-remote-peer-is-learner" = now.is_learner,

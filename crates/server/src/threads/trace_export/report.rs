@@ -35,7 +35,8 @@ impl<'a> Report<'a> {
         if self.failure.replace(status.code) == Some(status.code) {
             return;
         }
-        let (address, error) = (self.address, shortened(&status.to_string()));
+        let address = self.address;
+        let error = shortened(&status.to_string());
         let hint = match throttle {
             Some(pause) => format!(
                 "the collector asks for a pause of {}; give it more capacity, or lower --distributed-tracing-sampling-rate",
@@ -82,7 +83,8 @@ mod tests {
 
     #[test]
     fn partial_successes_are_summed_up_once_a_minute() {
-        let (mut report, begun) = (Report::new("collector"), Instant::now());
+        let mut report = Report::new("collector");
+        let begun = Instant::now();
         for (seconds, rejected_spans, text, want) in [
             (0, 0, "", None),
             (1, 0, "a warning", Some(0)),
