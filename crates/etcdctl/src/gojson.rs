@@ -25,11 +25,6 @@ impl Object {
         self.raw(name, &text(value))
     }
 
-    /// Adds a text without escaping the characters that have a meaning in HTML.
-    pub(crate) fn plain(self, name: &str, value: &str) -> Self {
-        self.raw(name, &json::to_string(value, Style::Plain))
-    }
-
     /// Adds a text, unless it is empty.
     pub(crate) fn some_text(self, name: &str, value: &str) -> Self {
         if value.is_empty() { self } else { self.text(name, value) }

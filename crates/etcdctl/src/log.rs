@@ -3,29 +3,49 @@
 use std::io::{self, IsTerminal};
 
 use client::{Code, Error};
+use gotext::json::{self, Style};
+use gotext::zap::{Field, Line};
 use gotext::{log_time, quote};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::exit::as_in_etcd;
-use crate::gojson::Object;
 use crate::{output, printable};
 
 /// The location in etcd's source that a log line names; scripts may depend on it.
 const RETRY: &str = "v3@v3.7.4/retry_interceptor.go:68";
 const STREAM: &str = "v3@v3.7.4/retry_interceptor.go:134";
 
-/// A log line without its additional fields.
-pub(crate) fn record(level: &str, logger: &str, caller: &str, message: &str) -> Object {
-    let now = log_time(Timestamp::now(), &TimeZone::UTC);
-    let record = Object::new().plain("level", level).plain("ts", &now);
-    let record = if logger.is_empty() { record } else { record.plain("logger", logger) };
-    record.plain("caller", caller).plain("msg", message)
+/// A log line that is not written yet.
+pub(crate) struct Record<'a>(Line<'a>);
+
+impl<'a> Record<'a> {
+    /// Adds a text.
+    pub(crate) fn text(self, name: &'a str, value: &str) -> Self {
+        self.with(Field::raw(name, json::to_string(value, Style::Plain)))
+    }
+
+    fn with(mut self, field: Field<'a>) -> Self {
+        self.0.fields.push(field);
+        self
+    }
+}
+
+/// A log line without its additional fields. `logger` may be empty.
+pub(crate) fn record<'a>(
+    level: &'a str,
+    logger: &'a str,
+    caller: &'a str,
+    message: &'a str,
+) -> Record<'a> {
+    let time = log_time(Timestamp::now(), &TimeZone::UTC);
+    let logger = (!logger.is_empty()).then_some(logger);
+    Record(Line { level, time, logger, caller, message, fields: Vec::new() })
 }
 
 /// Writes a log line. It may quote a server, so a terminal gets it with more escapes than JSON requires.
-pub(crate) fn write(record: Object) {
-    let line = record.end();
+pub(crate) fn write(record: Record<'_>) {
+    let line = record.0.to_json();
     let line = if io::stderr().is_terminal() { printable::escape_json(&line) } else { line };
     output::stderr(&(line + "\n"));
 }
@@ -55,11 +75,11 @@ pub(crate) fn failed_call(logger: &str, peer: &Peer, method: &str, error: &Error
     let code = if unconnected(error).is_some() { Code::DeadlineExceeded } else { error.code() };
     let status = format!("rpc error: code = {code} desc = {status}");
     let record = record("warn", logger, RETRY, "retrying of unary invoker failed")
-        .plain("target", &format!("etcd-endpoints://0xc000000000/{address}"))
-        .plain("peer", &peer)
-        .plain("method", method)
-        .raw("attempt", "0")
-        .plain("error", &status);
+        .text("target", &format!("etcd-endpoints://0xc000000000/{address}"))
+        .text("peer", &peer)
+        .text("method", method)
+        .with(Field::new("attempt", &0))
+        .text("error", &status);
     write(record);
 }
 
@@ -87,7 +107,7 @@ pub(crate) fn failed_stream(logger: &str, error: &Error) {
     let Some(why) = unconnected(error) else { return };
     let status = format!("rpc error: code = DeadlineExceeded desc = {}", balancer_error(why));
     let message = "streamer failed to create ClientStream";
-    write(record("error", logger, STREAM, message).plain("error", &status));
+    write(record("error", logger, STREAM, message).text("error", &status));
 }
 
 /// The status in gRPC's text form.

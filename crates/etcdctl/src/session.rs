@@ -151,14 +151,14 @@ impl Session {
                 Some((_, true)) => {
                     let message = "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))";
                     let record = log::record("fatal", "", "flags/flag.go:86", message);
-                    log::write(record.plain("environment-variable", name));
+                    log::write(record.text("environment-variable", name));
                     return Err(Exit::silent(ERROR));
                 }
                 _ if name.starts_with("ETCDCTL_") => {
                     let text = format!("{name}={}", String::from_utf8_lossy(value));
                     let message = "unrecognized environment variable";
                     let record = log::record("warn", "", "flags/flag.go:94", message);
-                    log::write(record.plain("environment-variable", &text));
+                    log::write(record.text("environment-variable", &text));
                 }
                 _ => {}
             }

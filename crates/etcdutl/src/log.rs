@@ -4,7 +4,7 @@ mod backup_events;
 
 use std::panic::Location;
 
-use gotext::json::{self, Style};
+use gotext::zap::{Field, Line, Spacing};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::Value;
@@ -28,18 +28,18 @@ pub(crate) fn warn(message: &str, fields: Fields<'_>) {
 #[track_caller]
 fn write(level: &str, message: &str, fields: Fields<'_>) {
     let caller = Location::caller();
-    write_from(level, (caller.file(), caller.line()), message, fields);
+    write_from(level, caller.file(), caller.line(), message, fields);
 }
 
-fn write_from(level: &str, (file, line): (&str, u32), message: &str, fields: Fields<'_>) {
-    let time = gotext::rfc3339(Timestamp::now(), &TimeZone::system());
+fn write_from(level: &str, file: &str, line_number: u32, message: &str, fields: Fields<'_>) {
     let file = file.rsplit('/').next().unwrap_or_default();
-    let mut line = format!("{time}\t{level}\tetcdutl/{file}:{line}\t{message}");
-    if !fields.is_empty() {
-        let field = |(name, value): &(&str, Value)| {
-            format!("\"{name}\": {}", json::to_string(value, Style::Zap))
-        };
-        line += &format!("\t{{{}}}", fields.iter().map(field).collect::<Vec<_>>().join(", "));
-    }
-    output::stderr(&(line + "\n"));
+    let line = Line {
+        level,
+        time: gotext::rfc3339(Timestamp::now(), &TimeZone::system()),
+        logger: None,
+        caller: &format!("etcdutl/{file}:{line_number}"),
+        message,
+        fields: fields.iter().map(|(name, value)| Field::new(name, value)).collect(),
+    };
+    output::stderr(&(line.to_console(Spacing::Spaced) + "\n"));
 }

@@ -15,6 +15,7 @@ pub mod pem;
 mod quote;
 mod table;
 mod time;
+pub mod zap;
 
 pub use duration::{duration, parse_duration, std_duration};
 pub use number::{NumberError, parse_bool, parse_float, parse_int, parse_uint, size};

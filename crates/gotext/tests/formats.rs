@@ -2,9 +2,35 @@
 
 use gotext::base64::{self, Alphabet};
 use gotext::json::{self, Style};
+use gotext::zap::{Field, Line, Spacing};
 use gotext::{duration, log_time, parse_duration, parse_int, parse_uint, quote, quote_char, size};
 use jiff::tz::TimeZone;
 use proptest::prelude::*;
+
+#[test]
+fn log_lines() {
+    let mut line = Line {
+        level: "warn",
+        time: "T".to_owned(),
+        logger: None,
+        caller: "a/b.rs:1",
+        message: "\"<m>\"",
+        fields: Vec::new(),
+    };
+    assert_eq!(line.to_json(), r#"{"level":"warn","ts":"T","caller":"a/b.rs:1","msg":"\"<m>\""}"#);
+    assert_eq!(line.to_console(Spacing::Spaced), "T\twarn\ta/b.rs:1\t\"<m>\"");
+
+    line.logger = Some("client");
+    line.message = "m";
+    line.fields = vec![Field::new("a\"", "\n\u{8}"), Field::raw("b", "[1,2]".to_owned())];
+    let head = r#""level":"warn","ts":"T","logger":"client","caller":"a/b.rs:1","msg":"m""#;
+    let compact = r#""a\"":"\n\u0008","b":[1,2]"#;
+    let spaced = r#""a\"": "\n\u0008", "b": [1,2]"#;
+    assert_eq!(line.to_json(), format!("{{{head},{compact}}}"));
+    let columns = "T\twarn\tclient\ta/b.rs:1\tm";
+    assert_eq!(line.to_console(Spacing::Compact), format!("{columns}\t{{{compact}}}"));
+    assert_eq!(line.to_console(Spacing::Spaced), format!("{columns}\t{{{spaced}}}"));
+}
 
 #[test]
 fn numbers() {

@@ -1,9 +1,10 @@
-//! Writes the fields of an event as JSON.
+//! Collects the message and the fields of an event.
 
 use std::cell::Cell;
-use std::fmt::{self, Write as _};
+use std::fmt;
 
 use gotext::json::{self, Style};
+use gotext::zap;
 use tracing::field::{Field, Visit};
 
 /// A list of strings as the value of a field, written as a JSON array: `urls = ?List::new(…)`.
@@ -30,24 +31,17 @@ impl fmt::Debug for List {
     }
 }
 
-/// The fields of an event, as JSON members that each begin with a comma.
+/// The parts of an event.
 #[derive(Default)]
 pub(super) struct Fields {
     pub(super) message: String,
-    pub(super) rest: String,
+    pub(super) rest: Vec<zap::Field<'static>>,
     pub(super) level: Option<&'static str>,
 }
 
 impl Fields {
     fn record_unquoted(&mut self, field: &Field, value: impl fmt::Display) {
-        self.key(field);
-        let _ = write!(self.rest, "{value}");
-    }
-
-    fn key(&mut self, field: &Field) {
-        self.rest.push(',');
-        json::write(&mut self.rest, field.name(), Style::Zap);
-        self.rest.push(':');
+        self.rest.push(zap::Field::raw(field.name(), value.to_string()));
     }
 }
 
@@ -59,12 +53,10 @@ impl Visit for Fields {
         }
         IS_LIST.set(false);
         let text = format!("{value:?}");
-        self.key(field);
-        if IS_LIST.take() {
-            self.rest.push_str(&text);
-        } else {
-            json::write(&mut self.rest, &text, Style::Zap);
-        }
+        self.rest.push(match IS_LIST.take() {
+            true => zap::Field::raw(field.name(), text),
+            false => zap::Field::new(field.name(), &text),
+        });
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
@@ -73,10 +65,7 @@ impl Visit for Fields {
             // zap's levels above error, which tracing does not have.
             "level" if value == "fatal" => self.level = Some("fatal"),
             "level" if value == "panic" => self.level = Some("panic"),
-            _ => {
-                self.key(field);
-                json::write(&mut self.rest, value, Style::Zap);
-            }
+            name => self.rest.push(zap::Field::new(name, value)),
         }
     }
 

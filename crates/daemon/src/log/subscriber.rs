@@ -1,10 +1,9 @@
 //! Makes a log line of each event.
 
-use std::fmt::Write as _;
 use std::io::{self, Write as _};
 
-use gotext::json::{self, Style};
 use gotext::log_time;
+use gotext::zap::{self, Spacing};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use parking_lot::Mutex;
@@ -75,29 +74,22 @@ impl Subscriber for Log {
         }
         let level = fields.level.take().unwrap_or_else(|| level_name(*metadata.level()));
         let caller = caller(metadata);
-        let ts = log_time(now, &self.zone);
-        let mut line = match self.format {
-            Format::Json => {
-                let mut line = format!(
-                    "{{\"level\":\"{level}\",\"ts\":\"{ts}\",\"caller\":\"{caller}\",\"msg\":"
-                );
-                json::write(&mut line, &fields.message, Style::Zap);
-                line.push_str(&fields.rest);
-                line.push('}');
-                line
-            }
-            Format::Console => {
-                let mut line = format!("{ts}\t{level}\t{caller}\t{}", fields.message);
-                if let Some(rest) = fields.rest.strip_prefix(',') {
-                    let _ = write!(line, "\t{{{rest}}}");
-                }
-                line
-            }
+        let line = zap::Line {
+            level,
+            time: log_time(now, &self.zone),
+            logger: None,
+            caller: &caller,
+            message: &fields.message,
+            fields: fields.rest,
         };
-        line.push('\n');
+        let mut text = match self.format {
+            Format::Json => line.to_json(),
+            Format::Console => line.to_console(Spacing::Compact),
+        };
+        text.push('\n');
         for sink in &mut *self.sinks.lock() {
             // A log that can't be written must not stop the member.
-            let _ = sink.write(&Line { text: &line, level, caller: &caller });
+            let _ = sink.write(&Line { text: &text, level, caller: &caller });
         }
     }
 

@@ -37,7 +37,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     let part = format!("{path}.part");
     let info = |logger, caller, message| log::record("info", logger, caller, message);
     let created =
-        || info("", "snapshot/v3_snapshot.go:83", "created temporary db file").plain("path", &part);
+        || info("", "snapshot/v3_snapshot.go:83", "created temporary db file").text("path", &part);
     let opened = || {
         let text = "opened snapshot stream; downloading";
         info(NAMED_LOG, "v3@v3.7.4/maintenance.go:236", text)
@@ -52,7 +52,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
                 log::write(created());
                 log::write(opened());
                 let record = info("", "snapshot/v3_snapshot.go:96", "fetching snapshot");
-                log::write(record.plain("endpoint", &endpoint));
+                log::write(record.text("endpoint", &endpoint));
             }
             bar.set_length(progress.total_bytes);
             bar.set_position(progress.received_bytes);
@@ -79,7 +79,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
             let why = log::status(&error);
             let text = "failed to receive from snapshot stream; closing";
             let record = log::record("warn", NAMED_LOG, "v3@v3.7.4/maintenance.go:304", text);
-            log::write(record.plain("error", &why));
+            log::write(record.text("error", &why));
             return Exit::new(INTERRUPTED, why);
         }
         Exit::new(INTERRUPTED, reason(error))
@@ -88,12 +88,12 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     log::write(info(NAMED_LOG, "v3@v3.7.4/maintenance.go:302", closing));
     let took = gotext::std_duration(begun.elapsed());
     let record = info("", "snapshot/v3_snapshot.go:111", "fetched snapshot")
-        .plain("endpoint", &endpoint)
-        .plain("size", &gotext::size(saved.size_bytes))
-        .plain("took", &took)
-        .plain("etcd-version", &saved.version);
+        .text("endpoint", &endpoint)
+        .text("size", &gotext::size(saved.size_bytes))
+        .text("took", &took)
+        .text("etcd-version", &saved.version);
     log::write(record);
-    log::write(info("", "snapshot/v3_snapshot.go:121", "saved").plain("path", &path));
+    log::write(info("", "snapshot/v3_snapshot.go:121", "saved").text("path", &path));
     output::line(&format!("Snapshot saved at {path}"));
     if !saved.version.is_empty() {
         output::line(&format!("Server version {}", saved.version));

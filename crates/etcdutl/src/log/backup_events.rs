@@ -15,12 +15,13 @@ impl Subscriber for BackupEvents {
     }
 
     fn event(&self, event: &Event<'_>) {
-        let (mut line, about) = (Line::default(), event.metadata());
+        let mut line = Line::default();
         event.record(&mut line);
-        let caller = (about.file().unwrap_or_default(), about.line().unwrap_or_default());
+        let metadata = event.metadata();
         super::write_from(
-            &about.level().as_str().to_lowercase(),
-            caller,
+            &metadata.level().as_str().to_lowercase(),
+            metadata.file().unwrap_or_default(),
+            metadata.line().unwrap_or_default(),
             &line.message,
             &line.fields,
         );
