@@ -5,6 +5,7 @@
 //! module has the rules for what it reads.
 
 mod docs;
+mod layers;
 mod linux;
 mod manifest;
 mod released;
@@ -64,6 +65,7 @@ pub(crate) fn run(root: &Path) -> io::Result<Vec<Finding>> {
     check_rust(&rust, &mut findings);
     check_manifests(&texts, &mut findings);
     released::check(&texts, &mut findings);
+    layers::check(&rust, &mut findings);
     let mut code = Code::default();
     for (text, _) in &rust {
         code.add(&text.path, &text.content);
