@@ -2,48 +2,49 @@
 
 use cobra::go;
 use cobra::goflag::{self, Parsed, UsageError, number, unsigned};
+use settings::{Declaration, Given, Kind, Source, Values, table};
 
-use crate::options::{Setting, Source};
-use crate::table::{self, Flag, Kind, Support};
+/// A setting as the parser of command lines sees it.
+struct Flag(&'static Declaration);
 
-impl goflag::Flag for &'static Flag {
+impl goflag::Flag for Flag {
     fn name(&self) -> &'static str {
-        self.name
+        self.0.name
     }
 
     fn is_bool(&self) -> bool {
         // As in etcd, ignored flags take no argument.
-        self.kind == Kind::Bool || self.support == Support::Ignored
+        self.0.kind == Kind::Bool || self.0.is_ignored()
     }
 
     fn check(&self, value: &str) -> Result<(), String> {
-        check(self, value)
+        check(self.0, value)
     }
 }
 
 /// Parses the arguments after the program's name, and checks the values according to their kinds.
 pub(crate) fn parse(arguments: &[String]) -> Result<Parsed, UsageError> {
-    goflag::parse(arguments, table::find)
+    goflag::parse(arguments, |name| settings::find_flag(name).map(Flag))
 }
 
-/// Converts the given flags into settings.
-pub(crate) fn settings(parsed: Parsed) -> Vec<Setting> {
-    let setting = |(name, text)| {
-        let flag = table::find(name).expect("a flag of the table");
-        Setting { flag, text, source: Source::CommandLine }
-    };
-    parsed.values.into_iter().map(setting).collect()
+/// The values of the flags that [`parse`] has found.
+pub(crate) fn values(parsed: &Parsed) -> Values {
+    let given = parsed.values.iter().filter_map(|(name, text)| {
+        let setting = settings::find_flag(name)?;
+        Some(Given { setting, text: text.clone(), source: Source::CommandLine })
+    });
+    Values(given.collect())
 }
 
 /// Checks that a text is a valid value for the flag; the error is Go's reason.
-pub(crate) fn check(flag: &Flag, value: &str) -> Result<(), String> {
+pub(crate) fn check(flag: &Declaration, value: &str) -> Result<(), String> {
     match flag.kind {
-        _ if flag.support == Support::Ignored => Ok(()),
-        Kind::Text if flag.name == "feature-gates" => server::FeatureGates::default().set(value),
-        Kind::List if flag.name == "cors" && !matches!(value, "" | "*") => {
+        _ if flag.is_ignored() => Ok(()),
+        Kind::Text if flag.is(&table::FEATURE_GATES) => server::FeatureGates::default().set(value),
+        Kind::List if flag.is(&table::CORS) && !matches!(value, "" | "*") => {
             server::Url::parse_list(value).map(drop)
         }
-        Kind::Text | Kind::List => Ok(()),
+        Kind::Text | Kind::List | Kind::Names => Ok(()),
         Kind::Bool => server::parse_bool(value).map(drop).ok_or_else(|| "parse error".to_owned()),
         Kind::Int => number::<i64>(value).map(drop),
         Kind::Uint => unsigned(value).map(drop),
@@ -57,14 +58,14 @@ pub(crate) fn check(flag: &Flag, value: &str) -> Result<(), String> {
         Kind::Urls if value.is_empty() => Ok(()),
         Kind::Urls => server::Url::parse_list(value).map(drop),
         Kind::Choice(words) if words.contains(&value) => Ok(()),
-        Kind::Choice(words) if flag.name == "v2-deprecation" => {
+        Kind::Choice(words) if flag.is(&table::V2_DEPRECATION) => {
             match value.split(',').find(|word| !words.contains(word)) {
                 Some(unknown) => Err(format!("invalid value {unknown:?}")),
                 None => Ok(()),
             }
         }
         // Checked later, as in etcd, with other error texts.
-        Kind::Choice(_) if matches!(flag.name, "log-level" | "log-format") => Ok(()),
+        Kind::Choice(_) if flag.is(&table::LOG_LEVEL) || flag.is(&table::LOG_FORMAT) => Ok(()),
         Kind::Choice(_) => Err("invalid value".to_owned()),
     }
 }

@@ -13,8 +13,9 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::rc::Rc;
 
-use crate::options::{Note, Setting, Source};
-use crate::table::{self, Flag, Support};
+use settings::{Declaration, FileSection, Given, Source, Values};
+
+use crate::options::Note;
 use encoding::decode;
 use value::to_text;
 use yaml::{Node, Value};
@@ -22,88 +23,10 @@ use yaml::{Node, Value};
 /// The largest accepted size of a configuration file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Flags that etcd does not read from a file. If this server did, their values could keep it from starting.
-const FLAGS_ONLY: [&str; 3] = ["config-file", "discovery-fallback", "version"];
-
-/// The sections whose keys are accepted only there, as in etcd.
-const CLIENT_SECTION: &str = "client-transport-security";
-const DISCOVERY_SECTION: &str = "discovery-config";
-
-/// The sections, each with its keys and the flags that they set.
-const SECTIONS: [(&str, &[(&str, &str)]); 6] = [
-    (
-        CLIENT_SECTION,
-        &[
-            ("cert-file", "cert-file"),
-            ("key-file", "key-file"),
-            ("client-cert-file", "client-cert-file"),
-            ("client-key-file", "client-key-file"),
-            ("client-cert-auth", "client-cert-auth"),
-            ("trusted-ca-file", "trusted-ca-file"),
-            ("auto-tls", "auto-tls"),
-            ("crl-file", "client-crl-file"),
-            ("allowed-hostname", "client-cert-allowed-hostname"),
-            ("allowed-cn", "client-cert-allowed-cn"),
-            ("skip-client-san-verification", "client-skip-client-san-verification"),
-        ],
-    ),
-    (
-        "peer-transport-security",
-        &[
-            ("cert-file", "peer-cert-file"),
-            ("key-file", "peer-key-file"),
-            ("client-cert-file", "peer-client-cert-file"),
-            ("client-key-file", "peer-client-key-file"),
-            ("client-cert-auth", "peer-client-cert-auth"),
-            ("trusted-ca-file", "peer-trusted-ca-file"),
-            ("auto-tls", "peer-auto-tls"),
-            ("crl-file", "peer-crl-file"),
-            ("allowed-cn", "peer-cert-allowed-cn"),
-            ("allowed-hostname", "peer-cert-allowed-hostname"),
-            ("skip-client-san-verification", "peer-skip-client-san-verification"),
-        ],
-    ),
-    (
-        "socket-options",
-        &[("reuse-port", "socket-reuse-port"), ("reuse-address", "socket-reuse-address")],
-    ),
-    (
-        DISCOVERY_SECTION,
-        &[
-            ("token", "discovery-token"),
-            // In the subsection `client`.
-            ("endpoints", "discovery-endpoints"),
-            ("dial-timeout", "discovery-dial-timeout"),
-            ("request-timeout", "discovery-request-timeout"),
-            ("keepalive-time", "discovery-keepalive-time"),
-            ("keepalive-timeout", "discovery-keepalive-timeout"),
-        ],
-    ),
-    (
-        "discovery-config.secure",
-        &[
-            ("cert", "discovery-cert"),
-            ("key", "discovery-key"),
-            ("cacert", "discovery-cacert"),
-            ("server-name", "discovery-server-name"),
-            ("insecure-transport", "discovery-insecure-transport"),
-            ("insecure-skip-tls-verify", "discovery-insecure-skip-tls-verify"),
-        ],
-    ),
-    (
-        "discovery-config.auth",
-        &[
-            ("username", "discovery-user"),
-            ("password", "discovery-password"),
-            ("token", "discovery-auth-token"),
-        ],
-    ),
-];
-
 /// The result of reading a file.
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
-    pub(crate) settings: Vec<Setting>,
+    pub(crate) values: Values,
     pub(crate) notes: Vec<Note>,
     /// All errors, each with its line number.
     errors: Vec<String>,
@@ -168,12 +91,14 @@ impl Contents {
             .partition(|(key, node)| go_fields::is_field(&fold(key), node));
         for (key, node) in keys {
             let name = fold(key);
-            if let Some((section, keys)) = SECTIONS.iter().find(|(section, _)| *section == name) {
-                self.read_section(section, keys, node);
+            if let Some(section) = FileSection::find(&name) {
+                self.read_section(section, node);
                 continue;
             }
-            match table::find(&name) {
-                Some(flag) if is_setting(flag) => self.read_value(flag, key.clone(), node),
+            match settings::find(&name) {
+                Some(setting) if setting.is_top_level_key() => {
+                    self.read_value(setting, key.clone(), node);
+                }
                 _ if node.is_null() => {}
                 _ => self.notes.push(Note::unknown_key(key, node.line)),
             }
@@ -183,53 +108,43 @@ impl Contents {
         }
     }
 
-    fn read_section(&mut self, section: &str, keys: &[(&str, &str)], node: &Node) {
+    fn read_section(&mut self, section: FileSection, node: &Node) {
+        let section_path = section.path();
         let entries = match &node.value {
             Value::Section(entries) => entries,
             Value::Scalar { text, .. } if text.is_empty() || node.is_null() => return,
             _ => {
                 let line = node.line;
-                self.errors.push(format!("line {line}: {section} must be a section with keys"));
+                self.errors
+                    .push(format!("line {line}: {section_path} must be a section with keys"));
                 return;
             }
         };
         for (key, node) in in_order(entries) {
             let name = fold(key);
-            let path = format!("{section}.{key}");
+            let path = format!("{section_path}.{key}");
             if let (Value::Section(_), "client") = (&node.value, name.as_str()) {
-                self.read_section(section, keys, node);
-            } else if let Some((inner, keys)) =
-                SECTIONS.iter().find(|(inner, _)| *inner == fold(&path))
-            {
-                self.read_section(inner, keys, node);
-            } else if let Some((_, flag)) = keys.iter().find(|(key, _)| *key == name) {
-                let flag = table::find_setting(flag).expect("a flag of the table");
-                self.read_value(flag, path, node);
+                self.read_section(section, node);
+            } else if let Some(inner) = FileSection::find(&fold(&path)) {
+                self.read_section(inner, node);
+            } else if let Some(setting) = section.setting(&name) {
+                self.read_value(setting, path, node);
             } else {
                 self.notes.push(Note::unknown_key(&path, node.line));
             }
         }
     }
 
-    fn read_value(&mut self, flag: &'static Flag, key: String, node: &Node) {
-        match to_text(flag, node) {
+    fn read_value(&mut self, setting: &'static Declaration, key: String, node: &Node) {
+        match to_text(setting, node) {
             Ok(Some(text)) => {
                 let source = Source::File { key, line: node.line };
-                self.settings.push(Setting { flag, text, source });
+                self.values.0.push(Given { setting, text, source });
             }
             Ok(None) => {}
             Err(why) => self.errors.push(format!("line {}: {key}: {why}", node.line)),
         }
     }
-}
-
-/// Whether a file can have this flag at the top level.
-fn is_setting(flag: &Flag) -> bool {
-    let needs_section = SECTIONS
-        .iter()
-        .filter(|(section, _)| *section == CLIENT_SECTION || section.starts_with(DISCOVERY_SECTION))
-        .any(|(_, keys)| keys.iter().any(|(_, name)| *name == flag.name));
-    flag.support != Support::Ignored && !FLAGS_ONLY.contains(&flag.name) && !needs_section
 }
 
 #[cfg(test)]

@@ -2,8 +2,6 @@
 
 use std::fmt::Write as _;
 
-use crate::table::{FLAGS, Flag, Support};
-
 /// etcd's four lines, and one with this program's own version.
 pub(crate) fn version() -> String {
     let (system, architecture) = platform::go_target();
@@ -24,23 +22,15 @@ pub(crate) fn usage() -> String {
 /// The usage and all flags.
 pub(crate) fn help() -> String {
     let mut text = usage();
-    let mut section = "";
-    for flag in FLAGS.iter().filter(|flag| flag.support != Support::Ignored) {
-        if flag.section != section {
-            section = flag.section;
-            let _ = write!(text, "\n{section}:\n");
+    let mut heading = "";
+    for flag in settings::flags().filter(|flag| !flag.is_ignored()) {
+        if flag.heading != heading {
+            heading = flag.heading;
+            let _ = write!(text, "\n{heading}:\n");
         }
-        describe(&mut text, flag);
+        let _ = writeln!(text, "  --{} '{}'\n    {}", flag.name, flag.default, flag.description());
     }
     text
-}
-
-fn describe(text: &mut String, flag: &Flag) {
-    let _ = write!(text, "  --{} '{}'\n    {}", flag.name, flag.default, flag.help);
-    if let Support::Idle(why) = flag.support {
-        let _ = write!(text, " Without effect: {why}.");
-    }
-    text.push('\n');
 }
 
 #[cfg(test)]

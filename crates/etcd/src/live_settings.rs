@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
+use std::path::PathBuf;
 use std::sync::mpsc::Receiver;
 use std::thread;
 
@@ -12,10 +13,11 @@ use server::settings::{
     Reconfigurer, SettingsCall, SettingsRefusal, SettingsReply, SettingsRights,
 };
 use server::settings::{SettingChange, SettingValue, SettingsAction, SettingsAnswer};
+use settings::types::Optional;
+use settings::{Declaration, Given, Setting, Source, Values, table};
 use tracing::{info, warn};
 
-use crate::options::{self, Note, Setting, Settings, Source};
-use crate::table::{self, Support};
+use crate::options::{self, Note};
 use crate::{commandline, file, size};
 
 /// The most requests that wait. Further ones are told to try again.
@@ -24,43 +26,19 @@ pub(crate) const REQUESTS_MAX: usize = 16;
 /// The most unknown keys that the answer to a reload names. The log has all.
 const UNKNOWN_KEYS_MAX: usize = 100;
 
-/// The flags that can change. All others need a restart.
-const CHANGEABLE: [&str; 22] = [
-    "log-level",
-    "access-log-reads",
-    "warning-apply-duration",
-    "warning-unary-request-duration",
-    "quota-backend-bytes",
-    "auto-compaction-mode",
-    "auto-compaction-retention",
-    "compaction-batch-limit",
-    "compaction-sleep-interval",
-    "auto-defrag-ratio",
-    "cert-file",
-    "key-file",
-    "client-cert-file",
-    "client-key-file",
-    "trusted-ca-file",
-    "client-crl-file",
-    "peer-cert-file",
-    "peer-key-file",
-    "peer-client-cert-file",
-    "peer-client-key-file",
-    "peer-trusted-ca-file",
-    "peer-crl-file",
-];
-
-const REVOCATION_LISTS: [&str; 2] = ["client-crl-file", "peer-crl-file"];
+static REVOCATION_LISTS: [&Setting<Optional<PathBuf>>; 2] =
+    [&table::CLIENT_CRL_FILE, &table::PEER_CRL_FILE];
 
 /// The settings that the member runs with.
 pub(crate) struct LiveSettings {
-    pub(crate) settings: Settings,
+    pub(crate) values: Values,
     /// The configuration file, if the settings came from one.
     pub(crate) file: Option<String>,
     pub(crate) member: Reconfigurer,
 }
 
-type Values = BTreeMap<String, String>;
+/// The names of settings and their new values, neither of which has been checked.
+type Wanted = BTreeMap<String, String>;
 
 /// What a change may do.
 #[derive(Clone, Copy)]
@@ -82,16 +60,16 @@ impl LiveSettings {
         let SettingsCall { action, requester, force, rights, answer, .. } = call;
         let result = match &action {
             SettingsAction::List => Ok(self.list().into()),
-            SettingsAction::Set(values) => {
+            SettingsAction::Set(wanted) => {
                 let permit = Permit { rights: Some(rights), force };
-                self.change(values, permit, Vec::new()).map(SettingsReply::from)
+                self.change(wanted, permit, Vec::new()).map(SettingsReply::from)
             }
             SettingsAction::Reload => self.reload(force),
         };
         match result.as_ref().map(|reply| &reply.answer) {
             Ok(SettingsAnswer::List { .. }) => {}
             Ok(SettingsAnswer::Changed { changed, .. }) => {
-                let changed = changed.iter().map(|it| format!("{}={}", it.name, it.to));
+                let changed = changed.iter().map(|change| format!("{}={}", change.name, change.to));
                 self.member.record(&requester, &changed.collect::<Vec<_>>(), None);
             }
             Err(refusal) => {
@@ -99,7 +77,7 @@ impl LiveSettings {
                 warn!(error, "refused to change settings; all stay as they were");
                 // A refused value may be a password.
                 let names = match action {
-                    SettingsAction::Set(values) => values.into_keys().collect(),
+                    SettingsAction::Set(wanted) => wanted.into_keys().collect(),
                     SettingsAction::List | SettingsAction::Reload => Vec::new(),
                 };
                 self.member.record(&requester, &names, Some(&error));
@@ -112,9 +90,14 @@ impl LiveSettings {
     }
 
     fn list(&self) -> SettingsAnswer {
-        let value = |name| SettingValue { name, value: self.settings.text(name).to_owned() };
-        let settings = CHANGEABLE.map(value).into();
-        SettingsAnswer::List { settings, need_restart: fixed().collect() }
+        let value = |setting: &Declaration| SettingValue {
+            name: setting.name,
+            value: self.values.text(setting).to_owned(),
+        };
+        SettingsAnswer::List {
+            settings: settings::changeable().into_iter().map(value).collect(),
+            need_restart: needing_restart().map(|setting| setting.name).collect(),
+        }
     }
 
     /// Takes the changeable settings from the configuration file, and names the others that differ, and unknown keys.
@@ -133,10 +116,11 @@ impl LiveSettings {
             _ => None,
         });
         let unknown_keys: Vec<String> = unknown_keys.take(UNKNOWN_KEYS_MAX).collect();
-        let read = Settings(contents.settings);
-        let is_dropped =
-            |name: &&str| read.text(name).is_empty() && !self.settings.text(name).is_empty();
-        if let Some(name) = REVOCATION_LISTS.into_iter().find(is_dropped)
+        let in_file = contents.values;
+        let dropped_list = REVOCATION_LISTS
+            .into_iter()
+            .find(|list| in_file.get(list).is_none() && self.values.get(list).is_some());
+        if let Some(name) = dropped_list.map(|list| list.name)
             && !unknown_keys.is_empty()
             && !force
         {
@@ -145,14 +129,20 @@ impl LiveSettings {
             )
             .into());
         }
-        let differs = |name: &&str| read.all(name).ne(self.settings.all(name));
-        let need_restart = fixed().filter(differs).filter(|name| {
-            // A default that is written out is no change. Feature gates have one entry each.
-            *name == "feature-gates" || read.text(name) != self.settings.text(name)
-        });
-        let need_restart = need_restart.collect();
-        let values = CHANGEABLE.map(|name| (name.to_owned(), read.text(name).to_owned()));
-        match self.change(&values.into(), Permit { rights: None, force }, need_restart) {
+        let differs = |setting: &&Declaration| {
+            // Feature gates have one entry each. For other settings, a default that is written out is no change.
+            if setting.is(&table::FEATURE_GATES) {
+                in_file.all(setting).ne(self.values.all(setting))
+            } else {
+                in_file.text(setting) != self.values.text(setting)
+            }
+        };
+        let need_restart = needing_restart().filter(differs).map(|setting| setting.name).collect();
+        let wanted = settings::changeable()
+            .into_iter()
+            .map(|setting| (setting.name.to_owned(), in_file.text(setting).to_owned()))
+            .collect();
+        match self.change(&wanted, Permit { rights: None, force }, need_restart) {
             Ok(answer) => {
                 let mut reply = SettingsReply::from(answer);
                 reply.unknown_keys = unknown_keys;
@@ -169,34 +159,35 @@ impl LiveSettings {
     /// Changes all of these settings, or none.
     fn change(
         &mut self,
-        values: &Values,
+        wanted: &Wanted,
         permit: Permit,
         need_restart: Vec<&'static str>,
     ) -> Result<SettingsAnswer, SettingsRefusal> {
-        let (mut settings, mut changed) = (self.settings.clone(), Vec::new());
-        for (name, value) in values {
-            let setting = check(name, value)?;
-            let (name, from) = (setting.flag.name, self.settings.text(name).to_owned());
-            if from != setting.text {
-                changed.push(SettingChange { name, from, to: setting.text.clone() });
-                settings.0.retain(|old| old.flag.name != name);
-                settings.0.push(setting);
+        let mut values = self.values.clone();
+        let mut changed = Vec::new();
+        for (name, value) in wanted {
+            let given = check(name, value)?;
+            let from = self.values.text(given.setting).to_owned();
+            if from != given.text {
+                let name = given.setting.name;
+                changed.push(SettingChange { name, from, to: given.text.clone() });
+                values.replace(given);
             }
         }
-        let (config, log) = options::convert(&settings)?;
+        let (config, extra, log) = options::convert(&values)?;
         let config = self.member.preview(&config)?;
         // This comes before any file is opened, so that a client without the right learns nothing about files.
         if let Some(rights) = permit.rights {
             changed.iter().try_for_each(|change| rights.check_change(change.name))?;
         }
         self.check_quota(&config, permit)?;
-        self.member.reconfigure(&config)?;
-        self.settings = settings;
+        self.member.reconfigure_with(&config, &extra)?;
+        self.values = values;
         // The lines about the change are written with the more talkative of the two levels.
         server::log::set_level(log.level.max(server::log::level()));
         for SettingChange { name, from, to } in &changed {
             info!(name, from, to, "changed a setting");
-            if to.is_empty() && REVOCATION_LISTS.contains(name) {
+            if to.is_empty() && REVOCATION_LISTS.iter().any(|list| list.name == *name) {
                 warn!(
                     name,
                     "there is no revocation list any more, so revoked certificates are let in"
@@ -231,31 +222,31 @@ impl LiveSettings {
     }
 }
 
-/// The names of the settings that need a restart.
-fn fixed() -> impl Iterator<Item = &'static str> {
-    let settings = table::settings().filter(|flag| flag.support != Support::Ignored);
-    let names = settings.map(|flag| flag.name);
-    names.filter(|name| !CHANGEABLE.contains(name) && *name != "version")
+/// The settings that a running member cannot change.
+fn needing_restart() -> impl Iterator<Item = &'static Declaration> {
+    settings::all().filter(|setting| {
+        !setting.is_changeable() && !setting.is_ignored() && !setting.is(&table::VERSION)
+    })
 }
 
 /// Checks that a setting exists and can change, and that the value is of its kind. A size with a unit becomes bytes.
-fn check(name: &str, value: &str) -> Result<Setting, String> {
+fn check(name: &str, value: &str) -> Result<Given, String> {
     let advice = "`etcdctl settings list` shows the settings that can change";
-    let flag =
-        table::find_setting(name).ok_or_else(|| format!("unknown setting {name:?}; {advice}"))?;
-    if !CHANGEABLE.contains(&name) {
+    let setting =
+        settings::find(name).ok_or_else(|| format!("unknown setting {name:?}; {advice}"))?;
+    if !setting.is_changeable() {
         return Err(format!("changing {name} needs a restart; {advice}"));
     }
-    let is_size = size::is_size(name);
-    let text = match commandline::check(flag, value) {
+    let is_size = setting.is_size();
+    let text = match commandline::check(setting, value) {
         Ok(()) => value.to_owned(),
         Err(why) => {
             let bytes = size::parse(value).filter(|_| is_size).ok_or_else(|| {
-                let expected = if is_size { size::EXPECTED.to_owned() } else { flag.expected() };
+                let expected = if is_size { size::EXPECTED.to_owned() } else { setting.expected() };
                 format!("invalid value {value:?} for {name}: {why} (expected {expected})")
             });
             bytes?.to_string()
         }
     };
-    Ok(Setting { flag, text, source: Source::CommandLine })
+    Ok(Given { setting, text, source: Source::CommandLine })
 }

@@ -14,7 +14,6 @@ mod restart;
 mod secrets;
 mod signals;
 mod size;
-mod table;
 
 use std::ffi::OsString;
 use std::io;
@@ -26,7 +25,7 @@ use std::time::Duration;
 
 use server::log::{Journal, List};
 use server::settings::SettingsCall;
-use server::{DebugPages, LaunchOptions, Member, MemberNotice, systemd};
+use server::{LaunchOptions, Member, MemberNotice, systemd};
 use tracing::{error, info, warn};
 
 use crate::live_settings::LiveSettings;
@@ -134,7 +133,9 @@ fn read_process() -> Result<(Vec<String>, Environment), String> {
         let text = text.map_err(|value| format!("the value {value:?} of {key} is not in UTF-8"))?;
         Ok((key, text))
     });
-    Ok((arguments.collect::<Result<_, String>>()?, variables.collect::<Result<_, String>>()?))
+    let arguments = arguments.collect::<Result<_, String>>()?;
+    let variables = variables.collect::<Result<_, String>>()?;
+    Ok((arguments, variables))
 }
 
 fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
@@ -142,8 +143,7 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
         eprintln!("cannot open the log: {err}");
         return ExitCode::FAILURE;
     }
-    let is_dry_run = options.settings.is_on("self-heal-dry-run");
-    let heals = options.config.self_heal && !is_dry_run;
+    let heals = options.config.self_heal && !options.extra.self_heal_dry_run();
     // The operator has asked for a new cluster at one start, not at each that the member makes itself.
     options.config.force_new_cluster &= !(heals && restart::has_restarted());
     match heals.then(Restarter::start).transpose() {
@@ -171,8 +171,8 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
         return ExitCode::FAILURE;
     }
     let config = options.config;
-    let (ends, waiting) = mpsc::channel();
-    let notices = ends.clone();
+    let (events, event_queue) = mpsc::channel();
+    let notices = events.clone();
     let (to_settings, settings_requests) = mpsc::sync_channel(live_settings::REQUESTS_MAX);
     let reloads = to_settings.clone();
     thread::spawn(move || {
@@ -192,19 +192,17 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
                 continue;
             }
             // The main thread receives the first signal and stops the member.
-            let _ = ends.send(Event::Signal(signal));
+            let _ = events.send(Event::Signal(signal));
         }
     });
     let notify = move |notice| {
         // If nothing receives the event, the process is about to end.
         let _ = notices.send(Event::Member(notice));
     };
-    let pages = DebugPages::default()
-        .enabled(options.settings.is_on("enable-debug-pages"))
-        .allowing_tls_path_changes(options.settings.is_on("allow-tls-path-changes"))
-        .with_settings(to_settings);
-    let launch = LaunchOptions::default().with_pages(pages).self_heal_dry_run(is_dry_run);
-    let launch = launch.reporting_to_systemd(true);
+    let launch = LaunchOptions::default()
+        .with_extra_settings(options.extra)
+        .with_pages(options::debug_pages(&options.values).with_settings(to_settings))
+        .reporting_to_systemd(true);
     let member = match Member::launch_with_options(&config, notify, &launch) {
         Ok(member) => member,
         Err(err) => {
@@ -216,17 +214,16 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
             return ExitCode::from(err.exit_code());
         }
     };
-    let (settings, file) = (options.settings, options.file);
-    if let Err(err) =
-        (LiveSettings { settings, file, member: member.reconfigurer() }).serve(settings_requests)
-    {
+    let live_settings =
+        LiveSettings { values: options.values, file: options.file, member: member.reconfigurer() };
+    if let Err(err) = live_settings.serve(settings_requests) {
         warn!(error = %err, "cannot start a thread; settings cannot change until a restart");
     }
     // This thread has built the key index, and would keep the memory that it needed for that.
     mimalloc::collect(true);
     immediate_exit.disable();
     loop {
-        match waiting.recv_timeout(PURGE_INTERVAL) {
+        match event_queue.recv_timeout(PURGE_INTERVAL) {
             Err(RecvTimeoutError::Timeout) => mimalloc::collect(true),
             Ok(Event::Member(MemberNotice::Ready)) => systemd::ready(),
             Ok(Event::Signal(signal)) => {

@@ -6,30 +6,22 @@ mod environment;
 mod logging;
 mod note;
 mod security;
-mod setting;
 mod traces;
 
+#[cfg(test)]
+mod effect_tests;
 #[cfg(test)]
 mod tests;
 
 use cobra::goflag::UsageError;
 use platform::default_host;
-use server::Config;
 use server::log::{LogOptions, Output};
+use server::{Config, DebugPages};
+use settings::{Destination, ExtraSettings, Values, table};
 
 use crate::commandline;
-use crate::table::Support;
 pub(crate) use note::Note;
-pub(crate) use setting::{Setting, Settings, Source};
-
-/// Deprecated flags, and the warnings that are logged when they are used.
-const DEPRECATED: [(&str, &str); 2] = [
-    ("max-snapshots", "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8."),
-    (
-        "v2-deprecation",
-        "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input.",
-    ),
-];
+pub(crate) use security::join_names;
 
 /// What the command line asks for.
 #[derive(Debug)]
@@ -44,9 +36,10 @@ pub(crate) enum Request {
 #[derive(Debug, Default)]
 pub(crate) struct Options {
     pub(crate) config: Config,
+    pub(crate) extra: ExtraSettings,
     pub(crate) log: LogOptions,
-    /// The settings from which both were made.
-    pub(crate) settings: Settings,
+    /// The values from which these three were made.
+    pub(crate) values: Values,
     /// The configuration file, if the settings came from one.
     pub(crate) file: Option<String>,
     /// Whether the log also goes to systemd's journal.
@@ -86,34 +79,34 @@ pub(crate) fn read(
 ) -> Result<Request, Refusal> {
     let parsed = commandline::parse(arguments).map_err(Refusal::Usage)?;
     let mut options = Options::default();
-    if let Some(extra) = parsed.rest.first() {
-        options.invalid = Some(format!("{extra:?} is not a valid flag"));
+    if let Some(argument) = parsed.rest.first() {
+        options.invalid = Some(format!("{argument:?} is not a valid flag"));
         return Ok(Request::Run(Box::new(options)));
     }
-    let mut settings = Settings(commandline::settings(parsed));
-    if settings.is_on("version") {
+    let mut values = commandline::values(&parsed);
+    if values.get(&table::VERSION) {
         return Ok(Request::Version);
     }
     let mut errors = Vec::new();
-    let variable = environment.iter().find(|(name, _)| name == "ETCD_CONFIG_FILE");
-    let file = settings.given("config-file").filter(|path| !path.is_empty());
+    let variable = environment.iter().find(|(name, _)| *name == table::CONFIG_FILE.variable());
+    let file = values.non_empty(&table::CONFIG_FILE);
     let file = file.or(variable.map(|(_, path)| path.as_str()).filter(|path| !path.is_empty()));
     if let Some(path) = file.map(str::to_owned) {
         // A configuration file replaces all flags and variables.
-        settings = Settings::default();
+        values = Values::default();
         options.notes.push(Note::File(path.clone()));
         options.file = Some(path.clone());
         match crate::file::read(&path) {
             Ok(contents) => {
-                settings = Settings(contents.settings);
+                values = contents.values;
                 options.notes.extend(contents.notes);
             }
             Err(why) => errors.push(why),
         }
     } else {
-        environment::merge(&mut settings, environment, &mut options.notes, &mut errors)?;
-        if settings.given("listen-client-urls").is_some()
-            && settings.given("advertise-client-urls").is_none()
+        environment::merge(&mut values, environment, &mut options.notes, &mut errors)?;
+        if values.given(&table::LISTEN_CLIENT_URLS).is_some()
+            && values.given(&table::ADVERTISE_CLIENT_URLS).is_none()
         {
             errors.push(
                 "--advertise-client-urls is required when --listen-client-urls is set explicitly"
@@ -121,31 +114,39 @@ pub(crate) fn read(
             );
         }
     }
-    options.notes.extend(without_effect(&settings));
-    options.fill(&settings, errors);
-    options.settings = settings;
+    options.notes.extend(without_effect(&values));
+    options.fill(&values, errors);
+    options.values = values;
     Ok(Request::Run(Box::new(options)))
 }
 
-/// Checks and converts the settings of a running member.
-pub(crate) fn convert(settings: &Settings) -> Result<(Config, LogOptions), String> {
-    Ok((config::read(settings, &mut Vec::new())?, logging::read(settings)?))
+/// Checks and converts the values of a running member.
+pub(crate) fn convert(values: &Values) -> Result<(Config, ExtraSettings, LogOptions), String> {
+    let config = config::read(values, &mut Vec::new())?;
+    let log = logging::read(values)?;
+    Ok((config, ExtraSettings::from_values(values), log))
+}
+
+/// The options of the pages under `/debug`.
+pub(crate) fn debug_pages(values: &Values) -> DebugPages {
+    DebugPages::default()
+        .enabled(values.get(&table::ENABLE_DEBUG_PAGES))
+        .allowing_tls_path_changes(values.get(&table::ALLOW_TLS_PATH_CHANGES))
 }
 
 impl Options {
-    /// Makes the configuration from the settings. `errors` are those found so far.
-    fn fill(&mut self, settings: &Settings, mut errors: Vec<String>) {
-        for (name, warning) in DEPRECATED {
-            if settings.given(name).is_some() {
-                self.notes.push(Note::Warning(warning.to_owned()));
-            }
-        }
-        self.uses_journal = logging::uses_journal(settings);
-        match logging::read(settings) {
+    /// Makes the configuration from the values. `errors` are those found so far.
+    fn fill(&mut self, values: &Values, mut errors: Vec<String>) {
+        let given = settings::all().filter(|setting| values.given(setting).is_some());
+        let warnings = given.filter_map(|setting| setting.deprecation);
+        self.notes.extend(warnings.map(|warning| Note::Warning(warning.to_owned())));
+        self.extra = ExtraSettings::from_values(values);
+        self.uses_journal = logging::uses_journal(values);
+        match logging::read(values) {
             Ok(log) => self.log = log,
             Err(why) => errors.push(why),
         }
-        match config::read(settings, &mut self.notes) {
+        match config::read(values, &mut self.notes) {
             Ok(config) => self.config = config,
             Err(why) => errors.push(why),
         }
@@ -166,11 +167,11 @@ impl Options {
 }
 
 /// A warning for each setting that has no meaning outside of Go.
-fn without_effect(settings: &Settings) -> impl Iterator<Item = Note> {
-    settings.0.iter().filter_map(|setting| match setting.flag.support {
+fn without_effect(values: &Values) -> impl Iterator<Item = Note> {
+    values.0.iter().filter_map(|given| match given.setting.destination {
         // DIFF(etcd): etcd has the parts that these flags control.
-        Support::Idle(why) if settings.is_changed(setting.flag.name) => {
-            Some(Note::Warning(format!("{setting} has no effect: {why}")))
+        Destination::Nowhere(why) if values.is_changed(given.setting) => {
+            Some(Note::Warning(format!("{given} has no effect: {why}")))
         }
         _ => None,
     })

@@ -6,11 +6,6 @@ pub(crate) const EXPECTED: &str = "a whole number of bytes, or a size like 8GiB 
 /// The first letters of the units, in ascending order.
 const PREFIXES: [&str; 5] = ["k", "m", "g", "t", "p"];
 
-/// Whether the value of this flag is a size in bytes.
-pub(crate) fn is_size(flag_name: &str) -> bool {
-    flag_name.ends_with("-bytes")
-}
-
 /// The bytes of a size with a unit, rounded down. Units with an `i` are powers of 1,024, the others powers of 1,000.
 pub(crate) fn parse(text: &str) -> Option<i64> {
     let text = text.trim().to_ascii_lowercase();

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use settings::{DEFAULT_QUOTA_BYTES, ExtraSettings, table};
+
 /// The limits of the front door. Those that correspond to a flag of etcd name it; [`Limits::default`] has etcd's
 /// defaults.
 #[derive(Clone, Debug)]
@@ -68,6 +70,8 @@ pub struct Limits {
     pub priority_request: bool,
     /// How long a core that shuts down waits for open calls.
     pub drain_timeout: Duration,
+    /// The settings that have no field above. A new setting is read from here.
+    pub extra: ExtraSettings,
 }
 
 /// How much larger than `max_request_bytes` a message may be before gRPC itself refuses it, as in etcd.
@@ -90,12 +94,12 @@ impl Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            max_request_bytes: 1536 << 10,
-            max_txn_ops: 128,
-            max_concurrent_streams: u32::MAX,
-            keepalive_min_time: Duration::from_secs(5),
-            keepalive_interval: Duration::from_secs(2 * 60 * 60),
-            keepalive_timeout: Duration::from_secs(20),
+            max_request_bytes: table::MAX_REQUEST_BYTES.default_value(),
+            max_txn_ops: table::MAX_TXN_OPS.default_value(),
+            max_concurrent_streams: table::MAX_CONCURRENT_STREAMS.default_value(),
+            keepalive_min_time: table::GRPC_KEEPALIVE_MIN_TIME.default_value(),
+            keepalive_interval: table::GRPC_KEEPALIVE_INTERVAL.default_value(),
+            keepalive_timeout: table::GRPC_KEEPALIVE_TIMEOUT.default_value(),
             handshake_timeout: Duration::from_secs(120),
             header_timeout: Duration::from_secs(5 * 60),
             calls_max: 1_000_000,
@@ -103,22 +107,23 @@ impl Default for Limits {
             unwritten_bytes_max: 512 << 20,
             proposal_bytes_max: usize::MAX,
             stall_timeout: Duration::from_secs(10),
-            warning_unary_request_duration: Duration::from_millis(300),
-            warning_apply_duration: Duration::from_millis(100),
-            access_log_reads: false,
-            enable_hot_spots: true,
-            quota_bytes: 2 << 30,
-            watch_progress_notify_interval: Duration::from_secs(10 * 60),
-            election_timeout: Duration::from_secs(1),
+            warning_unary_request_duration: table::WARNING_UNARY_REQUEST_DURATION.default_value(),
+            warning_apply_duration: table::WARNING_APPLY_DURATION.default_value(),
+            access_log_reads: table::ACCESS_LOG_READS.default_value(),
+            enable_hot_spots: table::ENABLE_HOT_SPOTS.default_value(),
+            quota_bytes: DEFAULT_QUOTA_BYTES,
+            watch_progress_notify_interval: table::WATCH_PROGRESS_NOTIFY_INTERVAL.default_value(),
+            election_timeout: Duration::from_millis(table::ELECTION_TIMEOUT.default_value()),
             disk_timeout: Duration::from_secs(5),
-            strict_reconfig_check: true,
-            cors: Vec::new(),
-            host_whitelist: Vec::new(),
-            enable_gateway: true,
-            enable_reflection: false,
+            strict_reconfig_check: table::STRICT_RECONFIG_CHECK.default_value(),
+            cors: table::CORS.default_value(),
+            host_whitelist: table::HOST_WHITELIST.default_value(),
+            enable_gateway: table::ENABLE_GRPC_GATEWAY.default_value(),
+            enable_reflection: table::ENABLE_GRPC_REFLECTION.default_value(),
             stop_grpc_service_on_defrag: false,
             priority_request: false,
             drain_timeout: Duration::from_secs(7),
+            extra: ExtraSettings::default(),
         }
     }
 }

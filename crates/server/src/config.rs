@@ -3,6 +3,7 @@
 mod access_log;
 mod discovery;
 mod feature_gates;
+mod from_values;
 mod launch_options;
 mod local_address;
 pub(crate) mod options;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use apply::{AutoCompaction, DefragRatio};
 use cluster::Url;
+use settings::{Values, table};
 use transport::TlsFiles;
 
 pub use self::access_log::AccessLogFile;
@@ -25,9 +27,11 @@ pub use self::launch_options::LaunchOptions;
 pub use self::traces::Tracing;
 
 /// The default size at which a backend is full: 2 GiB, as in etcd.
-pub const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
+pub const DEFAULT_QUOTA_BYTES: i64 = settings::DEFAULT_QUOTA_BYTES;
 
 /// The configuration of a member. [`Default`] has etcd's defaults.
+///
+/// It gains no more fields, since that would break programs. Later settings are [`ExtraSettings`](settings::ExtraSettings).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// Human-readable name, unique in the cluster.
@@ -181,81 +185,7 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
-        let url = |text: &str| vec![Url::parse(text).expect("a constant")];
-        Self {
-            name: "default".to_owned(),
-            data_dir: PathBuf::new(),
-            wal_dir: None,
-            snapshot_count: 10_000,
-            snapshot_catchup_entries: 5_000,
-            max_snapshots: 5,
-            max_wals: 5,
-            heartbeat_ms: 100,
-            election_ms: 1_000,
-            initial_election_tick_advance: true,
-            pre_vote: true,
-            listen_peer_urls: url("http://localhost:2380"),
-            listen_client_urls: url("http://localhost:2379"),
-            listen_client_http_urls: Vec::new(),
-            listen_metrics_urls: Vec::new(),
-            advertise_peer_urls: url("http://localhost:2380"),
-            advertise_client_urls: url("http://localhost:2379"),
-            initial_cluster: "default=http://localhost:2380".to_owned(),
-            discovery: None,
-            initial_cluster_token: "etcd-cluster".to_owned(),
-            initial_cluster_existing: false,
-            force_new_cluster: false,
-            strict_reconfig_check: true,
-            self_heal: false,
-            max_learners: 1,
-            raft_read_timeout: Duration::from_secs(5),
-            raft_write_timeout: Duration::from_secs(5),
-            socket_reuse_address: false,
-            socket_reuse_port: false,
-            cors: vec!["*".to_owned()],
-            host_whitelist: vec!["*".to_owned()],
-            enable_grpc_gateway: true,
-            enable_grpc_reflection: false,
-            peer_tls: None,
-            peer_security: tls::Options::default(),
-            peer_auto_tls: false,
-            client_tls: tls::Options::default(),
-            client_auto_tls: false,
-            self_signed_cert_validity: 1,
-            auth_token: "simple".to_owned(),
-            auth_token_ttl: Duration::from_secs(300),
-            bcrypt_cost: 10,
-            quota_backend_bytes: 0,
-            bootstrap_defrag_threshold_bytes: 0,
-            auto_defrag_ratio: DefragRatio::default(),
-            backend_batch_interval: Duration::from_millis(100),
-            backend_batch_limit: 10_000,
-            memory_mlock: false,
-            max_txn_ops: 128,
-            max_request_bytes: 1_572_864,
-            max_concurrent_streams: u32::MAX,
-            keepalive_min_time: Duration::from_secs(5),
-            keepalive_interval: Duration::from_secs(2 * 60 * 60),
-            keepalive_timeout: Duration::from_secs(20),
-            auto_compaction: None,
-            compaction_batch_limit: 1_000,
-            compaction_sleep_interval: Duration::from_millis(10),
-            watch_progress_notify_interval: Duration::from_secs(600),
-            warning_unary_request_duration: Duration::from_millis(300),
-            warning_apply_duration: Duration::from_millis(100),
-            access_log: None,
-            access_log_reads: false,
-            enable_hot_spots: true,
-            corrupt_check_time: Duration::ZERO,
-            compact_hash_check_time: Duration::from_secs(60),
-            downgrade_check_time: Duration::from_secs(5),
-            extensive_metrics: false,
-            tracing: None,
-            unsafe_no_fsync: false,
-            feature_gates: FeatureGates::default(),
-            front_door_threads: 0,
-            git_sha: crate::GIT_SHA.to_owned(),
-        }
+        Self::from_values(&Values::default()).with_defaults()
     }
 }
 
@@ -274,19 +204,25 @@ impl Config {
                 *value = default;
             }
         }
-        let default = Self::default();
-        fill(&mut self.snapshot_count, default.snapshot_count);
-        fill(&mut self.snapshot_catchup_entries, default.snapshot_catchup_entries);
-        fill(&mut self.backend_batch_interval, default.backend_batch_interval);
-        fill(&mut self.backend_batch_limit, default.backend_batch_limit);
-        fill(&mut self.max_concurrent_streams, default.max_concurrent_streams);
+        let backend = backend::Options::default();
+        fill(&mut self.snapshot_count, table::SNAPSHOT_COUNT.default_value());
+        fill(&mut self.snapshot_catchup_entries, table::SNAPSHOT_CATCHUP_ENTRIES.default_value());
+        fill(&mut self.backend_batch_interval, backend.batch_interval);
+        fill(&mut self.backend_batch_limit, backend.batch_limit);
+        fill(&mut self.max_concurrent_streams, table::MAX_CONCURRENT_STREAMS.default_value());
         fill(&mut self.keepalive_min_time, KEEPALIVE_MIN_TIME);
-        fill(&mut self.compaction_batch_limit, default.compaction_batch_limit);
-        fill(&mut self.compaction_sleep_interval, default.compaction_sleep_interval);
-        fill(&mut self.watch_progress_notify_interval, default.watch_progress_notify_interval);
-        fill(&mut self.warning_unary_request_duration, default.warning_unary_request_duration);
+        fill(&mut self.compaction_batch_limit, table::COMPACTION_BATCH_LIMIT.default_value());
+        fill(&mut self.compaction_sleep_interval, table::COMPACTION_SLEEP_INTERVAL.default_value());
+        fill(
+            &mut self.watch_progress_notify_interval,
+            table::WATCH_PROGRESS_NOTIFY_INTERVAL.default_value(),
+        );
+        fill(
+            &mut self.warning_unary_request_duration,
+            table::WARNING_UNARY_REQUEST_DURATION.default_value(),
+        );
         // DIFF(etcd): in etcd, 0 logs every request; here, it means the default.
-        fill(&mut self.warning_apply_duration, default.warning_apply_duration);
+        fill(&mut self.warning_apply_duration, table::WARNING_APPLY_DURATION.default_value());
         if let Some(Discovery::Service(service)) = &mut self.discovery
             && let Some(tls) = &mut service.tls
         {

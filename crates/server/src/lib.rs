@@ -54,6 +54,7 @@ mod threads;
 /// Changing the settings of a running member: directly with a [`Reconfigurer`](settings::Reconfigurer), and at the request
 /// of clients with [`Member::launch_with_options`].
 pub mod settings {
+    pub use ::settings::ExtraSettings;
     pub use rpc::{
         Requester, SettingChange, SettingValue, SettingsAction, SettingsAnswer, SettingsCall,
         SettingsRefusal, SettingsReply, SettingsRequest, SettingsRights,

@@ -125,7 +125,7 @@ impl Member {
         // The host's limits can change, and all parts must see the same.
         let resources = Resources::read();
         config.front_door_threads = options::front_door_threads(&config, resources);
-        config.self_heal &= !options.is_self_heal_dry_run;
+        config.self_heal &= !options.extra.self_heal_dry_run();
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);
         let pipes = StartPipes::find(&config);
@@ -156,7 +156,7 @@ impl Member {
         let config = &launch.config;
         match config.self_heal {
             true => heal::launch(config, &launch.security.peers, &launch.report, assemble),
-            false if options.is_self_heal_dry_run => heal::launch_dry(config, assemble),
+            false if options.extra.self_heal_dry_run() => heal::launch_dry(config, assemble),
             false => assemble(&heal::plain_start(config), None),
         }
     }
@@ -191,8 +191,9 @@ impl Member {
         state.login = login;
         state.debug_pages = launch.options.pages.clone();
         let reclaimer = threads::reclaim::start(clock)?;
+        let extra = &launch.options.extra;
         let (shared, events, inputs) =
-            Shared::new(config, resources, clock, state, launch.notices.clone(), record);
+            Shared::new(config, extra, resources, clock, state, launch.notices.clone(), record);
         let access_log =
             access_log.map(|file| AccessLogWriter::start(file, &shared.metrics)).transpose()?;
         let access_lines = access_log.as_ref().map(|writer| Arc::clone(&writer.queue));
@@ -267,6 +268,7 @@ impl Member {
             shared;
         let reconfigurer = Reconfigurer {
             config: config.clone(),
+            extra: extra.clone(),
             security: security.clone(),
             resources,
             pipes: launch.pipes.clone(),

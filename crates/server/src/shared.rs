@@ -17,6 +17,7 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 use platform::{OsClock, Resources};
 use replica::Event;
 use rpc::{Inbox, Metrics, State};
+use settings::ExtraSettings;
 
 use self::applied_index::AppliedIndex;
 use self::heal_record::HealRecord;
@@ -27,6 +28,8 @@ use crate::{Config, ETCD_VERSION, GO_VERSION};
 /// What the start functions of all threads get.
 pub(crate) struct Shared<'a> {
     pub(crate) config: &'a Config,
+    /// The extra settings of the start.
+    pub(crate) extra: &'a ExtraSettings,
     /// What the host allowed at the start.
     pub(crate) resources: Resources,
     pub(crate) clock: OsClock,
@@ -53,6 +56,7 @@ impl<'a> Shared<'a> {
     /// before any thread does, because the other threads send to them.
     pub(crate) fn new(
         config: &'a Config,
+        extra: &'a ExtraSettings,
         resources: Resources,
         clock: OsClock,
         state: State,
@@ -64,6 +68,7 @@ impl<'a> Shared<'a> {
         let cores = 0..config.front_door_threads;
         let shared = Self {
             config,
+            extra,
             resources,
             clock,
             metrics: Arc::new(new_metrics(config, state.member_id)),

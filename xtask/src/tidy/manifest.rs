@@ -5,7 +5,7 @@ use super::Finding;
 /// Our crates, from the lowest rank to the highest. A crate may only depend on those of lower ranks.
 const RANKS: &[&[&str]] = &[
     &["platform", "failpoints", "gotext", "hotspots", "known-bugs", "stdio"],
-    &["api", "cobra", "dial", "http2", "raft", "x509"],
+    &["api", "cobra", "dial", "http2", "raft", "settings", "x509"],
     &["bolt", "env", "grpc", "http2-fuzz", "jwt", "raft-node", "tls", "wal"],
     &["backend", "metrics"],
     &["auth", "mvcc", "lease", "cluster"],
@@ -36,7 +36,7 @@ const RANKS: &[&[&str]] = &[
 /// Crates that always do the same with the same input: they use no threads, clocks or random numbers.
 pub(crate) const DETERMINISTIC: &[&str] = &[
     "http2", "grpc", "raft", "wal", "bolt", "backend", "auth", "mvcc", "lease", "cluster", "apply",
-    "replica",
+    "replica", "settings",
 ];
 
 /// The external crates that a deterministic crate may use. None of them starts threads, reads clocks or

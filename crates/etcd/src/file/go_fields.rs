@@ -4,21 +4,22 @@
 //! a revocation list in etcd's file. Each key that takes effect in etcd does so here, and each other one gets a warning.
 
 use server::tls::CipherSuite;
+use settings::types::Urls;
+use settings::{Declaration, Given, Setting, Source, table};
 
 use super::value::{scalar, to_text, whole_number};
 use super::yaml::{Node, Value};
 use super::{Contents, fold, in_order};
-use crate::options::{Note, Setting, Settings, Source};
-use crate::table::{self, Flag};
+use crate::options::{Note, join_names};
 
 /// Lists of Go's `url.URL`, and their flags. The key with the flag's name takes precedence.
-const URLS: [(&str, &str); 6] = [
-    ("listenpeerurls", "listen-peer-urls"),
-    ("listenclienturls", "listen-client-urls"),
-    ("listenclienthttpurls", "listen-client-http-urls"),
-    ("listenmetricsurls", "listen-metrics-urls"),
-    ("advertisepeerurls", "initial-advertise-peer-urls"),
-    ("advertiseclienturls", "advertise-client-urls"),
+static URLS: [(&str, &Setting<Urls>); 6] = [
+    ("listenpeerurls", &table::LISTEN_PEER_URLS),
+    ("listenclienturls", &table::LISTEN_CLIENT_URLS),
+    ("listenclienthttpurls", &table::LISTEN_CLIENT_HTTP_URLS),
+    ("listenmetricsurls", &table::LISTEN_METRICS_URLS),
+    ("advertisepeerurls", &table::INITIAL_ADVERTISE_PEER_URLS),
+    ("advertiseclienturls", &table::ADVERTISE_CLIENT_URLS),
 ];
 
 /// Fields that etcd overwrites, or adds to a list that allows everything, and the keys to use instead.
@@ -47,7 +48,10 @@ pub(super) fn is_field(name: &str, node: &Node) -> bool {
     match name {
         "clienttlsinfo" | "peertlsinfo" => true,
         "cors" => matches!(node.value, Value::Section(_)),
-        _ => URLS.iter().chain(&OVERRIDDEN).any(|(field, _)| *field == name),
+        _ => {
+            URLS.iter().any(|(field, _)| *field == name)
+                || OVERRIDDEN.iter().any(|(field, _)| *field == name)
+        }
     }
 }
 
@@ -60,10 +64,10 @@ impl Contents {
         }
         if let Some((_, instead)) = OVERRIDDEN.iter().find(|(field, _)| *field == name) {
             self.warn_without_effect(key, node, instead);
-        } else if let Some((_, flag)) = URLS.iter().find(|(field, _)| *field == name) {
+        } else if let Some(&(_, flag)) = URLS.iter().find(|(field, _)| *field == name) {
             match self.given(flag) {
-                Some(_) => self.warn_without_effect(key, node, &format!("only {flag}")),
-                None => self.set(setting(flag), key, node, urls(setting(flag), node)),
+                Some(_) => self.warn_without_effect(key, node, &format!("only {}", flag.name)),
+                None => self.set(flag, key, node, urls(flag, node)),
             }
         } else if let Value::Section(entries) = &node.value {
             let side = if name == "peertlsinfo" { "peer" } else { "client" };
@@ -76,13 +80,17 @@ impl Contents {
     }
 
     fn read_tls_field(&mut self, side: &str, name: &str, key: &str, node: &Node) {
-        let suffix = match (name, side) {
-            ("crlfile", _) => "crl-file",
-            ("allowedcn", _) => "cert-allowed-cn",
-            ("allowedhostname", _) => "cert-allowed-hostname",
-            ("ciphersuites", _) => "cipher-suites",
-            ("servername", "peer") => "server-name",
-            ("insecureskipverify", "peer") => "insecure-skip-tls-verify",
+        let flag: &'static Declaration = match (name, side) {
+            ("crlfile", "client") => &table::CLIENT_CRL_FILE,
+            ("crlfile", "peer") => &table::PEER_CRL_FILE,
+            ("allowedcn", "client") => &table::CLIENT_CERT_ALLOWED_CN,
+            ("allowedcn", "peer") => &table::PEER_CERT_ALLOWED_CN,
+            ("allowedhostname", "client") => &table::CLIENT_CERT_ALLOWED_HOSTNAME,
+            ("allowedhostname", "peer") => &table::PEER_CERT_ALLOWED_HOSTNAME,
+            ("ciphersuites", "client") => &table::CLIENT_CIPHER_SUITES,
+            ("ciphersuites", "peer") => &table::PEER_CIPHER_SUITES,
+            ("servername", "peer") => &table::PEER_SERVER_NAME,
+            ("insecureskipverify", "peer") => &table::PEER_INSECURE_SKIP_TLS_VERIFY,
             ("minversion", _) => return self.warn_without_effect(key, node, "tls-min-version"),
             ("maxversion", _) => return self.warn_without_effect(key, node, "tls-max-version"),
             _ => {
@@ -94,12 +102,11 @@ impl Contents {
                 return self.warn_without_effect(key, node, &instead);
             }
         };
-        let flag = setting(&format!("{side}-{suffix}"));
         let text = match (name, scalar(node)) {
             ("ciphersuites", _) => self.suites(key, node),
             // One name, even if it has a comma.
             ("allowedcn" | "allowedhostname", Some(one)) if !one.is_empty() => {
-                Ok(Some(Settings::join_names(&[one])))
+                Ok(Some(join_names(&[one])))
             }
             _ => to_text(flag, node),
         };
@@ -132,7 +139,7 @@ impl Contents {
     /// Adds a setting. If another key has given it another value, one of two restrictions would be lost, which is an error.
     fn set(
         &mut self,
-        flag: &'static Flag,
+        flag: &'static Declaration,
         key: &str,
         node: &Node,
         text: Result<Option<String>, String>,
@@ -143,21 +150,18 @@ impl Contents {
             Ok(_) => return,
             Err(why) => return self.errors.push(format!("line {line}: {key}: {why}")),
         };
-        if let Some(other) = self.given(flag.name).filter(|other| other.text != text) {
+        if let Some(other) = self.given(flag).filter(|other| other.text != text) {
             let error = format!("line {line}: {key} contradicts {other}; remove one of them");
             return self.errors.push(error);
         }
-        self.settings.push(Setting {
-            flag,
-            text,
-            source: Source::File { key: key.to_owned(), line },
-        });
+        let source = Source::File { key: key.to_owned(), line };
+        self.values.0.push(Given { setting: flag, text, source });
     }
 
-    /// The setting of a flag, unless it is missing or empty.
-    fn given(&self, flag: &str) -> Option<&Setting> {
-        let last = self.settings.iter().rfind(|setting| setting.flag.name == flag);
-        last.filter(|setting| !setting.text.is_empty())
+    /// The value of a flag, unless it is missing or empty.
+    fn given(&self, flag: &Declaration) -> Option<&Given> {
+        let last = self.values.0.iter().rfind(|given| given.setting == flag);
+        last.filter(|given| !given.text.is_empty())
     }
 
     fn warn_without_effect(&mut self, key: &str, node: &Node, instead: &str) {
@@ -166,12 +170,8 @@ impl Contents {
     }
 }
 
-fn setting(name: &str) -> &'static Flag {
-    table::find_setting(name).expect("a flag of the table")
-}
-
 /// Converts a list such as `[{Scheme: https, Host: "10.0.0.1:2379"}]`.
-fn urls(flag: &Flag, node: &Node) -> Result<Option<String>, String> {
+fn urls(flag: &Declaration, node: &Node) -> Result<Option<String>, String> {
     let url = |item: &Node| {
         let Value::Section(entries) = &item.value else { return None };
         let part = |name| {

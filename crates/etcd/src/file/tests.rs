@@ -4,7 +4,7 @@ use super::*;
 fn read(bytes: &[u8]) -> Result<String, String> {
     let contents = parse(bytes)?;
     let flags =
-        contents.settings.iter().map(|setting| format!("{}={}", setting.flag.name, setting.text));
+        contents.values.0.iter().map(|given| format!("{}={}", given.setting.name, given.text));
     Ok(flags.collect::<Vec<_>>().join(" "))
 }
 
@@ -103,6 +103,20 @@ fn lists_may_be_one_text() {
     check("feature-gates: {CompactHashCheck: true}", "feature-gates=CompactHashCheck=true");
     check_refused("name: [a]", "line 1: name: expected a text, not a list");
     check_refused("name: {a: b}", "line 1: name: expected a text, not a section");
+}
+
+#[test]
+fn each_key_of_the_reference_gives_its_setting() {
+    for setting in settings::all() {
+        let Some(key) = setting.file_key() else { continue };
+        let gives_setting = |value: &str| {
+            let text =
+                key.rsplit('.').fold(value.to_owned(), |inner, key| format!("{{{key}: {inner}}}"));
+            parse(text.as_bytes()).is_ok_and(|contents| contents.values.given(setting).is_some())
+        };
+        let values = [setting.default, "''", "a", "http://a:1", "[0xc02f]"];
+        assert!(values.into_iter().any(gives_setting), "{key}");
+    }
 }
 
 #[test]
@@ -206,7 +220,7 @@ fn depth_is_bounded() {
 /// The configuration that a file results in, and its warnings.
 fn configuration(text: &str) -> Result<(server::Config, String), String> {
     let contents = parse(text.as_bytes())?;
-    let (config, _) = crate::options::convert(&crate::options::Settings(contents.settings))?;
+    let (config, ..) = crate::options::convert(&contents.values)?;
     Ok((config, format!("{:?}", contents.notes)))
 }
 

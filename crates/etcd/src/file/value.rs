@@ -2,28 +2,28 @@
 
 use cobra::go;
 use cobra::goflag;
+use settings::{Declaration, Kind, table};
 
 use super::yaml::{Node, Value};
 use crate::commandline;
-use crate::options::Settings;
+use crate::options::join_names;
 use crate::size;
-use crate::table::{Flag, Kind};
 
 /// Converts a value to the text that it would have on the command line; `None` if the default applies.
-pub(super) fn to_text(flag: &Flag, node: &Node) -> Result<Option<String>, String> {
+pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>, String> {
     let text = match &node.value {
         _ if node.is_null() => return Ok(None),
         Value::Scalar { text, .. } => text.clone(),
         Value::List(items)
-            if matches!(flag.kind, Kind::List | Kind::Urls)
-                || matches!(flag.name, "initial-cluster" | "feature-gates") =>
+            if matches!(flag.kind, Kind::List | Kind::Names | Kind::Urls)
+                || flag.is(&table::INITIAL_CLUSTER)
+                || flag.is(&table::FEATURE_GATES) =>
         {
             let texts: Option<Vec<&str>> = items.iter().map(|item| scalar(item)).collect();
             let texts = texts.ok_or("expected a list of strings")?;
-            let has_names = flag.name.contains("-cert-allowed-");
-            if has_names { Settings::join_names(&texts) } else { texts.join(",") }
+            if flag.kind == Kind::Names { join_names(&texts) } else { texts.join(",") }
         }
-        Value::Section(entries) if flag.name == "feature-gates" => {
+        Value::Section(entries) if flag.is(&table::FEATURE_GATES) => {
             let gates =
                 entries.iter().map(|(gate, value)| Some(format!("{gate}={}", scalar(value)?)));
             gates.collect::<Option<Vec<_>>>().ok_or("expected gates with true or false")?.join(",")
@@ -32,14 +32,14 @@ pub(super) fn to_text(flag: &Flag, node: &Node) -> Result<Option<String>, String
         Value::Section(_) => return Err(format!("expected {}, not a section", flag.expected())),
     };
     // An empty value means the default, except for texts.
-    if text.trim().is_empty() && (flag.kind != Kind::Text || flag.name == "name") {
+    if text.trim().is_empty() && (flag.kind != Kind::Text || flag.is(&table::NAME)) {
         return Ok(None);
     }
     let wrong = || format!("{text:?} is not {}", flag.expected());
     let value = match flag.kind {
         Kind::Bool => boolean(&text).ok_or_else(wrong)?.to_string(),
         Kind::Int | Kind::Uint | Kind::Uint32 => {
-            let with_unit = || size::parse(&text).filter(|_| size::is_size(flag.name));
+            let with_unit = || size::parse(&text).filter(|_| flag.is_size());
             let number = whole_number(&text).or_else(|| with_unit().map(i128::from));
             number.ok_or_else(wrong)?.to_string()
         }
@@ -51,11 +51,11 @@ pub(super) fn to_text(flag: &Flag, node: &Node) -> Result<Option<String>, String
             let word = text.to_ascii_lowercase();
             words.iter().find(|known| **known == word).ok_or_else(wrong)?.to_string()
         }
-        Kind::Text | Kind::List | Kind::Urls => text.clone(),
+        Kind::Text | Kind::List | Kind::Names | Kind::Urls => text.clone(),
     };
     commandline::check(flag, &value).map_err(|why| match flag.kind {
         // For these kinds, the error already contains the value and the reason.
-        Kind::Text | Kind::List | Kind::Urls => why,
+        Kind::Text | Kind::List | Kind::Names | Kind::Urls => why,
         _ if why.ends_with("out of range") && !value.starts_with('-') => {
             format!("{text:?} is too large")
         }

@@ -11,9 +11,9 @@ fn version_has_etcds_lines() {
 #[test]
 fn help_names_every_flag_once() {
     let text = help();
-    for flag in FLAGS.iter().filter(|flag| flag.support != Support::Ignored) {
+    for flag in settings::flags().filter(|flag| !flag.is_ignored()) {
         let line = format!("  --{} '", flag.name);
         assert_eq!(text.matches(&line).count(), 1, "{}", flag.name);
     }
-    assert_eq!(FLAGS.iter().filter(|f| f.support != Support::Ignored).count(), 124);
+    assert_eq!(settings::flags().filter(|flag| flag.is_in_etcd && !flag.is_ignored()).count(), 113);
 }

@@ -1,66 +1,68 @@
 //! The discovery settings.
 
-use std::path::PathBuf;
-
 use server::{Discovery, DiscoveryLogin, DiscoveryService, tls};
+use settings::{Declaration, Values, table};
 
-use super::Settings;
-
-pub(super) fn read(settings: &Settings) -> Result<Option<Discovery>, String> {
-    let ways = ["initial-cluster", "discovery-endpoints", "discovery-srv"];
-    if ways.iter().filter(|name| settings.is_changed(name)).count() > 1 {
-        let [list, service, dns] = ways;
+pub(super) fn read(values: &Values) -> Result<Option<Discovery>, String> {
+    let ways: [&Declaration; 3] =
+        [&table::INITIAL_CLUSTER, &table::DISCOVERY_ENDPOINTS, &table::DISCOVERY_SRV];
+    if ways.iter().filter(|way| values.is_changed(way)).count() > 1 {
+        let [list, service, dns] = ways.map(|way| way.name);
         return Err(format!(
             "multiple discovery or bootstrap flags are set. Choose one of {list:?}, {service:?} or {dns:?}"
         ));
     }
-    match ["discovery-token", "discovery-endpoints"].map(|name| settings.is_changed(name)) {
-        [true, true] => Ok(Some(Discovery::Service(Box::new(service(settings)?)))),
-        [false, false] => Ok(settings.is_changed("discovery-srv").then(|| Discovery::Dns {
-            domain: settings.text("discovery-srv").to_owned(),
-            suffix: settings.text("discovery-srv-name").to_owned(),
-        })),
-        _ => Err("both --discovery-token and --discovery-endpoints must be set".to_owned()),
+    let has_token = values.is_changed(&table::DISCOVERY_TOKEN);
+    if has_token != values.is_changed(&table::DISCOVERY_ENDPOINTS) {
+        return Err("both --discovery-token and --discovery-endpoints must be set".to_owned());
     }
+    if has_token {
+        return Ok(Some(Discovery::Service(Box::new(service(values)?))));
+    }
+    Ok(values.is_changed(&table::DISCOVERY_SRV).then(|| Discovery::Dns {
+        domain: values.get(&table::DISCOVERY_SRV),
+        suffix: values.get(&table::DISCOVERY_SRV_NAME),
+    }))
 }
 
-fn service(settings: &Settings) -> Result<DiscoveryService, String> {
-    if settings.text("discovery-endpoints").split(',').any(|endpoint| endpoint.trim().is_empty()) {
+fn service(values: &Values) -> Result<DiscoveryService, String> {
+    let endpoints = values.text(&table::DISCOVERY_ENDPOINTS);
+    if endpoints.split(',').any(|endpoint| endpoint.trim().is_empty()) {
         return Err("--discovery-endpoints must not contain empty endpoints".to_owned());
     }
     let mut service = DiscoveryService::default();
-    service.token = settings.text("discovery-token").to_owned();
-    service.endpoints = settings.list("discovery-endpoints");
-    service.dial_timeout = settings.duration("discovery-dial-timeout");
-    service.request_timeout = settings.duration("discovery-request-timeout");
-    service.keepalive_time = settings.duration("discovery-keepalive-time");
-    service.keepalive_timeout = settings.duration("discovery-keepalive-timeout");
-    service.tls = tls(settings);
-    service.login = login(settings);
+    service.token = values.get(&table::DISCOVERY_TOKEN);
+    service.endpoints = values.get(&table::DISCOVERY_ENDPOINTS);
+    service.dial_timeout = values.get(&table::DISCOVERY_DIAL_TIMEOUT);
+    service.request_timeout = values.get(&table::DISCOVERY_REQUEST_TIMEOUT);
+    service.keepalive_time = values.get(&table::DISCOVERY_KEEPALIVE_TIME);
+    service.keepalive_timeout = values.get(&table::DISCOVERY_KEEPALIVE_TIMEOUT);
+    service.tls = tls(values);
+    service.login = login(values);
     Ok(service)
 }
 
 /// Any TLS setting turns TLS on.
-fn tls(settings: &Settings) -> Option<tls::Options> {
+fn tls(values: &Values) -> Option<tls::Options> {
     let mut options = tls::Options::default();
-    options.cert = settings.non_empty("discovery-cert").map(PathBuf::from);
-    options.key = settings.non_empty("discovery-key").map(PathBuf::from);
-    options.trusted_ca = settings.non_empty("discovery-cacert").map(PathBuf::from);
-    options.server_name = settings.non_empty("discovery-server-name").map(str::to_owned);
-    options.insecure_skip_verify = settings.is_on("discovery-insecure-skip-tls-verify");
+    options.cert = values.get(&table::DISCOVERY_CERT);
+    options.key = values.get(&table::DISCOVERY_KEY);
+    options.trusted_ca = values.get(&table::DISCOVERY_CACERT);
+    options.server_name = values.get(&table::DISCOVERY_SERVER_NAME);
+    options.insecure_skip_verify = values.get(&table::DISCOVERY_INSECURE_SKIP_TLS_VERIFY);
     let is_plain =
-        options == tls::Options::default() && settings.is_on("discovery-insecure-transport");
+        options == tls::Options::default() && values.get(&table::DISCOVERY_INSECURE_TRANSPORT);
     (!is_plain).then_some(options)
 }
 
-fn login(settings: &Settings) -> Option<DiscoveryLogin> {
-    if let Some(token) = settings.non_empty("discovery-auth-token") {
-        return Some(DiscoveryLogin::Token(token.to_owned()));
+fn login(values: &Values) -> Option<DiscoveryLogin> {
+    if let Some(token) = values.get(&table::DISCOVERY_AUTH_TOKEN) {
+        return Some(DiscoveryLogin::Token(token));
     }
-    let user = settings.non_empty("discovery-user")?;
-    let (name, password) = match settings.non_empty("discovery-password") {
-        Some(password) => (user, password),
-        None => user.split_once(':')?,
-    };
+    let user = values.get(&table::DISCOVERY_USER)?;
+    if let Some(password) = values.get(&table::DISCOVERY_PASSWORD) {
+        return Some(DiscoveryLogin::Password(user, password));
+    }
+    let (name, password) = user.split_once(':')?;
     Some(DiscoveryLogin::Password(name.to_owned(), password.to_owned()))
 }

@@ -1,21 +1,22 @@
 //! Environment variables: each flag has one, for example `ETCD_DATA_DIR` for `--data-dir`.
 
-use super::{Note, Refusal, Setting, Settings, Source};
-use crate::table::FLAGS;
+use settings::{Given, Source, Values};
+
+use super::{Note, Refusal};
 use crate::{commandline, secrets};
 
 /// Variables that etcd uses, but that are not settings.
-const NO_SETTINGS: [&str; 2] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERIFY"];
+const NOT_SETTINGS: [&str; 2] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERIFY"];
 
 /// etcd's message about variables for flags that the command line has, too.
 const SHADOWED: &str = "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))";
 
-/// Adds the variables to the settings of the command line. Empty variables count as unset.
+/// Adds the variables to the values of the command line. Empty variables count as unset.
 ///
 /// # Errors
 /// As in etcd, if a setting is given in both places, even with the same value.
 pub(super) fn merge(
-    settings: &mut Settings,
+    values: &mut Values,
     environment: &[(String, String)],
     notes: &mut Vec<Note>,
     errors: &mut Vec<String>,
@@ -27,13 +28,13 @@ pub(super) fn merge(
             notes.push(Note::SpecialVariable { name: name.clone(), value: value.clone() });
             continue;
         }
-        let Some(flag) = FLAGS.iter().find(|flag| flag.variable() == *name) else {
-            if !NO_SETTINGS.contains(&name.as_str()) {
+        let Some(flag) = settings::flags().find(|flag| flag.variable() == *name) else {
+            if !NOT_SETTINGS.contains(&name.as_str()) {
                 notes.push(Note::UnknownVariable(format!("{name}={value}")));
             }
             continue;
         };
-        if settings.given(flag.name).is_some() {
+        if values.given(flag).is_some() {
             conflicts.push(name.as_str());
             continue;
         }
@@ -41,7 +42,7 @@ pub(super) fn merge(
             Ok(()) => {
                 let shown = secrets::hide(flag.name, value);
                 notes.push(Note::Variable { name: name.clone(), value: shown });
-                found.push(Setting { flag, text: value.clone(), source: Source::Variable });
+                found.push(Given { setting: flag, text: value.clone(), source: Source::Variable });
             }
             Err(why) => {
                 let expected = flag.expected();
@@ -51,7 +52,7 @@ pub(super) fn merge(
             }
         }
     }
-    settings.0.extend(found);
+    values.0.extend(found);
     if conflicts.is_empty() {
         return Ok(());
     }

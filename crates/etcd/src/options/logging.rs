@@ -5,23 +5,22 @@ use std::path::PathBuf;
 use serde_json::Value;
 use server::AccessLogFile;
 use server::log::{Format, LogOptions, Output, Rotation};
-
-use super::Settings;
+use settings::{Values, table};
 
 /// The entry of `--log-outputs` for systemd's journal.
 const JOURNAL: &str = "systemd/journal";
 
-pub(super) fn read(settings: &Settings) -> Result<LogOptions, String> {
-    match settings.text("logger") {
+pub(super) fn read(values: &Values) -> Result<LogOptions, String> {
+    match values.text(&table::LOGGER) {
         "zap" => {}
         "capnslog" => return Err("--logger=capnslog is removed in v3.5".to_owned()),
         other => return Err(format!("unknown logger option {other:?}")),
     }
-    let level = settings.text("log-level");
+    let level = values.text(&table::LOG_LEVEL);
     let level = server::log::parse_level(level).ok_or_else(|| {
         format!("unrecognized level: {level:?}, supported values debug, info, warn, error, dpanic, panic, fatal")
     })?;
-    let format = match settings.text("log-format") {
+    let format = match values.text(&table::LOG_FORMAT) {
         "" | "json" => Format::Json,
         "console" => Format::Console,
         other => {
@@ -29,11 +28,11 @@ pub(super) fn read(settings: &Settings) -> Result<LogOptions, String> {
         }
     };
     let mut outputs: Vec<Output> =
-        settings.list("log-outputs").iter().filter_map(|output| self::output(output)).collect();
-    if settings.is_on("enable-log-rotation") {
-        rotate(&mut outputs, settings.text("log-rotation-config-json"))?;
+        values.get(&table::LOG_OUTPUTS).iter().filter_map(|output| self::output(output)).collect();
+    if values.get(&table::ENABLE_LOG_ROTATION) {
+        rotate(&mut outputs, values.text(&table::LOG_ROTATION_CONFIG_JSON))?;
     }
-    if outputs.is_empty() && !uses_journal(settings) {
+    if outputs.is_empty() && !uses_journal(values) {
         outputs.push(Output::Stderr);
     }
     // Duplicates are removed, because they would get each line twice.
@@ -46,16 +45,16 @@ pub(super) fn read(settings: &Settings) -> Result<LogOptions, String> {
     Ok(LogOptions { level, format, outputs: unique, http2_debug: false })
 }
 
-pub(super) fn access_log(settings: &Settings) -> Result<Option<AccessLogFile>, String> {
-    const ROTATION: &str = "access-log-rotation-config-json";
-    let Some(path) = settings.non_empty("access-log") else { return Ok(None) };
+pub(super) fn access_log(values: &Values) -> Result<Option<AccessLogFile>, String> {
+    let Some(path) = values.get(&table::ACCESS_LOG) else { return Ok(None) };
+    let setting = &table::ACCESS_LOG_ROTATION_CONFIG_JSON;
     let rotation =
-        rotation(settings.text(ROTATION)).map_err(|why| format!("--{ROTATION}: {why}"))?;
-    Ok(Some(AccessLogFile { path: path.into(), rotation }))
+        rotation(values.text(setting)).map_err(|why| format!("--{}: {why}", setting.name))?;
+    Ok(Some(AccessLogFile { path, rotation }))
 }
 
-pub(super) fn uses_journal(settings: &Settings) -> bool {
-    settings.list("log-outputs").iter().any(|output| output.eq_ignore_ascii_case(JOURNAL))
+pub(super) fn uses_journal(values: &Values) -> bool {
+    values.get(&table::LOG_OUTPUTS).iter().any(|output| output.eq_ignore_ascii_case(JOURNAL))
 }
 
 /// `None` for the journal, which is opened separately.

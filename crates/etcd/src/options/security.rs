@@ -1,52 +1,48 @@
-//! The TLS settings.
-
-use std::path::PathBuf;
+//! The TLS settings that are more than one field's value.
 
 use server::tls::{CipherSuite, Options, Version};
+use settings::types::{Bool, List, Names, Text};
+use settings::{Setting, Values, table};
 
-use super::{Note, Settings};
+use super::Note;
 
-/// The TLS options for connections from clients.
-pub(super) fn clients(settings: &Settings, notes: &mut Vec<Note>) -> Result<Options, String> {
-    read(settings, "", notes)
+/// The settings that clients and peers each have their own of.
+pub(super) struct Side {
+    auto_tls: &'static Setting<Bool>,
+    allowed_common_names: &'static Setting<Names>,
+    allowed_host_names: &'static Setting<Names>,
+    cipher_suites: &'static Setting<List>,
 }
 
-/// The TLS options for connections between members.
-pub(super) fn peers(settings: &Settings, notes: &mut Vec<Note>) -> Result<Options, String> {
-    read(settings, "peer-", notes)
-}
+pub(super) static CLIENTS: Side = Side {
+    auto_tls: &table::AUTO_TLS,
+    allowed_common_names: &table::CLIENT_CERT_ALLOWED_CN,
+    allowed_host_names: &table::CLIENT_CERT_ALLOWED_HOSTNAME,
+    cipher_suites: &table::CLIENT_CIPHER_SUITES,
+};
 
-/// Reads the flags whose names begin with `prefix`, which is empty for clients.
-fn read(settings: &Settings, prefix: &str, notes: &mut Vec<Note>) -> Result<Options, String> {
-    let is_peers = !prefix.is_empty();
-    let path = |name: &str| {
-        let path = settings.text(&format!("{prefix}{name}"));
-        (!path.is_empty()).then(|| PathBuf::from(path))
-    };
-    let side = if is_peers { "peer" } else { "client" };
-    let mut options = Options::default();
-    options.cert = path("cert-file");
-    options.key = path("key-file");
-    options.client_cert = path("client-cert-file");
-    options.client_key = path("client-key-file");
-    options.trusted_ca = path("trusted-ca-file");
-    options.client_cert_auth = settings.is_on(&format!("{prefix}client-cert-auth"));
-    options.crl = settings.non_empty(&format!("{side}-crl-file")).map(PathBuf::from);
-    options.allowed_common_names = settings.names(&format!("{side}-cert-allowed-cn"));
-    options.allowed_host_names = settings.names(&format!("{side}-cert-allowed-hostname"));
-    options.skip_client_san_verification =
-        settings.is_on(&format!("{side}-skip-client-san-verification"));
-    if is_peers {
-        options.server_name = settings.non_empty("peer-server-name").map(str::to_owned);
-        options.insecure_skip_verify = settings.is_on("peer-insecure-skip-tls-verify");
-    }
+pub(super) static PEERS: Side = Side {
+    auto_tls: &table::PEER_AUTO_TLS,
+    allowed_common_names: &table::PEER_CERT_ALLOWED_CN,
+    allowed_host_names: &table::PEER_CERT_ALLOWED_HOSTNAME,
+    cipher_suites: &table::PEER_CIPHER_SUITES,
+};
+
+/// Adds the allowed names, the versions and the cipher suites to the options of one side.
+pub(super) fn complete(
+    options: &mut Options,
+    side: &Side,
+    values: &Values,
+    notes: &mut Vec<Note>,
+) -> Result<(), String> {
+    options.allowed_common_names = allowed_names(values, side.allowed_common_names);
+    options.allowed_host_names = allowed_names(values, side.allowed_host_names);
     // 1.2 is the oldest supported version anyway.
-    options.min_version = version(settings, "tls-min-version")?.filter(|min| *min > Version::V12);
-    options.max_version = version(settings, "tls-max-version")?;
-    let is_used =
-        options.has_cert() || settings.is_on(if is_peers { "peer-auto-tls" } else { "auto-tls" });
-    let names = suite_names(settings, side)?;
-    if is_used {
+    options.min_version =
+        version(values, &table::TLS_MIN_VERSION)?.filter(|min| *min > Version::V12);
+    options.max_version = version(values, &table::TLS_MAX_VERSION)?;
+    let names = suite_names(values, side)?;
+    if options.has_cert() || values.get(side.auto_tls) {
         let (suites, warning) =
             CipherSuite::parse_list(&names).map_err(|error| error.to_string())?;
         options.cipher_suites = suites;
@@ -54,34 +50,58 @@ fn read(settings: &Settings, prefix: &str, notes: &mut Vec<Note>) -> Result<Opti
         let warning = warning.map(Note::Warning).filter(|warning| !notes.contains(warning));
         notes.extend(warning);
     }
-    Ok(options)
+    Ok(())
+}
+
+/// The entries of a list of allowed names. A list that is given never becomes empty, which would allow every name. As
+/// in etcd, `--peer-cert-allowed-cn=` allows only the empty name.
+fn allowed_names(values: &Values, setting: &Setting<Names>) -> Vec<String> {
+    let Some(text) = values.given(setting) else { return Vec::new() };
+    let names: Vec<String> = serde_json::from_str(text).unwrap_or_else(|_| values.get(setting));
+    if names.is_empty() { vec![String::new()] } else { names }
+}
+
+/// The text for a list of allowed names. It is a JSON array if a comma-separated list would change a name, such as
+/// `Example, Inc.`.
+pub(crate) fn join_names(names: &[&str]) -> String {
+    let is_plain =
+        |name: &&str| !name.is_empty() && name.trim() == *name && !name.contains([',', '[']);
+    if names.iter().all(is_plain) {
+        names.join(",")
+    } else {
+        serde_json::Value::from(names).to_string()
+    }
 }
 
 /// The suites of both sides, or those that the configuration file has for one. The error is etcd's.
-fn suite_names(settings: &Settings, side: &str) -> Result<Vec<String>, String> {
-    match (settings.list("cipher-suites"), settings.list(&format!("{side}-cipher-suites"))) {
-        (both, own) if own.is_empty() => Ok(both),
-        (both, own) if both.is_empty() => Ok(own),
-        (both, _) => {
-            Err(format!("TLSInfo.CipherSuites is already specified (given [{}])", both.join(" ")))
-        }
+fn suite_names(values: &Values, side: &Side) -> Result<Vec<String>, String> {
+    let shared = values.get(&table::CIPHER_SUITES);
+    let own = values.get(side.cipher_suites);
+    if own.is_empty() {
+        Ok(shared)
+    } else if shared.is_empty() {
+        Ok(own)
+    } else {
+        Err(format!("TLSInfo.CipherSuites is already specified (given [{}])", shared.join(" ")))
     }
 }
 
-fn version(settings: &Settings, name: &str) -> Result<Option<Version>, String> {
-    Version::parse(settings.text(name)).map_err(|error| error.to_string())
+fn version(values: &Values, setting: &Setting<Text>) -> Result<Option<Version>, String> {
+    Version::parse(values.text(setting)).map_err(|error| error.to_string())
 }
 
 /// Makes the checks that etcd makes even if TLS is not used.
-pub(super) fn check(settings: &Settings) -> Result<(), String> {
-    let names = ["tls-min-version", "tls-max-version"];
-    let [min, max] = names.map(|name| version(settings, name));
-    let (min, max) = (min?, max?);
+pub(super) fn check(values: &Values) -> Result<(), String> {
+    let min = version(values, &table::TLS_MIN_VERSION)?;
+    let max = version(values, &table::TLS_MAX_VERSION)?;
     if max.is_some() && min > max {
-        let [min, max] = names.map(|name| settings.text(name));
-        return Err(format!("min version ({min}) is greater than max version ({max})"));
+        return Err(format!(
+            "min version ({}) is greater than max version ({})",
+            values.text(&table::TLS_MIN_VERSION),
+            values.text(&table::TLS_MAX_VERSION)
+        ));
     }
-    let suites = settings.list("cipher-suites");
+    let suites = values.get(&table::CIPHER_SUITES);
     if min == Some(Version::V13) && !suites.is_empty() {
         return Err("cipher suites cannot be configured when only TLS1.3 is enabled".to_owned());
     }

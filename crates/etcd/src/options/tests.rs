@@ -33,6 +33,10 @@ fn defaults_are_etcds() {
     assert_eq!(options.config, defaults());
     assert_eq!(options.invalid, None);
     assert_eq!(options.notes, []);
+    // These types belong to crates that do not read the table.
+    assert_eq!(format!("{:?}", options.log), format!("{:?}", LogOptions::default()));
+    let pages = debug_pages(&options.values);
+    assert_eq!(format!("{pages:?}"), format!("{:?}", DebugPages::default()));
 }
 
 #[test]
@@ -179,7 +183,8 @@ fn the_discovery_user_may_include_the_password() {
     let line = "--discovery-token=t --discovery-endpoints=a:1 --discovery-user=u:p:q";
     let config = run(line, &[]).expect("options").config;
     let mut service = DiscoveryService::default();
-    (service.token, service.endpoints) = ("t".to_owned(), vec!["a:1".to_owned()]);
+    service.token = "t".to_owned();
+    service.endpoints = vec!["a:1".to_owned()];
     service.login = Some(DiscoveryLogin::Password("u".to_owned(), "p:q".to_owned()));
     assert_eq!(config.discovery, Some(Discovery::Service(Box::new(service))));
     let shown = crate::secrets::hide_in_line(line.split(' ')).last();
@@ -195,8 +200,11 @@ fn the_journal_replaces_standard_error() {
 #[test]
 fn deprecated_flags_are_warned_of() {
     let options = run("--max-snapshots=10 --v2-deprecation gone", &[]).expect("options");
-    let warnings = DEPRECATED.map(|(_, warning)| Note::Warning(warning.to_owned()));
-    assert_eq!(options.notes, warnings);
+    let warnings = [
+        "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
+        "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input.",
+    ];
+    assert_eq!(options.notes, warnings.map(|warning| Note::Warning(warning.to_owned())));
 }
 
 #[test]

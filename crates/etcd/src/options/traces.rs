@@ -1,12 +1,11 @@
 //! The settings of distributed tracing.
 
 use server::Tracing;
-
-use super::Settings;
+use settings::{Values, table};
 
 /// DIFF(etcd): etcd's tracing library also reads the `OTEL_*` variables.
-pub(super) fn read(settings: &Settings) -> Result<Option<Tracing>, String> {
-    if !settings.is_on("enable-distributed-tracing") {
+pub(super) fn read(values: &Values) -> Result<Option<Tracing>, String> {
+    if !values.get(&table::ENABLE_DISTRIBUTED_TRACING) {
         return Ok(None);
     }
     // The spelling is etcd's.
@@ -16,20 +15,19 @@ pub(super) fn read(settings: &Settings) -> Result<Option<Tracing>, String> {
         )
     };
     let mut tracing = Tracing::default();
-    tracing.samples_per_million = match settings.number::<i64>("distributed-tracing-sampling-rate")
-    {
+    tracing.samples_per_million = match values.signed(&table::DISTRIBUTED_TRACING_SAMPLING_RATE) {
         ..0 => return Err(invalid("positive")),
         rate @ 0..=1_000_000 => rate as u32,
         _ => return Err(invalid("less than 1000000")),
     };
-    if let Some(address) = settings.non_empty("distributed-tracing-address") {
+    if let Some(address) = values.non_empty(&table::DISTRIBUTED_TRACING_ADDRESS) {
         address.clone_into(&mut tracing.address);
     }
-    for (attribute, flag) in [
-        ("service.name", "distributed-tracing-service-name"),
-        ("service.instance.id", "distributed-tracing-instance-id"),
+    for (attribute, setting) in [
+        ("service.name", &table::DISTRIBUTED_TRACING_SERVICE_NAME),
+        ("service.instance.id", &table::DISTRIBUTED_TRACING_INSTANCE_ID),
     ] {
-        if let Some(value) = settings.non_empty(flag) {
+        if let Some(value) = values.non_empty(setting) {
             tracing.resource.insert(attribute.to_owned(), value.to_owned());
         }
     }

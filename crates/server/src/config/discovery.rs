@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use settings::table;
+
 /// Where a new member finds the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -46,10 +48,10 @@ impl Default for DiscoveryService {
         Self {
             token: String::new(),
             endpoints: Vec::new(),
-            dial_timeout: Duration::from_secs(2),
-            request_timeout: Duration::from_secs(5),
-            keepalive_time: Duration::from_secs(2),
-            keepalive_timeout: Duration::from_secs(6),
+            dial_timeout: table::DISCOVERY_DIAL_TIMEOUT.default_value(),
+            request_timeout: table::DISCOVERY_REQUEST_TIMEOUT.default_value(),
+            keepalive_time: table::DISCOVERY_KEEPALIVE_TIME.default_value(),
+            keepalive_timeout: table::DISCOVERY_KEEPALIVE_TIMEOUT.default_value(),
             tls: None,
             login: None,
         }

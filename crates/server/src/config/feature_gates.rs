@@ -83,7 +83,8 @@ impl FeatureGates {
             let Some((name, value)) = pair.split_once('=') else {
                 return Err(format!("missing bool value for {pair}"));
             };
-            let (name, value) = (name.trim(), value.trim());
+            let name = name.trim();
+            let value = value.trim();
             let Some(on) = parse_bool(value) else {
                 return Err(format!(
                     "invalid value of {name}={value}, err: strconv.ParseBool: parsing {value:?}: invalid syntax"
@@ -130,11 +131,7 @@ impl FeatureGates {
 /// Parses a boolean as Go's `strconv.ParseBool` does.
 #[must_use]
 pub fn parse_bool(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => None,
-    }
+    gotext::parse_bool(text).ok()
 }
 
 #[cfg(test)]

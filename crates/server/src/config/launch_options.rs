@@ -1,17 +1,33 @@
 //! The options of a member that [`Config`](crate::Config) does not have.
 
 use rpc::DebugPages;
+use settings::ExtraSettings;
 
 /// Further options for [`Member::launch_with_options`](crate::Member::launch_with_options). The defaults are those of the
 /// program `etcd`.
 #[derive(Clone, Debug, Default)]
 pub struct LaunchOptions {
     pub(crate) pages: DebugPages,
-    pub(crate) is_self_heal_dry_run: bool,
+    pub(crate) extra: ExtraSettings,
     pub(crate) reports_to_systemd: bool,
 }
 
 impl LaunchOptions {
+    /// The settings that [`Config`](crate::Config) has no field for. They replace an earlier
+    /// [`self_heal_dry_run`](Self::self_heal_dry_run), which is one of them.
+    ///
+    /// ```
+    /// use server::LaunchOptions;
+    /// use server::settings::ExtraSettings;
+    ///
+    /// let extra = ExtraSettings::default().with_self_heal_dry_run(true);
+    /// let options = LaunchOptions::default().with_extra_settings(extra);
+    /// ```
+    #[must_use]
+    pub fn with_extra_settings(self, extra: ExtraSettings) -> Self {
+        Self { extra, ..self }
+    }
+
     /// The options of the pages under `/debug` that etcd does not have.
     #[must_use]
     pub fn with_pages(self, pages: DebugPages) -> Self {
@@ -30,6 +46,6 @@ impl LaunchOptions {
     /// behaves as without [`Config::self_heal`](crate::Config::self_heal), even if that is set.
     #[must_use]
     pub fn self_heal_dry_run(self, is_dry_run: bool) -> Self {
-        Self { is_self_heal_dry_run: is_dry_run, ..self }
+        Self { extra: self.extra.with_self_heal_dry_run(is_dry_run), ..self }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use cluster::Version;
 use platform::{Clock, OsClock, Resources};
 use rpc::{Limits, Login, LoginOptions};
+use settings::ExtraSettings;
 
 use crate::{Config, StartError};
 
@@ -79,6 +80,7 @@ pub(crate) fn replica(
 /// The options of the state machine.
 pub(crate) fn apply(
     config: &Config,
+    extra: &ExtraSettings,
     resources: Resources,
     member_id: u64,
     first_request_id: u64,
@@ -86,13 +88,13 @@ pub(crate) fn apply(
     clock: OsClock,
 ) -> apply::Options {
     let election_timeout = Duration::from_millis(config.election_ms);
-    let usual_bytes = apply::Options::default().snapshot_bytes;
+    let default_bytes = apply::Options::default().snapshot_bytes;
     let log_bytes = memory_part(resources, LOG_PARTS);
     apply::Options {
         member_id,
-        settings: apply_settings(config),
+        settings: apply_settings(config, extra),
         snapshot_count: config.snapshot_count,
-        snapshot_bytes: log_bytes.map_or(usual_bytes, |bytes| bytes.min(usual_bytes)),
+        snapshot_bytes: log_bytes.map_or(default_bytes, |bytes| bytes.min(default_bytes)),
         lease_ttl_min: lease::ttl_min(config.heartbeat_ms, config.election_ms),
         election_timeout,
         lease_checkpoint: config.feature_gates.lease_checkpoint,
@@ -112,7 +114,7 @@ pub(crate) fn apply(
 }
 
 /// The settings of the state machine that can change while it runs.
-pub(crate) fn apply_settings(config: &Config) -> apply::Settings {
+pub(crate) fn apply_settings(config: &Config, extra: &ExtraSettings) -> apply::Settings {
     apply::Settings {
         quota: config.quota(),
         compaction_batch_limit: config.compaction_batch_limit,
@@ -120,11 +122,12 @@ pub(crate) fn apply_settings(config: &Config) -> apply::Settings {
         auto_compaction: config.auto_compaction,
         auto_defrag_ratio: config.auto_defrag_ratio,
         warning_duration: config.warning_apply_duration,
+        extra: extra.clone(),
     }
 }
 
 /// The limits of the front door. They hold for all its threads together.
-pub(crate) fn front_door(config: &Config, resources: Resources) -> Limits {
+pub(crate) fn front_door(config: &Config, extra: &ExtraSettings, resources: Resources) -> Limits {
     let limits = Limits {
         max_request_bytes: config.max_request_bytes,
         max_txn_ops: config.max_txn_ops,
@@ -146,6 +149,7 @@ pub(crate) fn front_door(config: &Config, resources: Resources) -> Limits {
         enable_reflection: config.enable_grpc_reflection,
         stop_grpc_service_on_defrag: config.feature_gates.stop_grpc_service_on_defrag,
         priority_request: config.feature_gates.priority_request,
+        extra: extra.clone(),
         ..Limits::default()
     };
     fit_into_memory(limits, resources)
@@ -156,9 +160,10 @@ pub(crate) fn front_door(config: &Config, resources: Resources) -> Limits {
 ///
 /// DIFF(etcd): etcd takes what its clients send until the kernel ends it.
 fn fit_into_memory(limits: Limits, resources: Resources) -> Limits {
-    let least = limits.max_receive_bytes().saturating_mul(2);
-    let part =
-        |divisor| memory_part(resources, divisor).map_or(usize::MAX, |bytes| bytes.max(least));
+    let two_requests = limits.max_receive_bytes().saturating_mul(2);
+    let part = |divisor| {
+        memory_part(resources, divisor).map_or(usize::MAX, |bytes| bytes.max(two_requests))
+    };
     let calls = memory_part(resources, BYTES_PER_CALL).map_or(usize::MAX, |calls| calls.max(1));
     Limits {
         calls_max: limits.calls_max.min(calls),

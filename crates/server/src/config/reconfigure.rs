@@ -1,12 +1,15 @@
 //! Changes settings of a running member.
 
 mod files;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
 use api::{Code, Status};
 use rpc::{AccessLog, CoreMessage, Inbox, Metrics, Requester};
+use settings::ExtraSettings;
 
 use crate::Config;
 use crate::config::options;
@@ -17,6 +20,7 @@ pub(crate) use files::StartPipes;
 #[derive(Clone, Debug)]
 pub struct Reconfigurer {
     pub(crate) config: Config,
+    pub(crate) extra: ExtraSettings,
     pub(crate) security: Security,
     pub(crate) resources: platform::Resources,
     pub(crate) pipes: StartPipes,
@@ -27,25 +31,39 @@ pub struct Reconfigurer {
 }
 
 impl Reconfigurer {
-    /// Takes these settings from `wanted`, and ignores all others: the quota, the settings of compaction and automatic
-    /// defragmentation, the durations for warnings, [`Config::access_log_reads`], and the paths of the files for TLS. They
-    /// hold for requests and handshakes that begin after this call.
+    /// Takes the changeable settings from `wanted`, and ignores all others. These are the quota, the settings of compaction
+    /// and automatic defragmentation, the durations for warnings, [`Config::access_log_reads`], and the paths of the files
+    /// for TLS. They hold for requests and handshakes that begin after this call.
     ///
     /// # Errors
     /// If a file cannot be used or is not a regular file, or TLS or its check of certificates would be turned on or off. Nothing changes then.
     pub fn reconfigure(&mut self, wanted: &Config) -> Result<(), String> {
+        self.reconfigure_with(wanted, &self.extra.clone())
+    }
+
+    /// Like [`Reconfigurer::reconfigure`], and also takes the changeable ones of the `extra` settings.
+    ///
+    /// # Errors
+    /// As [`Reconfigurer::reconfigure`].
+    pub fn reconfigure_with(
+        &mut self,
+        wanted: &Config,
+        extra: &ExtraSettings,
+    ) -> Result<(), String> {
         let config = self.preview(wanted)?;
         if has_other_files(&self.config, &config) {
             self.pipes.check_change(&self.config, &config, self.security.clients.is_some())?;
             self.security.replace(&config).map_err(|err| err.to_string())?;
         }
-        let limits = Arc::new(options::front_door(&config, self.resources));
+        self.extra.take_changeable(extra);
+        let limits = Arc::new(options::front_door(&config, &self.extra, self.resources));
         self.metrics.server_quota_backend_bytes.set(limits.quota_bytes);
         for inbox in self.inboxes.iter() {
             inbox.push(CoreMessage::Limits(Arc::clone(&limits)));
         }
+        let apply_settings = options::apply_settings(&config, &self.extra);
         // The queue is closed only if the member has stopped.
-        let _ = self.apply.send(apply::Input::Reconfigure(options::apply_settings(&config)));
+        let _ = self.apply.send(apply::Input::Reconfigure(apply_settings));
         self.config = config;
         Ok(())
     }
@@ -55,24 +73,14 @@ impl Reconfigurer {
     /// # Errors
     /// If the change needs a restart.
     pub fn preview(&self, wanted: &Config) -> Result<Config, String> {
-        let (running, wanted) = (self.config.clone(), wanted.clone().with_defaults());
-        if running.peer_tls.is_some() != wanted.peer_tls.is_some() {
+        let wanted = wanted.clone().with_defaults();
+        if tls_switches(&self.config) != tls_switches(&wanted) {
             return Err(NEEDS_RESTART.to_owned());
         }
-        let config = Config {
-            client_tls: with_files(&running.client_tls, &wanted.client_tls)?,
-            peer_security: with_files(&running.peer_security, &wanted.peer_security)?,
-            peer_tls: wanted.peer_tls,
-            quota_backend_bytes: wanted.quota_backend_bytes,
-            auto_compaction: wanted.auto_compaction,
-            compaction_batch_limit: wanted.compaction_batch_limit,
-            compaction_sleep_interval: wanted.compaction_sleep_interval,
-            auto_defrag_ratio: wanted.auto_defrag_ratio,
-            warning_apply_duration: wanted.warning_apply_duration,
-            warning_unary_request_duration: wanted.warning_unary_request_duration,
-            access_log_reads: wanted.access_log_reads,
-            ..running
-        };
+        let mut config = self.config.clone();
+        config.take_changeable(&wanted);
+        // Only programs set this field, so it has no row in the table.
+        config.peer_tls = wanted.peer_tls;
         config.check_access_log()?;
         Ok(config)
     }
@@ -81,6 +89,12 @@ impl Reconfigurer {
     #[must_use]
     pub fn config(&self) -> &Config {
         &self.config
+    }
+
+    /// The extra settings that the member runs with.
+    #[must_use]
+    pub fn extra_settings(&self) -> &ExtraSettings {
+        &self.extra
     }
 
     /// The size of the database in bytes, which the quota limits.
@@ -101,20 +115,14 @@ impl Reconfigurer {
 
 const NEEDS_RESTART: &str = "a certificate, key or CA file can be replaced by another, but adding or removing one needs a restart";
 
-/// The running options with the paths of the wanted ones.
-fn with_files(running: &tls::Options, wanted: &tls::Options) -> Result<tls::Options, String> {
-    let has = |it: &tls::Options| [&it.cert, &it.key, &it.trusted_ca].map(Option::is_some);
-    if has(running) != has(wanted) {
-        return Err(NEEDS_RESTART.to_owned());
-    }
-    let (mut options, wanted) = (running.clone(), wanted.clone());
-    (options.cert, options.key) = (wanted.cert, wanted.key);
-    (options.client_cert, options.client_key) = (wanted.client_cert, wanted.client_key);
-    (options.trusted_ca, options.crl) = (wanted.trusted_ca, wanted.crl);
-    Ok(options)
+/// Which of the files that turn on TLS, or its check of certificates, are set: for clients, for peers, and `peer_tls`.
+fn tls_switches(config: &Config) -> ([bool; 3], [bool; 3], bool) {
+    let side = |tls: &tls::Options| [&tls.cert, &tls.key, &tls.trusted_ca].map(Option::is_some);
+    (side(&config.client_tls), side(&config.peer_security), config.peer_tls.is_some())
 }
 
 fn has_other_files(one: &Config, other: &Config) -> bool {
-    (&one.client_tls, &one.peer_security, &one.peer_tls)
-        != (&other.client_tls, &other.peer_security, &other.peer_tls)
+    one.client_tls != other.client_tls
+        || one.peer_security != other.peer_security
+        || one.peer_tls != other.peer_tls
 }

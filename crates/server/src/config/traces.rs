@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use settings::table;
+
 /// The settings of distributed tracing. [`Default`] has etcd's defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -16,10 +18,11 @@ pub struct Tracing {
 
 impl Default for Tracing {
     fn default() -> Self {
+        let service_name = table::DISTRIBUTED_TRACING_SERVICE_NAME.default_value();
         Self {
-            address: "localhost:4317".to_owned(),
-            resource: [("service.name".to_owned(), "etcd".to_owned())].into(),
-            samples_per_million: 0,
+            address: table::DISTRIBUTED_TRACING_ADDRESS.default_value(),
+            resource: [("service.name".to_owned(), service_name)].into(),
+            samples_per_million: table::DISTRIBUTED_TRACING_SAMPLING_RATE.default_value(),
         }
     }
 }

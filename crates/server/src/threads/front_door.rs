@@ -34,7 +34,7 @@ pub(crate) fn start(
         leader,
         reader,
         state: Arc::clone(&shared.state),
-        limits: Arc::new(options::front_door(shared.config, shared.resources)),
+        limits: Arc::new(options::front_door(shared.config, shared.extra, shared.resources)),
         metrics: Arc::clone(&shared.metrics),
         tracer,
         activity: Arc::new(Activity::new(access_log)),

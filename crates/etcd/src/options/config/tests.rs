@@ -6,10 +6,12 @@ fn a_member_listening_on_all_addresses_advertises_the_default_host() {
     let read = |line: &str| {
         let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         let parsed = commandline::parse(&arguments).expect("flags");
-        let settings = Settings(commandline::settings(parsed));
-        let [name, listen] = ["initial-advertise-peer-urls", "listen-peer-urls"];
+        let values = commandline::values(&parsed);
+        let Config { advertise_peer_urls: mut urls, listen_peer_urls: listen, .. } =
+            Config::from_values(&values);
+        let setting = &table::INITIAL_ADVERTISE_PEER_URLS;
         let host = || Ok(IpAddr::from([10, 0, 0, 7]));
-        let urls = advertised(&settings, name, listen, &mut Vec::new(), host);
+        advertise_default_host(&mut urls, setting, &listen, &values, &mut Vec::new(), host);
         urls.iter().map(Url::to_string).collect::<Vec<_>>().join(",")
     };
     let all = "--listen-peer-urls=http://0.0.0.0:12380";

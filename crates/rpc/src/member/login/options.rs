@@ -5,17 +5,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use jwt::{Jwt, KeyError, Method};
+use settings::table;
 use tracing::{error, warn};
 
 use super::{Login, Provider};
 
-/// The default time after which a simple token expires that is not used.
-const SIMPLE_TTL: Duration = Duration::from_secs(300);
 /// The default time after which a signed token expires, even if it is used.
 const SIGNED_TTL: Duration = Duration::from_secs(300);
-/// The costs that bcrypt supports. [`COST`] is the default.
+/// The costs that bcrypt supports.
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
-const COST: u32 = 10;
 
 /// etcd's options for logging in. [`Default`] has etcd's defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,10 +32,10 @@ pub struct LoginOptions {
 impl Default for LoginOptions {
     fn default() -> Self {
         Self {
-            auth_token: "simple".to_owned(),
-            auth_token_ttl: SIMPLE_TTL,
-            bcrypt_cost: COST,
-            client_cert_auth: false,
+            auth_token: table::AUTH_TOKEN.default_value(),
+            auth_token_ttl: table::AUTH_TOKEN_TTL.default_value(),
+            bcrypt_cost: table::BCRYPT_COST.default_value(),
+            client_cert_auth: table::CLIENT_CERT_AUTH.default_value(),
         }
     }
 }
@@ -70,18 +68,23 @@ impl LoginOptions {
     /// [`LoginError`], with etcd's texts.
     pub fn read_with(&self, files: &tls::Options) -> Result<Login, LoginError> {
         let provider = self.provider(files)?;
-        let ttl = if self.auth_token_ttl.is_zero() { SIMPLE_TTL } else { self.auth_token_ttl };
+        let default = Self::default();
+        let ttl = if self.auth_token_ttl.is_zero() {
+            default.auth_token_ttl
+        } else {
+            self.auth_token_ttl
+        };
         let cost = if COSTS.contains(&self.bcrypt_cost) {
             self.bcrypt_cost
         } else {
             warn!(
                 "min-cost" = COSTS.start(),
                 "max-cost" = COSTS.end(),
-                "default-cost" = COST,
+                "default-cost" = default.bcrypt_cost,
                 "given-cost" = self.bcrypt_cost,
                 "use default bcrypt cost instead of the invalid given cost"
             );
-            COST
+            default.bcrypt_cost
         };
         Ok(Login::new(provider, ttl, cost, self.client_cert_auth))
     }

@@ -59,12 +59,12 @@ impl StartPipes {
 }
 
 /// The options for clients, and those for peers.
-fn sides(config: &Config) -> [Options; 2] {
+pub(super) fn sides(config: &Config) -> [Options; 2] {
     let peers = config.peer_tls.as_ref().map_or_else(|| config.peer_security.clone(), Into::into);
     [config.client_tls.clone(), peers]
 }
 
-fn paths(options: &Options) -> [Option<&Path>; 6] {
+pub(super) fn paths(options: &Options) -> [Option<&Path>; 6] {
     let Options { cert, key, client_cert, client_key, trusted_ca, crl, .. } = options;
     [cert, key, client_cert, client_key, trusted_ca, crl].map(Option::as_deref)
 }

@@ -1,0 +1,136 @@
+//! Tests that no setting is accepted and then has no effect. They go through the table, so they cover each new row.
+//!
+//! The tests of `server` check the next step: that a change of the configuration reaches the threads.
+
+use std::fs;
+use std::path::Path;
+
+use settings::{Declaration, Given, Kind, Source};
+
+use super::*;
+
+/// Flags without which some others have no effect.
+const PRECONDITIONS: [&str; 6] = [
+    "",
+    "--auto-tls --peer-auto-tls --auto-compaction-retention=1 --access-log=a --enable-distributed-tracing",
+    "--log-outputs=a",
+    "--log-outputs=a --enable-log-rotation",
+    "--discovery-token=a --discovery-endpoints=a:1 --discovery-user=a",
+    "--discovery-srv=a",
+];
+
+/// Texts of which at least one is a valid value of the setting, other than its default.
+fn candidates(setting: &Declaration) -> &'static [&'static str] {
+    match setting.kind {
+        Kind::Bool => &["true", "false"],
+        Kind::Int | Kind::Uint | Kind::Uint32 => &["7", "7000"],
+        Kind::Duration => &["7s"],
+        Kind::Urls => &["http://127.0.0.1:7"],
+        Kind::Choice(words) => words,
+        Kind::List | Kind::Names => &["http://b:7", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"],
+        Kind::Text => &[
+            "b:7",
+            "0.7",
+            "7",
+            "revision",
+            "extensive",
+            "TLS1.3",
+            "AllAlpha=true",
+            r#"{"maxage":7}"#,
+        ],
+    }
+}
+
+/// All that the program makes of valid values.
+fn outcome(values: &Values) -> Option<String> {
+    let converted = convert(values).ok()?;
+    Some(format!("{converted:?} {:?}", debug_pages(values)))
+}
+
+/// Two sets of valid values that differ only in this setting, and have different outcomes.
+fn effective_change(setting: &'static Declaration) -> Option<(Values, Values)> {
+    for line in PRECONDITIONS {
+        let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        let before = commandline::values(&commandline::parse(&arguments).expect("flags"));
+        let outcome_before = outcome(&before).expect("valid flags");
+        for text in candidates(setting) {
+            let mut after = before.clone();
+            after.replace(Given { setting, text: (*text).to_owned(), source: Source::CommandLine });
+            if commandline::check(setting, text).is_ok()
+                && outcome(&after).is_some_and(|outcome| outcome != outcome_before)
+            {
+                return Some((before, after));
+            }
+        }
+    }
+    None
+}
+
+#[test]
+fn each_default_is_valid() {
+    for setting in settings::all() {
+        assert_eq!(commandline::check(setting, setting.default), Ok(()), "{}", setting.name);
+    }
+}
+
+#[test]
+fn each_setting_has_an_effect_unless_it_is_declared_to_have_none() {
+    for setting in settings::all() {
+        // The parts `start` and `checks` decide whether a member starts, but do not configure it.
+        let has_effect = !matches!(
+            setting.destination,
+            Destination::Nowhere(_)
+                | Destination::Ignored
+                | Destination::Program("start" | "checks")
+        );
+        assert_eq!(effective_change(setting).is_some(), has_effect, "{}", setting.name);
+    }
+}
+
+/// Of what the program itself reads, a running member can change only the level of the log.
+#[test]
+fn a_running_member_takes_over_the_whole_effect_of_each_changeable_setting() {
+    for setting in settings::changeable() {
+        let name = setting.name;
+        let (before, after) = effective_change(setting).expect(name);
+        let (mut config, mut extra, mut log) = convert(&before).expect(name);
+        let wanted = convert(&after).expect(name);
+        config.take_changeable(&wanted.0);
+        extra.take_changeable(&wanted.1);
+        log.level = wanted.2.level;
+        let running = format!("{:?} {:?}", (config, extra, log), debug_pages(&before));
+        assert_eq!(Some(running), outcome(&after), "{name}");
+    }
+}
+
+/// The compiler does not report a public method that is never called, so this test looks for the call. The front door
+/// and apply get the settings anew after a change; all other parts of a member see them only at the start.
+#[test]
+fn each_extra_setting_is_read_where_its_value_arrives() {
+    for setting in settings::all() {
+        let Destination::Extra(getter) = setting.destination else { continue };
+        let readers: &[&str] = match setting.is_changeable() {
+            true => &["rpc", "apply"],
+            false => &["rpc", "apply", "server"],
+        };
+        let call = format!(".{getter}()");
+        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let is_read = readers.iter().any(|name| has_code(&crates.join(name).join("src"), &call));
+        assert!(is_read, "{} has no effect: none of {readers:?} calls `{call}`", setting.name);
+    }
+}
+
+/// Whether a file at or below this path has the text outside of its tests and comments.
+fn has_code(path: &Path, text: &str) -> bool {
+    if path.is_dir() {
+        let mut entries = fs::read_dir(path).expect("a folder");
+        return entries.any(|entry| has_code(&entry.expect("an entry").path(), text));
+    }
+    let name = path.to_string_lossy();
+    if !name.ends_with(".rs") || name.ends_with("tests.rs") {
+        return false;
+    }
+    let file = fs::read_to_string(path).expect("a file");
+    let mut lines = file.lines().take_while(|line| *line != "mod tests {");
+    lines.any(|line| line.contains(text) && !line.trim_start().starts_with("//"))
+}

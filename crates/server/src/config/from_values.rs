@@ -1,0 +1,75 @@
+//! Fills a [`Config`] from the table of settings, whose rows name its fields.
+
+use apply::DefragRatio;
+use cluster::Url;
+use settings::types::Urls;
+use settings::{Setting, Values, table};
+
+use crate::{Config, FeatureGates};
+
+/// Gets the rows that go to `Config`, by their kind of destination.
+macro_rules! conversions {
+    (
+        config { $($setting:ident => $field:ident,)* }
+        tls { $($tls_setting:ident => $side:ident.$tls_field:ident,)* }
+        derived { $($derived_setting:ident => $($derived:ident).+,)* }
+    ) => {
+        impl Config {
+            /// The configuration for these values. What can be invalid stays off here, and is left to the program `etcd`,
+            /// which reports mistakes in etcd's order.
+            #[doc(hidden)]
+            #[must_use]
+            pub fn from_values(values: &Values) -> Self {
+                let defrag_megabytes = values.get(&table::BOOTSTRAP_DEFRAG_THRESHOLD_MEGABYTES);
+                let mut config = Self {
+                    $($field: values.get(&table::$setting),)*
+                    listen_peer_urls: urls(values, &table::LISTEN_PEER_URLS),
+                    listen_client_urls: urls(values, &table::LISTEN_CLIENT_URLS),
+                    listen_client_http_urls: urls(values, &table::LISTEN_CLIENT_HTTP_URLS),
+                    listen_metrics_urls: urls(values, &table::LISTEN_METRICS_URLS),
+                    advertise_peer_urls: urls(values, &table::INITIAL_ADVERTISE_PEER_URLS),
+                    advertise_client_urls: urls(values, &table::ADVERTISE_CLIENT_URLS),
+                    initial_cluster_existing: values.text(&table::INITIAL_CLUSTER_STATE) == "existing",
+                    bootstrap_defrag_threshold_bytes: defrag_megabytes.saturating_mul(1 << 20),
+                    extensive_metrics: values.text(&table::METRICS) == "extensive",
+                    client_tls: tls::Options::default(),
+                    peer_security: tls::Options::default(),
+                    peer_tls: None,
+                    discovery: None,
+                    auto_compaction: None,
+                    auto_defrag_ratio: DefragRatio::default(),
+                    access_log: None,
+                    tracing: None,
+                    feature_gates: FeatureGates::default(),
+                    git_sha: crate::GIT_SHA.to_owned(),
+                };
+                $(config.$side.$tls_field = values.get(&table::$tls_setting);)*
+                config
+            }
+
+            /// Takes the fields of all changeable settings from `wanted`.
+            #[doc(hidden)]
+            pub fn take_changeable(&mut self, wanted: &Self) {
+                $(if table::$setting.is_changeable() {
+                    self.$field.clone_from(&wanted.$field);
+                })*
+                $(if table::$tls_setting.is_changeable() {
+                    self.$side.$tls_field.clone_from(&wanted.$side.$tls_field);
+                })*
+                $(if table::$derived_setting.is_changeable() {
+                    self.$($derived).+.clone_from(&wanted.$($derived).+);
+                })*
+            }
+        }
+    };
+}
+
+settings::with_config_fields!(conversions);
+
+/// An empty list means the default, as in etcd.
+fn urls(values: &Values, setting: &Setting<Urls>) -> Vec<Url> {
+    match values.non_empty(setting).unwrap_or(setting.default) {
+        "" => Vec::new(),
+        text => Url::parse_list(text).expect("checked when it was read"),
+    }
+}

@@ -1,0 +1,60 @@
+//! Tests that each changeable setting of the table reaches a running member.
+
+use std::time::Duration;
+
+use apply::AutoCompaction;
+use platform::Resources;
+use settings::{Declaration, Destination, Given, Kind, Source, Values};
+
+use super::*;
+
+/// All that [`Reconfigurer::reconfigure_with`] hands to the threads, and the files that it loads.
+fn handed_over(config: &Config, extra: &ExtraSettings) -> String {
+    let resources = Resources { available_processors: 1, processors: 1, memory_bytes: None };
+    let limits = options::front_door(config, extra, resources);
+    let apply = options::apply_settings(config, extra);
+    let sides = files::sides(config);
+    format!("{limits:?} {apply:?} {:?}", sides.each_ref().map(files::paths))
+}
+
+/// The defaults, but with another value for this setting.
+fn with_other_value(setting: &'static Declaration) -> (Config, ExtraSettings) {
+    let text = match setting.kind {
+        Kind::Bool if setting.default == "true" => "false",
+        Kind::Bool => "true",
+        Kind::Duration => "77s",
+        Kind::Urls => "http://127.0.0.1:77",
+        _ => "77",
+    };
+    let values =
+        Values(vec![Given { setting, text: text.to_owned(), source: Source::CommandLine }]);
+    let mut config = Config::from_values(&values).with_defaults();
+    // The program `etcd` fills these fields.
+    match setting.destination {
+        Destination::Derived("auto_compaction") => {
+            config.auto_compaction = Some(AutoCompaction::Periodic(Duration::from_secs(77)));
+        }
+        Destination::Derived("auto_defrag_ratio") => {
+            config.auto_defrag_ratio = "0.77".parse().expect("a ratio");
+        }
+        _ => {}
+    }
+    (config, ExtraSettings::from_values(&values))
+}
+
+#[test]
+fn a_change_reaches_the_member_if_and_only_if_the_setting_is_changeable() {
+    let before = handed_over(&Config::default(), &ExtraSettings::default());
+    for setting in settings::all() {
+        if matches!(setting.destination, Destination::Program(_)) {
+            continue;
+        }
+        let (wanted_config, wanted_extra) = with_other_value(setting);
+        let mut config = Config::default();
+        config.take_changeable(&wanted_config);
+        let mut extra = ExtraSettings::default();
+        extra.take_changeable(&wanted_extra);
+        let is_reached = handed_over(&config, &extra) != before;
+        assert_eq!(is_reached, setting.is_changeable(), "{}", setting.name);
+    }
+}

@@ -1,0 +1,113 @@
+//! Tests the table as a whole, and writes `docs/configuration.md` from it.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::{env, fs};
+
+use settings::{Declaration, Kind, Sources};
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+
+const INTRODUCTION: &str = "\
+# Settings of the server
+
+<!-- `UPDATE=1 cargo test -p settings` writes this page from crates/settings/src/table.rs. -->
+
+A setting can be given in three ways:
+
+| as | example | rule |
+|---|---|---|
+| a flag | `--data-dir=one` | Of several values, the last one counts. Feature gates add up. |
+| a variable | `ETCD_DATA_DIR=one` | The name is that of the flag, in capitals after `ETCD_`. A member does not start if both are given. |
+| a key of `--config-file` | `data-dir: one` | The file is YAML or JSON, and replaces all flags and variables. A key like `a.b` stands for `a: {b: ...}`. |
+
+Durations are written like `100ms` or `1h30m`. The entries of lists are separated by commas.
+
+The last column says where a setting differs from this. Those marked *changeable* can [change while the member runs](settings.md), and all others need a restart.
+etcd refuses to start with one that is marked *not in etcd*.
+";
+
+#[test]
+fn no_two_settings_have_the_same_name_or_key() {
+    let mut names = BTreeSet::new();
+    let mut keys = BTreeSet::new();
+    for setting in settings::all() {
+        assert!(names.insert(setting.name), "{}", setting.name);
+        assert!(setting.file_key().is_none_or(|key| keys.insert(key)), "{}", setting.name);
+    }
+}
+
+#[test]
+fn the_reference_page_is_current() {
+    let page = reference_page();
+    if env::var_os("UPDATE").is_some() {
+        fs::write(PAGE, &page).expect("the page is written");
+    }
+    assert!(
+        fs::read_to_string(PAGE).is_ok_and(|written| written == page),
+        "docs/configuration.md differs from the table; run `UPDATE=1 cargo test -p settings`"
+    );
+}
+
+fn reference_page() -> String {
+    let listed = || settings::all().filter(|setting| !setting.is_ignored());
+    let mut page = INTRODUCTION.to_owned();
+    let mut seen = BTreeSet::new();
+    for heading in listed().map(|setting| setting.heading).filter(|heading| seen.insert(*heading)) {
+        let _ = writeln!(page, "\n## {heading}\n");
+        page += "| setting | type | default | description | notes |\n|---|---|---|---|---|\n";
+        page.extend(listed().filter(|setting| setting.heading == heading).map(row));
+    }
+    let ignored = settings::all().filter(|setting| setting.is_ignored());
+    let ignored: Vec<String> = ignored.map(|setting| code(setting.name)).collect();
+    page += "\n## Flags of old releases\n\nAs in etcd, these are accepted and ignored: ";
+    page + &ignored.join(", ") + ".\n"
+}
+
+fn row(setting: &Declaration) -> String {
+    let description = setting.description().replace('|', "\\|");
+    let cells = [
+        code(setting.name),
+        type_name(setting.kind),
+        code(setting.default),
+        description,
+        notes(setting),
+    ];
+    format!("| {} |\n", cells.join(" | "))
+}
+
+fn type_name(kind: Kind) -> String {
+    let name = match kind {
+        Kind::Text => "text",
+        Kind::Bool => "boolean",
+        Kind::Int => "signed number",
+        Kind::Uint | Kind::Uint32 => "number",
+        Kind::Duration => "duration",
+        Kind::List | Kind::Names => "list",
+        Kind::Urls => "list of URLs",
+        Kind::Choice(words) => {
+            return words.iter().map(|word| code(word)).collect::<Vec<_>>().join(", ");
+        }
+    };
+    name.to_owned()
+}
+
+fn notes(setting: &Declaration) -> String {
+    let marks = [
+        (setting.is_changeable(), "changeable"),
+        (!setting.is_in_etcd, "not in etcd"),
+        (setting.deprecation.is_some(), "deprecated"),
+        (setting.sources == Sources::FileOnly, "no flag or variable"),
+        (setting.sources == Sources::NotInFile, "not in the file"),
+    ];
+    let marks = marks.into_iter().filter(|(applies, _)| *applies);
+    let mut notes: Vec<String> = marks.map(|(_, mark)| mark.to_owned()).collect();
+    if let Some(key) = setting.file_key().filter(|key| key != setting.name) {
+        notes.push(format!("key {}", code(&key)));
+    }
+    notes.join("; ")
+}
+
+fn code(text: &str) -> String {
+    if text.is_empty() { String::new() } else { format!("`{text}`") }
+}
