@@ -31,6 +31,10 @@ fn complain(text: &str) {
 
 fn main() -> ExitCode {
     let words: Vec<Vec<u8>> = env::args_os().skip(1).map(OsStringExt::into_vec).collect();
+    if stdio::version::is_flag(&words) {
+        stdio::version::print_for_flag(&format!("benchmark version: {}", api::ETCD_VERSION));
+        return ExitCode::SUCCESS;
+    }
     match table::PROGRAM.interpret(&words) {
         Outcome::Print(Text { stdout, stderr, code, .. }) => {
             complain(&stderr);

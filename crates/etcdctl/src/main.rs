@@ -38,7 +38,12 @@ use crate::terminal::{Paint, Style};
 
 fn main() -> ExitCode {
     let words = stdio::words::arguments();
-    match table::PROGRAM.interpret(words.get(1..).unwrap_or_default()) {
+    let arguments = words.get(1..).unwrap_or_default();
+    if stdio::version::is_flag(arguments) {
+        stdio::version::print_for_flag(&command::completion::version_lines());
+        return ExitCode::SUCCESS;
+    }
+    match table::PROGRAM.interpret(arguments) {
         Outcome::Print(Text { stdout, stderr, code, .. }) => {
             output::stderr(&stderr);
             output::stdout(stdout.as_bytes());

@@ -46,12 +46,13 @@ impl Action {
 }
 
 pub(crate) fn version(_: &Input) -> Result {
-    output::line(&format!(
-        "etcdutl version: {}\nAPI version: {}",
-        api::ETCD_VERSION,
-        api::API_VERSION
-    ));
+    stdio::version::print_for_command(&version_lines());
     Ok(())
+}
+
+/// The lines that etcd's tool prints for `version`.
+pub(crate) fn version_lines() -> String {
+    format!("etcdutl version: {}\nAPI version: {}", api::ETCD_VERSION, api::API_VERSION)
 }
 
 pub(crate) fn completion(input: &Input) -> Result {

@@ -25,7 +25,12 @@ use stdio::output;
 
 fn main() -> ExitCode {
     let words = stdio::words::arguments();
-    let code = match table::PROGRAM.interpret(words.get(1..).unwrap_or_default()) {
+    let arguments = words.get(1..).unwrap_or_default();
+    if stdio::version::is_flag(arguments) {
+        stdio::version::print_for_flag(&command::version_lines());
+        return ExitCode::SUCCESS;
+    }
+    let code = match table::PROGRAM.interpret(arguments) {
         Outcome::Run(action, input) => {
             action.run(&input).map_or_else(|failure| failure.report(), |()| 0)
         }

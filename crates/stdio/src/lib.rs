@@ -7,4 +7,5 @@ pub mod exit_code;
 pub mod output;
 pub mod prompt;
 pub mod stop;
+pub mod version;
 pub mod words;

@@ -20,10 +20,11 @@ pub(crate) fn options(_: &mut Session) -> Result<(), Exit> {
 }
 
 pub(crate) fn version(_: &mut Session) -> Result<(), Exit> {
-    output::line(&format!(
-        "etcdctl version: {}\nAPI version: {}",
-        api::ETCD_VERSION,
-        api::API_VERSION
-    ));
+    stdio::version::print_for_command(&version_lines());
     Ok(())
+}
+
+/// The lines that etcd's tool prints for `version`.
+pub(crate) fn version_lines() -> String {
+    format!("etcdctl version: {}\nAPI version: {}", api::ETCD_VERSION, api::API_VERSION)
 }

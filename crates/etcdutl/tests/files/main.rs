@@ -3,6 +3,7 @@
 mod inspection;
 mod logs;
 mod metrics;
+mod version;
 
 use std::fs;
 use std::io::{BufRead, BufReader};

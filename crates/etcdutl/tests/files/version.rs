@@ -1,0 +1,17 @@
+//! Tests the two ways to ask for the version.
+
+use std::process::Command;
+
+fn stdout(argument: &str) -> String {
+    let output = Command::new(env!("CARGO_BIN_EXE_etcdutl")).arg(argument).output().expect("runs");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+#[test]
+fn the_flag_adds_our_version_to_the_lines_that_scripts_read() {
+    let etcds = "etcdutl version: 3.7.4\nAPI version: 3.7\n";
+    assert_eq!(stdout("version"), etcds);
+    let own = env!("CARGO_PKG_VERSION");
+    assert_eq!(stdout("--version"), format!("{etcds}quorate version: {own}\n"));
+}

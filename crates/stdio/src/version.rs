@@ -1,0 +1,25 @@
+//! Prints the version of a tool: etcd's lines, and after them one with the version of this project.
+//!
+//! DIFF(etcd): etcd's tools do not have `--version`, and their command `version` prints only etcd's lines.
+
+use std::io::{self, IsTerminal};
+
+use crate::output;
+
+const OWN_LINE: &str = concat!("quorate version: ", env!("CARGO_PKG_VERSION"));
+
+/// Whether the arguments after the program's name are `--version` and nothing else.
+#[must_use]
+pub fn is_flag(arguments: &[Vec<u8>]) -> bool {
+    matches!(arguments, [only] if only == b"--version")
+}
+
+/// Answers `--version`.
+pub fn print_for_flag(etcd_lines: &str) {
+    output::line(&format!("{etcd_lines}\n{OWN_LINE}"));
+}
+
+/// Answers the command `version`. Only a terminal gets the last line, so that scripts read the same as from etcd's tool.
+pub fn print_for_command(etcd_lines: &str) {
+    if io::stdout().is_terminal() { print_for_flag(etcd_lines) } else { output::line(etcd_lines) }
+}
