@@ -19,6 +19,7 @@ mod frozen {
 
     mod first {
         mod client;
+        mod env;
     }
 
     mod second {

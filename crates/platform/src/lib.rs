@@ -135,11 +135,16 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     /// [`File::is_read_elsewhere`] tells this to the next owner of the lock.
     ///
     /// # Errors
-    /// If the system has no means to tell the next owner. The lock is then released as described at [`File::try_lock`].
-    fn unlock(&self) -> io::Result<()>;
+    /// If the disk has no means to tell the next owner, which is the default. The lock is then released as described at
+    /// [`File::try_lock`].
+    fn unlock(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Whether another open file has released the lock with [`File::unlock`] and is still being read. The bytes that it may
-    /// read must not be overwritten.
-    fn is_read_elsewhere(&self) -> io::Result<bool>;
+    /// read must not be overwritten. A disk that implements `unlock` must implement this, too.
+    fn is_read_elsewhere(&self) -> io::Result<bool> {
+        Ok(false)
+    }
     /// Maps the first `len` bytes, which may be more than the file has now. Later writes through
     /// [`File::write_all_at`] show in the map. On Windows the map ends where the file ends now, as [`Map::len`] tells.
     fn map(&self, len: u64) -> io::Result<Self::Map>;
