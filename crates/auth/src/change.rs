@@ -32,6 +32,10 @@ pub(crate) struct Change<'a> {
 }
 
 impl Change<'_> {
+    /// Applies a request about users, roles or authentication.
+    ///
+    /// The outer error means that the entry is damaged. The inner one is the refusal that the client gets, such as for
+    /// a user that does not exist.
     pub(crate) fn apply(
         mut self,
         op: OpRef<'_>,
@@ -85,7 +89,7 @@ impl Change<'_> {
                 let enabled = self.state.is_enabled;
                 return Ok(Ok(Answer::Status { enabled }));
             }
-            _ => Ok(()),
+            _ => panic!("request {} is not about users, roles or authentication", op.number()),
         };
         Ok(changed.map(|()| Answer::Done))
     }
@@ -290,7 +294,8 @@ impl Change<'_> {
             return Err(api::Error::PermissionNotGranted);
         }
         self.put_role(role);
-        let (key, range_end) = (request.key.clone(), request.range_end.clone());
+        let key = request.key.clone();
+        let range_end = request.range_end.clone();
         self.notes.push(LogMessage::PermissionRevoked(request.role.clone(), key, range_end));
         Ok(())
     }

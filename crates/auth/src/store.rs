@@ -128,11 +128,15 @@ impl Store {
         &self.reader
     }
 
-    /// Applies a committed request about users, roles or authentication; other requests do nothing. `id` is the id of the
-    /// request, `index` the index of its entry.
+    /// Applies a committed request about users, roles or authentication. `id` is the id of the request, `index` the
+    /// index of its entry.
     ///
     /// # Errors
-    /// If the request cannot be decoded. Nothing has changed then.
+    /// The outer error if the request cannot be decoded; nothing has changed then. The inner one is the refusal that the
+    /// client gets.
+    ///
+    /// # Panics
+    /// If the request is of another kind.
     pub fn apply(
         &mut self,
         op: OpRef<'_>,

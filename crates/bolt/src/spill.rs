@@ -128,22 +128,23 @@ pub(crate) fn free_page(page: Option<(u64, u64)>, freed: &mut BTreeMap<u64, u64>
 impl Spill<'_> {
     /// Writes a tree; returns its root page, `None` if nothing has changed.
     pub(crate) fn tree(&mut self, root: Node, fill_percent: f64) -> Result<Option<u64>, Error> {
-        let Written::Pages(mut top) = self.node(root, fill_percent)? else { return Ok(None) };
+        let Written::Pages(mut top) = self.write_node(root, fill_percent)? else { return Ok(None) };
         while top.len() > 1 {
-            match self.node(Node::branch(&top), fill_percent)? {
+            match self.write_node(Node::branch(&top), fill_percent)? {
                 Written::Pages(pages) => top = pages,
                 Written::Unchanged => panic!("a new branch is written"),
             }
         }
         Ok(Some(match top.first() {
             Some((_, id)) => *id,
-            None => self.page(&Node::empty_leaf(), 0..0)?,
+            None => self.write_page(&Node::empty_leaf(), 0..0)?,
         }))
     }
 
-    fn node(&mut self, mut node: Node, fill_percent: f64) -> Result<Written, Error> {
+    /// Writes a node that has changed, after its children, to as many pages as it needs.
+    fn write_node(&mut self, mut node: Node, fill_percent: f64) -> Result<Written, Error> {
         if !node.is_leaf() {
-            node.replace_children(|child| self.node(*child, fill_percent))?;
+            node.replace_children(|child| self.write_node(*child, fill_percent))?;
         }
         if !node.dirty {
             return Ok(Written::Unchanged);
@@ -152,13 +153,13 @@ impl Spill<'_> {
         let parts = split(&node, self.pages.meta.page_size as usize, fill_percent);
         let write = |part: Range<usize>| {
             let key = node.key(part.start).to_vec();
-            Ok((key, self.page(&node, part)?))
+            Ok((key, self.write_page(&node, part)?))
         };
         parts.into_iter().map(write).collect::<Result<_, _>>().map(Written::Pages)
     }
 
     /// Writes some rows of a node to a page of their own.
-    fn page(&mut self, node: &Node, rows: Range<usize>) -> Result<u64, Error> {
+    fn write_page(&mut self, node: &Node, rows: Range<usize>) -> Result<u64, Error> {
         let page_size = self.pages.meta.page_size as usize;
         let size = rows.clone().map(|at| node.row_size(at)).sum::<usize>() + PAGE_HEADER_BYTES;
         if u32::try_from(size).is_err() {
@@ -242,7 +243,8 @@ fn fill_bytes(page_size: usize, fill_percent: f64) -> usize {
 /// `fill_percent` and has at least two rows.
 fn split(node: &Node, page_size: usize, fill_percent: f64) -> Vec<Range<usize>> {
     let threshold = fill_bytes(page_size, fill_percent);
-    let (mut start, len) = (0, node.len());
+    let len = node.len();
+    let mut start = 0;
     let mut left = node.size();
     let mut parts = Vec::new();
     while start < len {

@@ -113,7 +113,8 @@ impl Manager {
         let mut txn: Txn<Client> = self.client.txn();
         for update in updates {
             if !update.key().starts_with(&format!("{}/", self.target)) {
-                let (target, key) = (&self.target, update.key());
+                let target = &self.target;
+                let key = update.key();
                 let text = format!(
                     "endpoints: endpoint key should be prefixed with '{target}/' got: '{key}'"
                 );
@@ -179,7 +180,7 @@ impl Manager {
         let mut endpoints = EndpointWatcher {
             manager: self.clone(),
             known: BTreeSet::new(),
-            first: None,
+            initial_updates: None,
             watcher: None,
             is_over: false,
         };
@@ -195,7 +196,7 @@ pub struct EndpointWatcher {
     /// The keys of the endpoints that were reported and not removed since.
     known: BTreeSet<String>,
     /// The changes up to the start of the watcher, which are reported first.
-    first: Option<Vec<Update>>,
+    initial_updates: Option<Vec<Update>>,
     watcher: Option<Watcher>,
     is_over: bool,
 }
@@ -211,8 +212,8 @@ impl EndpointWatcher {
     /// If the future is dropped, nothing is lost: the next call continues where it stopped.
     pub async fn next(&mut self) -> Option<Result<Vec<Update>>> {
         while !self.is_over {
-            let updates = match (self.first.take(), &mut self.watcher) {
-                (Some(first), _) => first,
+            let updates = match (self.initial_updates.take(), &mut self.watcher) {
+                (Some(initial_updates), _) => initial_updates,
                 (None, Some(watcher)) => match watcher.next().await? {
                     Ok(response) => response.events.iter().filter_map(update).collect(),
                     Err(Error::Compacted { .. }) => {
@@ -246,16 +247,20 @@ impl EndpointWatcher {
 
     /// Reads the endpoints that exist, and starts to watch for changes.
     async fn start(&mut self) -> Result<()> {
-        let (client, prefix) = (&self.manager.client, format!("{}/", self.manager.target));
+        let client = &self.manager.client;
+        let prefix = format!("{}/", self.manager.target);
         let answer = client.get(prefix.as_str()).prefix().serializable().await?;
         let since = answer.header.map_or(0, |header| header.revision).saturating_add(1);
         let watcher = client.watch(prefix).prefix().start_revision(since).await?;
-        let found: BTreeMap<String, Endpoint> = answer.kvs.iter().filter_map(endpoint).collect();
-        let gone = self.known.iter().filter(|key| !found.contains_key(*key));
-        let mut first: Vec<Update> = gone.map(|key| Update::Delete { key: key.clone() }).collect();
-        let there = found.into_iter();
-        first.extend(there.map(|(key, endpoint)| Update::Add { key, endpoint, lease: 0 }));
-        (self.first, self.watcher) = (Some(first), Some(watcher));
+        let existing: BTreeMap<String, Endpoint> = answer.kvs.iter().filter_map(endpoint).collect();
+        let gone = self.known.iter().filter(|key| !existing.contains_key(*key));
+        let mut initial_updates: Vec<Update> =
+            gone.map(|key| Update::Delete { key: key.clone() }).collect();
+        for (key, endpoint) in existing {
+            initial_updates.push(Update::Add { key, endpoint, lease: 0 });
+        }
+        self.initial_updates = Some(initial_updates);
+        self.watcher = Some(watcher);
         Ok(())
     }
 }

@@ -15,8 +15,10 @@ pub fn raise_descriptor_limit() {
 /// The hard limit of macOS is usually "unlimited", and this one applies instead.
 #[cfg(target_os = "macos")]
 fn descriptors_per_process() -> Option<u64> {
-    let (name, mut limit) = (c"kern.maxfilesperproc", libc::c_int::default());
-    let (mut len, nothing) = (size_of_val(&limit), std::ptr::null_mut());
+    let name = c"kern.maxfilesperproc";
+    let mut limit = libc::c_int::default();
+    let mut len = size_of_val(&limit);
+    let nothing = std::ptr::null_mut();
     // SAFETY: the call writes at most `len` bytes to `limit`, and sets no new value.
     let status = unsafe {
         libc::sysctlbyname(name.as_ptr(), (&raw mut limit).cast(), &raw mut len, nothing, 0)

@@ -85,8 +85,11 @@ pub(crate) fn url(site: usize) -> String {
 
 impl Site {
     fn files(&self) -> Files<MemDisk> {
-        let (member_dir, wal_dir) = ("/data/member".into(), "/data/member/wal".into());
-        Files { disk: self.disk.clone(), member_dir, wal_dir }
+        Files {
+            disk: self.disk.clone(),
+            member_dir: "/data/member".into(),
+            wal_dir: "/data/member/wal".into(),
+        }
     }
 
     fn monitor(&self) -> Option<(&Monitor<MemDisk>, &Process)> {
@@ -162,7 +165,8 @@ impl World {
 
     fn begin_task(&mut self, site: usize, task: Task) {
         let place = &mut self.sites[site];
-        (place.healer.task, place.healer.round) = (Some(task), None);
+        place.healer.task = Some(task);
+        place.healer.round = None;
         let life = place.life;
         self.after(MS, Action::Heal(site, life));
     }
@@ -184,8 +188,8 @@ impl World {
             process.held_snapshots = Some(Vec::new());
             history.start_at(process.applier.applied(), process.reader.current_revision());
             process.history = Some(history);
-            let (promoter, since) = (Promoter::default(), self.now);
-            self.begin_task(site, Task::Running { monitor, promoter, since });
+            let promoter = Promoter::default();
+            self.begin_task(site, Task::Running { monitor, promoter, since: self.now });
         } else if is_damaged && !matches!(start, Start::Forced) {
             self.expect_damage(site, "damage found at the start");
             files.record_loss(Loss::Damage, "the start has failed")?;
@@ -238,11 +242,11 @@ impl World {
             self.promote_caught_up(site);
         }
         let healer = &mut self.sites[site].healer;
-        let over = healer.round.take_if(|round| round.is_over(self.now));
+        let finished_round = healer.round.take_if(|round| round.is_over(self.now));
         if healer.round.is_some() {
             return;
         }
-        let result = match (&healer.task, over) {
+        let result = match (&healer.task, finished_round) {
             (Some(Task::Admission { .. }), Some(round)) => self.step_admission(site, &round),
             (Some(Task::Admission { .. }), None) => return self.begin_survey(site),
             (Some(Task::Running { .. }), Some(round)) if !round.has_asked_others() => {
@@ -262,7 +266,8 @@ impl World {
     }
 
     fn step_admission(&mut self, site: usize, round: &Round) -> io::Result<()> {
-        let (calls, answers) = (self.calls_to(site), self.answers(site, round));
+        let calls = self.calls_to(site);
+        let answers = self.answers(site, round);
         let witnesses = self.still_current(round);
         let operations = self.sites[site].disk.operations();
         let Some(Task::Admission { admission, .. }) = &mut self.sites[site].healer.task else {
@@ -298,13 +303,14 @@ impl World {
             }
             Step::Refuse(refusal) => self.handle_refusal(site, &refusal),
         }
-        self.trouble_admission(site);
+        self.maybe_interrupt_admission(site);
         Ok(())
     }
 
     fn step_monitor(&mut self, site: usize, round: Option<Round>) -> io::Result<()> {
         let audit = round.map(|round| self.audit(site, round));
-        let (is_audit, operations) = (audit.is_some(), self.sites[site].disk.operations());
+        let is_audit = audit.is_some();
+        let operations = self.sites[site].disk.operations();
         let Site { process: Some(process), healer, .. } = &mut self.sites[site] else {
             return Ok(());
         };

@@ -55,7 +55,8 @@ impl<'a> Scanner<'a> {
     fn frame_at(&self, offset: usize) -> Result<(&'a [u8], usize), Reason> {
         let rest = self.segment.get(offset..).unwrap_or_default();
         let (length, rest) = rest.split_first_chunk().ok_or(Reason::Torn)?;
-        let (frame, left) = (Frame::decode(*length), rest.len() as u64);
+        let frame = Frame::decode(*length);
+        let left = rest.len() as u64;
         if frame.body() > left {
             return Err(Reason::TooLong { declared: frame.record, left });
         }
@@ -98,9 +99,9 @@ impl<'a> Iterator for Scanner<'a> {
     type Item = Finding<'a>;
 
     fn next(&mut self) -> Option<Finding<'a>> {
-        const ZEROS: &[u8] = &[0; 4096];
         let offset = self.offset;
-        if self.segment.get(offset..)?.chunks(ZEROS.len()).all(|chunk| ZEROS.starts_with(chunk)) {
+        let rest = self.segment.get(offset..)?;
+        if is_all_zeros(rest) {
             return None;
         }
         Some(match self.read() {
@@ -113,4 +114,10 @@ impl<'a> Iterator for Scanner<'a> {
             }
         })
     }
+}
+
+/// Compares whole blocks, because the unused end of a segment has up to 64 MB.
+fn is_all_zeros(bytes: &[u8]) -> bool {
+    const ZEROS: &[u8] = &[0; 4096];
+    bytes.chunks(ZEROS.len()).all(|chunk| chunk == &ZEROS[..chunk.len()])
 }

@@ -151,7 +151,8 @@ impl Content {
                 Survival::All => 2,
                 Survival::Some => draw(4),
             };
-            let (mut kept, mut lost) = (0, u64::from(way == 0));
+            let mut kept = 0;
+            let mut lost = u64::from(way == 0);
             if way > 0 {
                 change.make(&mut bytes, |_| {
                     let is_kept = way > 1 || draw(2) == 0;

@@ -62,7 +62,8 @@ impl Mount {
             _ => return None,
         };
         let mut fields = mount.split(' ').skip(3);
-        let (group, point) = (fields.next()?, fields.next()?.strip_prefix('/')?);
+        let group = fields.next()?;
+        let point = fields.next()?.strip_prefix('/')?;
         Some(Self { version, group: unescape(group), point: unescape(point) })
     }
 
