@@ -23,6 +23,7 @@ static HANDLER_SOCKET: OnceLock<UnixStream> = OnceLock::new();
 
 /// Why the process has received SIGBUS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum BusError {
     /// A page of a mapped file could not be read.
     MappedFile,

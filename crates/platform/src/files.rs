@@ -54,6 +54,7 @@ pub fn open_without_waiting(path: &Path) -> io::Result<fs::File> {
 
 /// What tells a file from all others, and from its own earlier states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Inode {
     /// The numbers of the device and of the file on it.
     pub id: (u64, u64),

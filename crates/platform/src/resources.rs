@@ -12,6 +12,7 @@ const MEMORY_MIB_MIN: u64 = 32;
 
 /// The processors and the memory that this process should plan with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Resources {
     /// The processors that the process may run on, or fewer if the CPU quota of its cgroup is less. At least 1.
     pub available_processors: usize,
@@ -22,6 +23,12 @@ pub struct Resources {
 }
 
 impl Resources {
+    /// The resources of a process that may use all of these processors.
+    #[must_use]
+    pub const fn new(processors: usize, memory_bytes: Option<u64>) -> Self {
+        Self { available_processors: processors, processors, memory_bytes }
+    }
+
     /// Reads the limits as they are now. It honours `GOMAXPROCS`, because deployments of etcd set it.
     #[must_use]
     pub fn read() -> Self {

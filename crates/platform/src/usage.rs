@@ -4,6 +4,7 @@ use std::fs;
 
 /// What this process uses. A value that the system does not tell is 0.
 #[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
 pub struct Usage {
     /// The time on processors, in user mode and in the kernel.
     pub cpu_seconds: f64,

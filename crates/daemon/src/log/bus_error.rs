@@ -19,7 +19,7 @@ pub fn report_bus_errors() -> io::Result<()> {
                 "check the kernel's log for disk errors, and stop any program that writes to the data directory. Then \
                  start the member again. If it reports a damaged database, replace the member or restore a backup",
             ),
-            Ok(BusError::Other) => (
+            Ok(_) => (
                 "another process has sent the signal, or the memory is faulty",
                 "check the kernel's log for memory errors, and start the member again",
             ),

@@ -181,7 +181,7 @@ mod tests {
 
     fn host(processors: usize, mib: Option<u64>) -> Resources {
         let memory_bytes = mib.map(|mib| mib << 20);
-        Resources { available_processors: processors, processors, memory_bytes }
+        Resources::new(processors, memory_bytes)
     }
 
     #[test]

@@ -10,7 +10,7 @@ use super::*;
 
 /// All that [`Reconfigurer::reconfigure_with`] hands to the threads, and the files that it loads.
 fn handed_over(config: &Config, extra: &ExtraSettings) -> String {
-    let resources = Resources { available_processors: 1, processors: 1, memory_bytes: None };
+    let resources = Resources::new(1, None);
     let limits = options::front_door(config, extra, resources);
     let apply = options::apply_settings(config, extra);
     let sides = files::sides(config);
