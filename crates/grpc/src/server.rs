@@ -17,5 +17,5 @@ mod response;
 pub use gzip::compress;
 pub use head::{Head, Refusal, accept, is_grpc};
 pub use keepalive::{Keepalive, KeepaliveAction, KeepalivePolicy};
-pub use reader::{MessageReader, ReceivedFrame, incomplete_request, missing_request};
+pub use reader::{MessageReader, ReceivedFrame, check_end, missing_request};
 pub use response::{StatusFields, TRAILERS_OK, content_type, head_fields};

@@ -146,11 +146,17 @@ pub fn missing_request(kind: Kind) -> Status {
     }
 }
 
-/// The status of a call whose body ends in the middle of a frame.
-#[must_use]
-pub fn incomplete_request(kind: Kind) -> Status {
+/// Checks the end of a body, whose last `unread` bytes are no complete frame. As in grpc-go, a part of a prefix is ignored.
+///
+/// # Errors
+/// The status of a call whose body ends in the middle of a message.
+#[inline]
+pub fn check_end(kind: Kind, unread: usize) -> Result<(), Status> {
+    if unread < PREFIX_BYTES {
+        return Ok(());
+    }
     let code = if kind == Kind::Unary { Code::Unknown } else { Code::Internal };
-    Status::fixed(code, "unexpected EOF")
+    Err(Status::fixed(code, "unexpected EOF"))
 }
 
 /// The bytes before a message. As in grpc-go, the length is checked at once, and the format when the frame is complete.

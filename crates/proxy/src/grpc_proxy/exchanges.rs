@@ -10,7 +10,7 @@ use api::Status;
 use api::service::Kind;
 use bytes::{Bytes, BytesMut};
 use grpc::server::{
-    Head, ReceivedFrame, Refusal, StatusFields, content_type, head_fields, incomplete_request,
+    Head, ReceivedFrame, Refusal, StatusFields, check_end, content_type, head_fields,
 };
 use http2::{Account, ErrorCode, Field, Server, StreamId};
 use rustc_hash::FxHashMap;
@@ -100,14 +100,11 @@ impl Request {
             self.has_begun = true;
             return Poll::Ready(Ok(Some(frame)));
         }
-        match self.is_complete {
-            true if self.received.is_empty() => Poll::Ready(Ok(None)),
-            true => Poll::Ready(Err(incomplete_request(kind))),
-            false => {
-                self.reader = Some(waker.clone());
-                Poll::Pending
-            }
+        if self.is_complete {
+            return Poll::Ready(check_end(kind, self.received.len()).map(|()| None));
         }
+        self.reader = Some(waker.clone());
+        Poll::Pending
     }
 }
 

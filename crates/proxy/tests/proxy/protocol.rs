@@ -1,4 +1,4 @@
-//! A member and the proxy answer unusual requests alike, and as grpc-go does.
+//! A member and the proxy answer unusual requests alike, with grpc-go's codes.
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use api::frame::PREFIX_BYTES;
@@ -130,14 +130,15 @@ fn heads_are_checked_alike() {
 #[test]
 fn bodies_are_checked_alike() {
     #[rustfmt::skip]
-    let cases: [(Rpc, &[u8], &str); 9] = [
+    let cases: [(Rpc, &[u8], &str); 10] = [
         (Rpc::KvRange, b"", "2 EOF"),
-        (Rpc::KvRange, b"\0\0", "2 unexpected EOF"),
+        (Rpc::KvRange, b"\0\0", "2 EOF"),
         (Rpc::KvRange, b"\x07\0\0\0\x02a", "2 unexpected EOF"),
         (Rpc::KvRange, b"\x07\0\0\0\x01a", "13 grpc: received unexpected payload format 7"),
         (Rpc::KvRange, b"\x01\0\0\0\x0eno gzip at all", "13 grpc: failed to decompress the received message: gzip: invalid header"),
         (Rpc::MaintenanceSnapshot, b"", "13 cardinality violation: received no request message from non-client-streaming RPC"),
         (Rpc::MaintenanceSnapshot, b"\0\0\0\0\x02a", "13 unexpected EOF"),
+        (Rpc::LeaseKeepAlive, b"\0\0", "0"),
         (Rpc::LeaseKeepAlive, b"\0\0\0\0\x02a", "13 unexpected EOF"),
         (Rpc::Watch, b"\0\0\0\0\x02a", "13 unexpected EOF"),
     ];

@@ -2,7 +2,7 @@
 
 use api::service::Rpc;
 use api::{Code, Error, Status};
-use grpc::server::{Head, MessageReader, Refusal, incomplete_request, missing_request};
+use grpc::server::{Head, MessageReader, Refusal, check_end, missing_request};
 use http2::{Account, StreamId};
 
 use super::Http2;
@@ -148,10 +148,12 @@ impl Http2 {
     fn on_half_close(&mut self, stream: StreamId, core: &mut CoreState) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         let rpc = call.info.rpc;
+        if matches!(call.state, CallState::Request | CallState::Stream(_))
+            && let Err(status) = check_end(rpc.method().kind, call.input.pending())
+        {
+            return self.finish(stream, status, core);
+        }
         match &mut call.state {
-            CallState::Request | CallState::Stream(_) if call.input.pending() > 0 => {
-                self.finish(stream, incomplete_request(rpc.method().kind), core);
-            }
             CallState::Request => self.finish(stream, missing_request(rpc.method().kind), core),
             CallState::Stream(kind) => {
                 if kind.on_half_close() {
