@@ -7,13 +7,13 @@ const RANKS: &[&[&str]] = &[
     &["platform", "failpoints", "gotext", "hotspots", "known-bugs", "stdio"],
     &["api", "cobra", "dial", "http2", "raft", "settings", "x509"],
     &["bolt", "env", "grpc", "http2-fuzz", "jwt", "raft-node", "tls", "wal"],
-    &["backend", "metrics"],
+    &["backend"],
     &["auth", "mvcc", "lease", "cluster"],
     &["apply", "daemon"],
     &["replica"],
-    &["client", "rpc", "sim", "transport"],
-    &["backup", "server"],
-    &["proxy", "ui"],
+    &["client", "metrics", "sim", "transport"],
+    &["proxy", "rpc"],
+    &["backup", "server", "ui"],
     &["benchmark", "etcd", "etcdctl", "etcdutl", "raftexample"],
     &["harness", "testkit"],
     &[
@@ -147,9 +147,18 @@ mod tests {
         );
         assert_eq!(
             findings("bolt", "[target.'cfg(unix)'.dependencies.rpc]\npath = \"x\"\n"),
-            "Cargo.toml:6: bolt (rank 2) must not depend on rpc (rank 7)\n"
+            "Cargo.toml:6: bolt (rank 2) must not depend on rpc (rank 8)\n"
         );
         assert_eq!(findings("mvcc", "[dev-dependencies]\nrpc.workspace = true\n"), "");
+    }
+
+    #[test]
+    fn the_proxy_uses_no_part_of_a_member() {
+        assert_eq!(
+            findings("proxy", "rpc.workspace = true\nserver.workspace = true\n"),
+            "Cargo.toml:6: proxy (rank 8) must not depend on rpc (rank 8)\n\
+             Cargo.toml:7: proxy (rank 8) must not depend on server (rank 9)\n"
+        );
     }
 
     #[test]
