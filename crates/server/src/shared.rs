@@ -14,9 +14,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 
+use metrics::Metrics;
 use platform::{OsClock, Resources};
 use replica::Event;
-use rpc::{Inbox, Metrics, State};
+use rpc::{Inbox, State};
 use settings::ExtraSettings;
 
 use self::applied_index::AppliedIndex;

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
 use api::{Code, Status};
-use rpc::{AccessLog, CoreMessage, Inbox, Metrics, Requester};
+use metrics::Metrics;
+use rpc::{AccessLog, CoreMessage, Inbox, Requester};
 use settings::ExtraSettings;
 
 use crate::Config;

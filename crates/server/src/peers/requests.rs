@@ -13,12 +13,13 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode as _;
 use bytes::Bytes;
+use metrics::Metrics;
 use parking_lot::Mutex;
 use platform::Clock;
 use prost::Message as _;
 use replica::heal::Testimony;
 use replica::{ConfProposal, Event};
-use rpc::{AccessLog, Metrics, PEER_CORE, RequestIds, State};
+use rpc::{AccessLog, PEER_CORE, RequestIds, State};
 use transport::{LeaseRefusal, Tls};
 
 use self::waiting::Waiting;

@@ -4,12 +4,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
+use metrics::Metrics;
 use transport::{SnapshotDb, Transport};
 
 /// Sends a snapshot's message and the database that belongs to it.
 pub(crate) fn send(
     transport: &Transport,
-    metrics: &Arc<rpc::Metrics>,
+    metrics: &Arc<Metrics>,
     message: raft::Message,
     view: apply::SnapshotView,
 ) {
@@ -20,7 +21,7 @@ pub(crate) fn send(
 /// The whole file of a database as a transaction sees it.
 struct Database {
     tx: Arc<bolt::ReadTx>,
-    metrics: Arc<rpc::Metrics>,
+    metrics: Arc<Metrics>,
     opened: Instant,
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::internal::InternalRequestRef;
-use rpc::Metrics;
+use metrics::Metrics;
 
 /// The requests that are under way, by their ids.
 #[derive(Debug)]

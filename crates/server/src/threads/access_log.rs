@@ -7,7 +7,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use daemon::log::RotatedFile;
-use rpc::{AccessLog, Lines, Metrics};
+use metrics::Metrics;
+use rpc::{AccessLog, Lines};
 use tracing::{info, warn};
 
 use crate::StartError;

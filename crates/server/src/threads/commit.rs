@@ -6,8 +6,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use backend::{Backend, Batch, CommitStep, Committed, Committer};
+use metrics::Metrics;
 use platform::{Clock, Disk, OsClock, Yielder};
-use rpc::Metrics;
 use tracing::{error, info};
 use wal::snap::Snapshotter;
 

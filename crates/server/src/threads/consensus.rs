@@ -11,10 +11,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use gotext::std_duration;
+use metrics::Metrics;
 use platform::Clock;
 use replica::heal::Loss;
 use replica::{Effect, Event, Persist, Promoter, Replica};
-use rpc::{CoreMessage, Inbox, Metrics, PEER_CORE, State, Token};
+use rpc::{CoreMessage, Inbox, PEER_CORE, State, Token};
 use tracing::{debug, error, info, warn};
 
 use self::observer::Observer;

@@ -6,9 +6,9 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use metrics::Metrics;
 use platform::{Clock, Disk, Layered, OsClock};
 use replica::{Event, LogStep, LogWriter, Persist};
-use rpc::Metrics;
 use tracing::{info, warn};
 use wal::SnapshotRecord;
 

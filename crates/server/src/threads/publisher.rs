@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use apply::{Applier, Output, Stats};
 use cluster::{Cluster, Version, hex};
-use rpc::{Metrics, State};
+use metrics::Metrics;
+use rpc::State;
 use tracing::{debug, info};
 
 use self::compactions::CompactionMeter;

@@ -6,9 +6,10 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use metrics::Metrics;
 use mvcc::watch::{Hub, Kind, Response};
 use platform::Clock;
-use rpc::{CoreMessage, Inbox, Metrics, Token, WatchInput};
+use rpc::{CoreMessage, Inbox, Token, WatchInput};
 
 use crate::StartError;
 use crate::heal::DamageExit;

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use api::etcdserverpb::ResponseHeader;
 use apply::Outcome;
+use metrics::Metrics;
 use platform::Clock;
 use raft::{Entry, EntryType};
-use rpc::{Metrics, State};
+use rpc::State;
 use tracing::warn;
 
 /// Measures the entries of a batch one by one.

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use cluster::hex;
 use gotext::std_duration;
+use metrics::Metrics;
 use raft::{Message, MessageType};
 use replica::{Effect, Event, ReadDelay, Replica};
-use rpc::{Metrics, State};
+use rpc::State;
 use tracing::{debug, info, warn};
 
 use super::heartbeats::Heartbeats;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use apply::{Compacted, Stats};
 use gotext::std_duration;
-use rpc::{Metrics, State};
+use metrics::Metrics;
+use rpc::State;
 use tracing::info;
 use transport::human_size;
 
