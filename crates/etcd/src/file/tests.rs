@@ -183,7 +183,7 @@ fn anchors_are_followed() {
 fn unrecognized_keys_are_noted() {
     let text = "nope: 1\ncert-file: a\nconfig-file: b\nforce: c\npeer-transport-security: {d: e}\n";
     let contents = parse(text.as_bytes()).expect("contents");
-    assert!(contents.settings.is_empty());
+    assert!(contents.values.0.is_empty());
     let keys = ["cert-file", "config-file", "force", "nope", "peer-transport-security.d"];
     let lines = [2, 3, 4, 1, 5];
     let notes: Vec<_> =
