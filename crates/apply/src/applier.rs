@@ -14,7 +14,6 @@ use lease::Lessor;
 use mvcc::watch::WantPrev;
 use mvcc::{CompactionProgress, Reader, Store};
 use raft::{EntryId, Snapshot, SnapshotMetadata};
-use settings::{ExtraSettings, table};
 
 use crate::auto_defrag::AutoDefrag;
 use crate::commit::Commits;
@@ -56,7 +55,7 @@ pub struct Options {
 }
 
 /// The options that [`Input::Reconfigure`] replaces.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct Settings {
     /// The size in bytes at which the backend counts as full; `None` means no limit.
     pub quota: Option<u64>,
@@ -70,8 +69,6 @@ pub struct Settings {
     pub auto_defrag_ratio: DefragRatio,
     /// The applier's owner, which has the clock, logs an entry that takes longer.
     pub warning_duration: Duration,
-    /// The settings that have no field above. A new setting is read from here.
-    pub extra: ExtraSettings,
 }
 
 impl Default for Settings {
@@ -79,12 +76,11 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             quota: None,
-            compaction_batch_limit: table::COMPACTION_BATCH_LIMIT.default_value(),
-            compaction_sleep_interval: table::COMPACTION_SLEEP_INTERVAL.default_value(),
+            compaction_batch_limit: 1000,
+            compaction_sleep_interval: Duration::from_millis(10),
             auto_compaction: None,
             auto_defrag_ratio: DefragRatio::default(),
-            warning_duration: table::WARNING_APPLY_DURATION.default_value(),
-            extra: ExtraSettings::default(),
+            warning_duration: Duration::from_millis(100),
         }
     }
 }
@@ -95,10 +91,10 @@ impl Default for Options {
         Self {
             member_id: 1,
             settings: Settings::default(),
-            snapshot_count: table::SNAPSHOT_COUNT.default_value(),
+            snapshot_count: 10_000,
             snapshot_bytes: 128 << 20,
             lease_ttl_min: 2,
-            election_timeout: Duration::from_millis(table::ELECTION_TIMEOUT.default_value()),
+            election_timeout: Duration::from_secs(1),
             lease_checkpoint: false,
             lease_checkpoint_persist: false,
             attributes: cluster::Attributes::default(),
@@ -269,7 +265,7 @@ impl Applier {
             self.compactor = Compactor::new(settings.auto_compaction);
             self.compactor.restart(now);
         }
-        self.options.settings = settings.clone();
+        self.options.settings = *settings;
         self.auto_defrag.ratio = settings.auto_defrag_ratio;
         // A compaction must not sit out a long pause that was just shortened.
         self.compaction_batch_at =

@@ -5,8 +5,8 @@
 //! man page and `docs/configuration.md` all come from these rows.
 //!
 //! The program `etcd` collects what its user gives as [`Values`]. These become a `server::Config` and
-//! [`ExtraSettings`]. `Config` cannot gain fields, so new settings go to `ExtraSettings`, which the front door and
-//! apply receive as a whole, at the start and after each change.
+//! [`ExtraSettings`]. `Config` cannot gain fields, so new settings go to `ExtraSettings`, which the front door
+//! receives as a whole, at the start and after each change.
 //!
 //! ```
 //! use settings::{Values, table};

@@ -80,7 +80,6 @@ pub(crate) fn replica(
 /// The options of the state machine.
 pub(crate) fn apply(
     config: &Config,
-    extra: &ExtraSettings,
     resources: Resources,
     member_id: u64,
     first_request_id: u64,
@@ -92,7 +91,7 @@ pub(crate) fn apply(
     let log_bytes = memory_part(resources, LOG_PARTS);
     apply::Options {
         member_id,
-        settings: apply_settings(config, extra),
+        settings: apply_settings(config),
         snapshot_count: config.snapshot_count,
         snapshot_bytes: log_bytes.map_or(default_bytes, |bytes| bytes.min(default_bytes)),
         lease_ttl_min: lease::ttl_min(config.heartbeat_ms, config.election_ms),
@@ -114,7 +113,7 @@ pub(crate) fn apply(
 }
 
 /// The settings of the state machine that can change while it runs.
-pub(crate) fn apply_settings(config: &Config, extra: &ExtraSettings) -> apply::Settings {
+pub(crate) fn apply_settings(config: &Config) -> apply::Settings {
     apply::Settings {
         quota: config.quota(),
         compaction_batch_limit: config.compaction_batch_limit,
@@ -122,7 +121,6 @@ pub(crate) fn apply_settings(config: &Config, extra: &ExtraSettings) -> apply::S
         auto_compaction: config.auto_compaction,
         auto_defrag_ratio: config.auto_defrag_ratio,
         warning_duration: config.warning_apply_duration,
-        extra: extra.clone(),
     }
 }
 

@@ -62,7 +62,7 @@ impl Reconfigurer {
         for inbox in self.inboxes.iter() {
             inbox.push(CoreMessage::Limits(Arc::clone(&limits)));
         }
-        let apply_settings = options::apply_settings(&config, &self.extra);
+        let apply_settings = options::apply_settings(&config);
         // The queue is closed only if the member has stopped.
         let _ = self.apply.send(apply::Input::Reconfigure(apply_settings));
         self.config = config;

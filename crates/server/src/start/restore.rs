@@ -55,15 +55,7 @@ pub(crate) fn restore<D: Disk>(
     let first_version = if is_alone { VERSION.cluster() } else { Version::CLUSTER_MIN };
     let (applier, hub) = Applier::restore(
         backend,
-        options::apply(
-            config,
-            shared.extra,
-            resources,
-            member_id,
-            first_request_id,
-            first_version,
-            clock,
-        ),
+        options::apply(config, resources, member_id, first_request_id, first_version, clock),
         cluster,
         loaded.conf_state,
         loaded.snapshot_index,
