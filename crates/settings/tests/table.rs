@@ -38,6 +38,7 @@ fn no_two_settings_have_the_same_name_or_key() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the page is a file")]
 fn the_reference_page_is_current() {
     let page = reference_page();
     if env::var_os("UPDATE").is_some() {
