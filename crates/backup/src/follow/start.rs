@@ -16,6 +16,7 @@ use super::members::{self, Member};
 use super::{Context, FollowOptions, STALL_TIMEOUT, audit, is_fatal, stalled};
 use crate::encryption::check_recipients;
 use crate::format::Head;
+use crate::idle::Presence;
 use crate::name::Name;
 use crate::revisions::last_fingerprint;
 use crate::{Error, Mark, Result, Store, Timeline, TimelineId};
@@ -165,12 +166,13 @@ impl Start {
             // The folder of the timeline may have other permissions than the store.
             writer.store.put(&id.path(Name::Head), stored).await?;
             writer.claim(is_rival).await?;
+            writer.put(&id.path(Name::Head), &signed(stored, options)).await?;
         }
         Ok(Self { member, feed, timeline, head })
     }
 
     async fn begin(
-        Context { writer, .. }: Context<'_>,
+        Context { options, writer, .. }: Context<'_>,
         (source, member): (Member, Member),
         newest: Option<TimelineId>,
         past: &Past,
@@ -184,7 +186,7 @@ impl Start {
         if !writer.has_claimed() {
             writer.claim(is_rival).await?;
         }
-        writer.put(&id.path(Name::Head), &head).await?;
+        writer.put(&id.path(Name::Head), &signed(&head, options)).await?;
         match newest {
             Some(_) => warn!(
                 timeline = number,
@@ -194,6 +196,11 @@ impl Start {
         }
         Ok(Self { member, feed, timeline: Timeline { id, ..Timeline::default() }, head })
     }
+}
+
+/// A head that names this follower. Without it, a second follower would take the store for unattended until the first flush.
+fn signed(head: &Head, options: &FollowOptions) -> Head {
+    Head { presence: Some(Presence::of_this_process(options.flush_interval)), ..head.clone() }
 }
 
 fn warn_of_other_keys(old: &[String], new: &[String]) {

@@ -221,3 +221,15 @@ fn hashes_need_the_key_and_a_follower_with_other_keys_does_not_take_over() {
     let compared = setup.succeeds("verify --restore --identity right");
     assert!(compared.contains("At revision 2, the data has the hash"), "{compared}");
 }
+
+#[test]
+fn a_follower_is_protected_before_its_first_flush() {
+    let setup = Setup::new();
+    let [right, wrong] = ["right", "wrong"].map(|file| setup.make_key(file));
+    // The first follower begins the timeline, and the second continues it.
+    for at_work in ["stored a base", "following the cluster"] {
+        let follower = setup.follow(&format!("--recipient {right} --flush-interval 1h"), at_work);
+        setup.follow(&format!("--recipient {wrong}"), "with other recipients");
+        follower.stop();
+    }
+}
