@@ -40,6 +40,13 @@ impl Splices {
         self.runs.push((buffer.len(), run));
     }
 
+    /// Replaces each run, in their order, with one that has the same bytes.
+    pub fn wrap_runs(&mut self, mut wrap: impl FnMut(Bytes) -> Bytes) {
+        for (_, run) in &mut self.runs {
+            *run = wrap(std::mem::take(run));
+        }
+    }
+
     /// Turns the bytes of `buffer` from `start` on into runs, so that its owner can continue with a new buffer of `start`
     /// bytes.
     pub fn absorb(&mut self, buffer: &Bytes, start: usize) {

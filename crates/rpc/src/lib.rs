@@ -76,6 +76,7 @@ pub use member::inbox::{ConnectionPermit, CoreMessage, Handshake, Inbox, Socket}
 pub use member::link::{AskLeader, LeaderAnswer, LeaderRequest, Link, WatchInput};
 pub use member::login::{Login, LoginError, LoginOptions};
 pub use member::port::Port;
+pub use member::range_memory::RangeMemory;
 pub use member::state::State;
 pub use metrics::Metrics;
 pub use observe::activity::{AccessLog, Activity, Lines, Requester};

@@ -8,4 +8,5 @@ pub(crate) mod link;
 pub(crate) mod login;
 pub(crate) mod pool;
 pub(crate) mod port;
+pub(crate) mod range_memory;
 pub(crate) mod state;

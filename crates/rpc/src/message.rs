@@ -210,6 +210,11 @@ impl Frame {
         self.take().filter(|piece| !piece.is_empty()).collect()
     }
 
+    /// Replaces the pieces that hold all but the last rows. `wrap` gets the sum of their sizes, and returns the function for that.
+    pub(crate) fn wrap_rows<F: FnMut(Bytes) -> Bytes>(&mut self, wrap: impl FnOnce(usize) -> F) {
+        self.splices.wrap_runs(wrap(self.splices.bytes()));
+    }
+
     /// Whether the frame refers to memory that must be given back soon, because [`Row::lend`] has lent it.
     pub(crate) fn is_borrowed(&self) -> bool {
         self.is_borrowed

@@ -190,6 +190,7 @@ impl Member {
         let mut state = State::new(loaded.cluster.id(), loaded.member_id, ETCD_VERSION);
         state.login = login;
         state.debug_pages = launch.options.pages.clone();
+        state.range_memory = options::range_memory(resources);
         let reclaimer = threads::reclaim::start(clock)?;
         let extra = &launch.options.extra;
         let (shared, events, inputs) =

@@ -84,6 +84,30 @@ fn under_a_memory_limit_a_burst_is_refused_in_part() {
 }
 
 #[test]
+fn under_a_memory_limit_lists_take_turns_and_have_a_largest_size() {
+    let scratch = Scratch::new("large-lists");
+    let server = launch(&scratch, "4").env("QUORATE_MEMORY_LIMIT", "32MiB").start();
+    let client = server.client();
+    let put = |row| eventually("a put", || client.put(&[b'a' + row], &vec![0; 1_000_000]).ok());
+    for row in 0..6 {
+        put(row);
+    }
+    thread::scope(|scope| {
+        for lister in [(); 6].map(|()| server.client()) {
+            scope.spawn(move || assert_eq!(lister.all().expect("a list").1.len(), 6));
+        }
+    });
+    for row in 6..17 {
+        put(row);
+    }
+    let refusal = client.all().map(|(revision, _)| revision);
+    assert!(
+        matches!(&refusal, Err(Failure::Status(8, text)) if text.contains("in pages")),
+        "{refusal:?}"
+    );
+}
+
+#[test]
 fn full_ports_leave_descriptors_for_files() {
     const LIMIT: usize = 300;
     let scratch = Scratch::new("full-ports");

@@ -78,12 +78,10 @@ pub(crate) trait CallOwner {
     }
 
     /// Starts the job that computes a call's response, now or when there is room for the response.
-    fn start_job(&mut self, _id: Self::Id, job: Job, _core: &mut CoreState) {
-        job.start();
-    }
+    fn start_job(&mut self, id: Self::Id, job: Job, core: &mut CoreState);
 
-    /// Resumes a [paused](StreamProgress::Paused) stream when there is room. Only the streams of an owner that sets
-    /// [`CallInfo::is_congested`] pause.
+    /// Resumes a [paused](StreamProgress::Paused) stream when there is room. Only streams with
+    /// [`CallInfo::is_congested`] pause, which internal ones never have.
     fn on_stream_paused(&mut self, _id: Self::Id, _core: &mut CoreState) {}
 
     /// Continues a call with what it has waited for.
@@ -139,10 +137,10 @@ pub(crate) trait CallOwner {
             return;
         };
         core.observer.end_renewal(info.key);
-        if keep_alive.on_answer() {
-            self.finish(id, Status::OK, core);
-        } else {
-            self.allow_requests(id, core);
+        match keep_alive.on_answer(core, info) {
+            Err(status) => self.finish(id, status, core),
+            Ok(()) if keep_alive.is_over() => self.finish(id, Status::OK, core),
+            Ok(()) => self.allow_requests(id, core),
         }
     }
 

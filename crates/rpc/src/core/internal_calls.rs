@@ -16,13 +16,12 @@ use crate::core_state::{CoreState, PendingRead};
 use crate::message::Frame;
 use crate::observe::{EndedCall, Kept, Source, Stage};
 use crate::service::{self, CallState, CallStream, watch};
+use crate::task::Job;
 use crate::task::internal_client::{InternalCallCommand, Origin};
 use crate::transport::Remote;
 
 /// While a task has more response bytes than this to take, its call produces no new responses.
 const UNTAKEN_MAX: usize = 64 << 10;
-/// With more unanswered renewals than this on a LeaseKeepAlive stream, the task must wait before it sends another.
-const RENEWALS_MAX: usize = 1024;
 
 /// The internal calls of one core.
 #[derive(Debug, Default)]
@@ -47,6 +46,16 @@ struct InternalCall {
     untaken: usize,
     /// Tells the task that there is room for another request.
     room: Option<oneshot::Sender<()>>,
+    trial: Option<Trial>,
+}
+
+/// The state of a range whose connection had room only for a small response.
+#[derive(Debug)]
+enum Trial {
+    /// Its size is not known. The sender tells the task that it has proved large.
+    Running(oneshot::Sender<()>),
+    /// It has proved large, and the job waits for room.
+    PutOff(Job),
 }
 
 impl InternalCall {
@@ -104,6 +113,18 @@ impl InternalCalls {
                     self.on_request(call, &request, core);
                 }
             }
+            InternalCallCommand::Try { call: key, request, is_large } => {
+                let Some(call) = self.calls.get_mut(&key) else { return };
+                call.info.is_congested = true;
+                call.trial = Some(Trial::Running(is_large));
+                self.on_request(key, &request, core);
+            }
+            InternalCallCommand::Resume { call } => {
+                let trial = self.calls.get_mut(&call).and_then(|call| call.trial.take());
+                if let Some(Trial::PutOff(job)) = trial {
+                    job.start();
+                }
+            }
             InternalCallCommand::Request { call: key, request, room } => {
                 let Some(call) = self.calls.get_mut(&key) else { return };
                 call.room = Some(room);
@@ -156,6 +177,7 @@ impl InternalCalls {
             kept: None,
             untaken: 0,
             room: None,
+            trial: None,
         };
         self.calls.insert(key, call);
         if let Err(error) = admitted {
@@ -329,9 +351,7 @@ impl CallOwner for InternalCalls {
         let Some(call) = self.calls.get_mut(&key) else { return };
         let has_room = match &call.state {
             CallState::Stream(CallStream::Watch(_)) => core.pending.watches.has_room(),
-            CallState::Stream(CallStream::LeaseKeepAlive(keep_alive)) => {
-                keep_alive.open <= RENEWALS_MAX
-            }
+            CallState::Stream(CallStream::LeaseKeepAlive(keep_alive)) => !keep_alive.is_behind(),
             _ => true,
         };
         if has_room
@@ -352,6 +372,17 @@ impl CallOwner for InternalCalls {
         if self.calls.contains_key(&key) {
             let result = service::read_ready(core, read, arena);
             self.on_result(key, result, core);
+        }
+    }
+
+    fn start_job(&mut self, key: CallKey, job: Job, _: &mut CoreState) {
+        let Some(call) = self.calls.get_mut(&key) else { return };
+        if call.trial.is_none() {
+            job.start();
+        } else if job.proven_bytes.is_none() {
+            job.start_trial();
+        } else if let Some(Trial::Running(is_large)) = call.trial.replace(Trial::PutOff(job)) {
+            let _ = is_large.send(());
         }
     }
 

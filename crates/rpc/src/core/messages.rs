@@ -182,8 +182,8 @@ impl EventLoop {
                 self.core.pending.commands.ask_leased_keys(after, page)
             }
             TaskMessage::WorkerResult(result) => self.on_worker_result(result),
-            TaskMessage::LargeRange(call, request) => {
-                let next = service::kv::put_off(&self.core, &call, request);
+            TaskMessage::LargeRange { call, request, bytes } => {
+                let next = service::kv::put_off(&self.core, &call, request, bytes);
                 self.complete(call.key, Ok(next), None);
             }
             TaskMessage::Password(password) => {

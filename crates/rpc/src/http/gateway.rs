@@ -3,12 +3,16 @@
 mod body;
 mod head;
 mod reader;
+mod turns;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::json;
+use api::request::RangeRequestRef;
 use api::schema::{self, Message, Route};
 use api::service::{Kind, Rpc};
+use api::txn::decode_txn_request;
 use api::{Code, Status};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue, WWW_AUTHENTICATE};
@@ -22,6 +26,7 @@ use body::Lines;
 pub(crate) use body::{AbortOnDrop, Body, error_line};
 use reader::Reader;
 pub(crate) use reader::Source;
+pub(crate) use turns::Turns;
 
 /// The prefix of all paths of the gateway.
 pub(crate) const PREFIX: &str = "/v3/";
@@ -72,15 +77,14 @@ impl Gateway {
             Kind::Unary => {
                 self.unary(route, origin, body).await.unwrap_or_else(|status| failure(&status))
             }
-            Kind::ServerStream | Kind::ClientStream => {
-                match body.only(self.limits.max_txn_ops).await {
-                    Ok(message) => {
-                        let responses = self.client.server_stream(origin, message);
-                        stream(route.output, responses, None).await
-                    }
-                    Err(status) => failure(&status),
+            Kind::ServerStream | Kind::ClientStream => match body.only().await {
+                Ok((message, body)) => {
+                    drop(body);
+                    let responses = self.client.server_stream(origin, message);
+                    stream(route.output, responses, None).await
                 }
-            }
+                Err(status) => failure(&status),
+            },
             Kind::Bidi => self.bidi(route, origin, body).await,
         }
     }
@@ -91,10 +95,20 @@ impl Gateway {
         origin: Origin,
         body: Reader<impl Source>,
     ) -> Result<Response<Body>, Status> {
-        let request = body.only(self.limits.max_txn_ops).await?;
-        let response = match route.rpc {
-            Rpc::KvRange => self.client.range(origin, request).await?,
-            _ => [self.client.unary(origin, request).await?].into(),
+        let (request, body) = body.only().await?;
+        let response = match (route.rpc, body.turns()) {
+            (Rpc::KvRange, Some(turns)) => {
+                self.range_in_turn(origin, request, &body, turns).await?
+            }
+            (Rpc::KvTxn, Some(turns)) => self.txn_in_turn(origin, request, &body, turns).await?,
+            (rpc, _) => {
+                // The request is complete, and must not count as incomplete while a lock is waited for.
+                drop(body);
+                match rpc {
+                    Rpc::KvRange => self.client.range(origin, request).await?,
+                    _ => [self.client.unary(origin, request).await?].into(),
+                }
+            }
         };
         let body = if response.len() > 1 {
             Body::Parts(Box::new(json::Parts::new(route.output, response, PART_BYTES)), false)
@@ -108,6 +122,50 @@ impl Gateway {
         answer.headers_mut().insert(CONTENT_TYPE, JSON);
         answer.headers_mut().insert(CALL_CONTENT_TYPE, GRPC);
         Ok(answer)
+    }
+
+    /// Makes a `Range` when it is its turn.
+    async fn range_in_turn(
+        &self,
+        origin: Origin,
+        request: Bytes,
+        body: &impl Source,
+        turns: &Turns,
+    ) -> Result<VecDeque<Bytes>, Status> {
+        let lanes = turns.lanes(RangeRequestRef::decode(&request).is_ok_and(|it| it.serializable));
+        let mut turn = lanes.try_large();
+        let response = if turn.is_some() {
+            body.claim().update(|_| 0);
+            self.client.range(origin, request).await
+        } else {
+            turn = Some(wait_queued(body, lanes.ordinary()).await?);
+            let request_bytes = request.len();
+            let room = async {
+                turn = None;
+                body.claim().add(request_bytes);
+                turn = Some(wait_queued(body, lanes.large()).await?);
+                Ok(())
+            };
+            self.client.try_range(origin, request, room).await
+        };
+        if let Some(turn) = turn {
+            body.hand_over(turn);
+        }
+        response
+    }
+
+    /// Makes a `Txn` when it is its turn.
+    async fn txn_in_turn(
+        &self,
+        origin: Origin,
+        request: Bytes,
+        body: &impl Source,
+        turns: &Turns,
+    ) -> Result<VecDeque<Bytes>, Status> {
+        let is_serializable = decode_txn_request(&request, self.limits.max_txn_ops)
+            .is_ok_and(|txn| apply::is_serializable(&txn));
+        body.hand_over(wait_queued(body, turns.lanes(is_serializable).ordinary()).await?);
+        Ok([self.client.unary(origin, request).await?].into())
     }
 
     /// The length in bytes that a JSON value may have.
@@ -139,6 +197,13 @@ impl Gateway {
             Ok(status) = refusal => failure(&status),
         }
     }
+}
+
+/// Waits for a turn. Until then the request counts as incomplete, and is ended if such requests hold too much memory.
+async fn wait_queued<T>(body: &impl Source, turn: impl Future<Output = T>) -> Result<T, Status> {
+    let turn = body.claim().unless_ended(turn).await.ok_or(TOO_MANY_INCOMPLETE)?;
+    body.claim().update(|_| 0);
+    Ok(turn)
 }
 
 /// Sends each JSON value of a body as a request. A malformed value ends the requests, but not the call, unless

@@ -22,7 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::Port;
 use crate::call::ConnectionKey;
-use crate::http::gateway::{AbortOnDrop, Body};
+use crate::http::gateway::{AbortOnDrop, Body, Turns};
 use crate::http::pages::{Pages, RequestBody, ResponseBody};
 use crate::task::TaskMessage;
 use crate::task::claim::{Claim, Purpose};
@@ -33,10 +33,6 @@ use crate::transport::Remote;
 const UNSENT_MAX: usize = 64 << 10;
 /// Parts of an answer that may be on their way to the core.
 const PARTS_MAX: usize = 2;
-/// The most ranges and transactions of a connection that are in progress, or whose responses had no room. Further ones
-/// wait, so that a client that does not read cannot exhaust memory. Serializable reads have as many turns of their own,
-/// because the others may all be waiting for a quorum.
-const TURNS_MAX: usize = 32;
 /// The part of a head that does not count as an incomplete request. The limit on calls bounds it.
 const HEAD_FREE_BYTES: usize = 4 << 10;
 /// The memory of a header field besides its name and value.
@@ -55,12 +51,6 @@ pub(crate) struct PageStreams {
     held_bytes: usize,
     /// The turns of requests that are answered. They are returned when there is room for more responses.
     used_turns: Vec<OwnedSemaphorePermit>,
-}
-
-#[derive(Clone, Debug)]
-struct Turns {
-    serializable: Arc<Semaphore>,
-    other: Arc<Semaphore>,
 }
 
 #[derive(Debug)]
@@ -85,7 +75,7 @@ struct PageStream {
 pub(crate) struct Pieces {
     pieces: mpsc::UnboundedReceiver<Bytes>,
     sender: PartSender,
-    turns: Turns,
+    pub(crate) turns: Turns,
 }
 
 #[derive(Clone, Debug)]
@@ -112,21 +102,16 @@ impl Pieces {
         Some(piece)
     }
 
-    /// Waits until the connection has room for another response that can be large.
-    pub(crate) async fn wait_for_turn(&self, is_serializable: bool) {
-        let turns = if is_serializable { &self.turns.serializable } else { &self.turns.other };
-        // This cannot fail, because the semaphore is never closed.
-        if let Ok(turn) = Arc::clone(turns).acquire_owned().await {
-            self.sender.send(PartContent::Turn(turn));
-        }
+    /// Leaves a turn with the connection, which returns it when it has room for the response.
+    pub(crate) fn hand_over(&self, turn: OwnedSemaphorePermit) {
+        self.sender.send(PartContent::Turn(turn));
     }
 }
 
 impl PageStreams {
     pub(crate) fn new(pages: Pages, port: Port, key: ConnectionKey, remote: Remote) -> Self {
-        let [serializable, other] = [TURNS_MAX; 2].map(Semaphore::new).map(Arc::new);
         let open = FxHashMap::default();
-        let turns = Turns { serializable, other };
+        let turns = Turns::default();
         Self { pages, port, key, remote, open, turns, held_bytes: 0, used_turns: Vec::new() }
     }
 

@@ -13,7 +13,7 @@ use replica::heal;
 use crate::member::ledger::Ledger;
 use crate::member::login::TokenOwner;
 use crate::member::pool::Pool;
-use crate::{DebugPages, Login};
+use crate::{DebugPages, Login, RangeMemory};
 
 /// The member's state as its front door sees it. Single values are atomics that are read without any order between
 /// them; the lists are small and change rarely.
@@ -59,6 +59,8 @@ pub struct State {
     pub login: Login,
     /// The options of `/debug/busy` and `/debug/settings`.
     pub debug_pages: DebugPages,
+    /// The memory for the responses of large ranges; `None` without a memory limit.
+    pub range_memory: Option<RangeMemory>,
     self_heal: RwLock<Option<heal::Status>>,
     /// What the clients of each core use.
     pub(crate) ledger: Arc<Ledger>,
@@ -93,6 +95,7 @@ impl State {
             auth_version: AtomicU64::new(0),
             login: Login::default(),
             debug_pages: DebugPages::default(),
+            range_memory: None,
             self_heal: RwLock::default(),
             ledger: Arc::default(),
             credentials_memory: Pool::default(),

@@ -14,7 +14,7 @@ use crate::call::{CallInfo, CallKey};
 use crate::message::Frame;
 use crate::transport::Remote;
 
-/// Who has made a call.
+/// The kind of caller, which decides how a call is counted and logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     /// A gRPC client.

@@ -175,11 +175,11 @@ fn work(
     call: &CallInfo,
     job: impl FnOnce() -> Result<CheckedPassword> + Send + 'static,
 ) -> Result<Next> {
-    let (flag, is_cancelled) = CancelFlag::new();
+    let (flag, cancellation) = CancelFlag::new();
     let to_core = core.tasks.to_core.clone();
     let call = *call;
     core.link.state.login.passwords().work((core.number, call.key.connection), move || {
-        if !is_cancelled.load(std::sync::atomic::Ordering::Relaxed) {
+        if !cancellation.is_set() {
             let result = job();
             let _ = to_core.send(TaskMessage::Password(Box::new(PasswordResult { call, result })));
         }

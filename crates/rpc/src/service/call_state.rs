@@ -96,10 +96,7 @@ impl CallStream {
     ) -> Option<Result<Next, Status>> {
         match self {
             Self::Watch(watch) => Some(watch::request(core, call, watch.hub_stream, request)),
-            Self::LeaseKeepAlive(keep_alive) => {
-                keep_alive.open += 1;
-                Some(lease::keep_alive(core, call, request))
-            }
+            Self::LeaseKeepAlive(keep_alive) => Some(keep_alive.request(core, call, request)),
             Self::Reflection(reflection) => Some(reflection.request(core, request)),
             #[cfg(feature = "interop")]
             Self::Interop(duplex) => {

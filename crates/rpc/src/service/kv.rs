@@ -58,10 +58,13 @@ fn serve(
     let begun = Instant::now();
     let header = core.header(0);
     let result = read(&core.link.reader, &mut core.frame, &args, header, None);
-    if call.is_congested && core.frame.message_len() > Account::SMALL_BYTES_MAX {
+    let bytes = core.frame.message_len();
+    if bytes > Account::SMALL_BYTES_MAX
+        && (call.is_congested || core.link.state.range_memory.is_some())
+    {
         // The frame may refer to pages of the file.
         core.frame.clear();
-        return Ok(put_off(core, call, Bytes::copy_from_slice(request)));
+        return Ok(put_off(core, call, Bytes::copy_from_slice(request), bytes));
     }
     let result = match core.users.check_unchanged(call.credentials) {
         Ok(()) => result,
@@ -84,12 +87,12 @@ fn serve_on_worker(core: &CoreState, call: &CallInfo, request: Bytes) -> Next {
     })
 }
 
-/// Reads a range that has proved large again when its connection has room. Only that reading is recorded.
+/// Reads a range of at least `bytes` again when its connection and the memory have room. Only that reading is recorded.
 #[cold]
-pub(crate) fn put_off(core: &CoreState, call: &CallInfo, request: Bytes) -> Next {
+pub(crate) fn put_off(core: &CoreState, call: &CallInfo, request: Bytes, bytes: usize) -> Next {
     let mut next = serve_on_worker(core, call, request);
     if let Next::Job(_, job) = &mut next {
-        job.is_large = true;
+        job.proven_bytes = Some(bytes);
     }
     next
 }
@@ -136,7 +139,7 @@ fn read(
             |row| {
                 rows += 1;
                 match worker {
-                    Some((demand, _)) if !demand.takes(row.len()) => {}
+                    Some((demand, _)) if !demand.takes(row.len()) => frame.begin(),
                     Some(_) if row.is_in_file() => frame.row(2, &Row::Made(&row)),
                     _ => frame.row(2, &row),
                 }

@@ -1,5 +1,7 @@
 //! `etcdserverpb.Lease`.
 
+use std::collections::VecDeque;
+
 use api::Error;
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
@@ -13,6 +15,10 @@ use crate::LeaderRequest;
 use crate::call::CallInfo;
 use crate::core_state::{CoreState, ReadOp};
 use crate::observe::operation;
+
+/// The most renewals of one stream that are under way. A client sends all its due renewals at once, and those of many thousand
+/// leases would overflow the queues to the apply thread and to the leader.
+const RENEWALS_MAX: usize = 256;
 
 /// `LeaseGrant`: this member chooses the id if the client has not. A time to live that is too long is refused only
 /// when the entry is applied, as in etcd, so that the raft index grows in the same way.
@@ -95,17 +101,41 @@ pub(crate) fn on_checked(
 /// The state of a LeaseKeepAlive stream.
 #[derive(Debug, Default)]
 pub(crate) struct KeepAlive {
-    /// Renewals that are not answered yet.
-    pub(crate) open: usize,
+    /// Renewals that are under way.
+    open: usize,
+    /// The leases whose renewals have not begun, because [`RENEWALS_MAX`] are under way.
+    waiting: VecDeque<i64>,
     /// Whether the client has sent its last renewal.
     is_half_closed: bool,
 }
 
 impl KeepAlive {
-    /// Notes that a renewal was answered. Returns whether the call is over.
-    pub(crate) fn on_answer(&mut self) -> bool {
+    /// Handles a message of the stream, which renews a lease.
+    pub(crate) fn request(
+        &mut self,
+        core: &mut CoreState,
+        call: &CallInfo,
+        request: &[u8],
+    ) -> Result<Next> {
+        let id = decode_lease_keep_alive(request)
+            .map_err(kv::undecodable)
+            .inspect_err(|error| stream_failed(core, call.rpc, "receive", error))?;
+        if self.open == RENEWALS_MAX {
+            self.waiting.push_back(id);
+            return Ok(Next::Wait);
+        }
+        self.open += 1;
+        renew(core, call, id)
+    }
+
+    /// Notes that a renewal was answered, and begins the next if one waits.
+    pub(crate) fn on_answer(&mut self, core: &mut CoreState, call: &CallInfo) -> Result<()> {
+        if let Some(id) = self.waiting.pop_front() {
+            return renew(core, call, id).map(drop);
+        }
         self.open = self.open.saturating_sub(1);
-        self.is_over()
+        self.waiting.shrink_to(RENEWALS_MAX);
+        Ok(())
     }
 
     /// Notes that no more renewals will come. Returns whether the call is over.
@@ -114,16 +144,18 @@ impl KeepAlive {
         self.is_over()
     }
 
-    fn is_over(&self) -> bool {
+    /// Whether renewals wait, so that the client must not send more.
+    pub(crate) fn is_behind(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
         self.is_half_closed && self.open == 0
     }
 }
 
-/// Handles a message of a LeaseKeepAlive stream, which renews a lease.
-pub(crate) fn keep_alive(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let id = decode_lease_keep_alive(request)
-        .map_err(kv::undecodable)
-        .inspect_err(|error| stream_failed(core, call.rpc, "receive", error))?;
+/// Begins a renewal. Its answer always comes from another thread.
+fn renew(core: &mut CoreState, call: &CallInfo, id: i64) -> Result<Next> {
     core.observer.begin_request(call, || operation::lease_renew(id));
     if is_check_due(core, call) {
         return Ok(ask::read(core, call, ReadOp::LeaseCheck(id)));

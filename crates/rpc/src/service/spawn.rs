@@ -9,7 +9,7 @@ use crate::call::{CallInfo, CallKey};
 use crate::core_state::CoreState;
 use crate::message::Frame;
 use crate::task::internal_client::InternalClient;
-use crate::task::{self, CancelOnDrop, Cancelled, Demand, TaskMessage};
+use crate::task::{CancelOnDrop, Cancelled, Demand, Job, TaskMessage};
 
 /// The most responses of a stream that a task may produce before the connection takes them.
 const AHEAD_MAX: usize = 8;
@@ -65,14 +65,15 @@ impl TaskStream {
     }
 }
 
-/// Computes a response on a worker thread, so that this core's other connections need not wait; see [`task::job`].
+/// Computes a response on a worker thread, so that this core's other connections need not wait; see [`Job::new`].
 pub(crate) fn blocking(
     core: &CoreState,
     call: &CallInfo,
     request: Bytes,
     job: impl FnOnce(&mut Frame, &Demand) -> Result<(), Status> + Send + 'static,
 ) -> Next {
-    let (flag, job) = task::job(core.tasks.to_core.clone(), *call, request, job);
+    let memory = core.link.state.range_memory.clone();
+    let (flag, job) = Job::new(core.tasks.to_core.clone(), *call, request, memory, job);
     Next::Job(flag, job)
 }
 

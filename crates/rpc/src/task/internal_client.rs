@@ -65,6 +65,11 @@ pub(crate) enum InternalCallCommand {
         request: Option<Bytes>,
         responses: mpsc::UnboundedSender<Result<Bytes, Status>>,
     },
+    /// Send the request of a `Range` whose connection has room only for a small response. If the range proves large,
+    /// `is_large` is signalled, and the range waits for [`InternalCallCommand::Resume`].
+    Try { call: CallKey, request: Bytes, is_large: oneshot::Sender<()> },
+    /// There is room for a range that has proved large.
+    Resume { call: CallKey },
     /// Send a further request. `room` is signalled when there is room for another.
     Request { call: CallKey, request: Bytes, room: oneshot::Sender<()> },
     /// There will be no more requests.
@@ -111,12 +116,31 @@ impl InternalClient {
         origin: Origin,
         request: Bytes,
     ) -> Result<VecDeque<Bytes>, Status> {
-        let mut responses = self.open(origin, Some(request));
-        let mut pieces = VecDeque::new();
-        while let Some(piece) = responses.next().await {
-            pieces.push_back(piece?);
+        self.open(origin, Some(request)).pieces().await
+    }
+
+    /// As [`InternalClient::range`], but a range that proves large waits for `room` and is read again.
+    pub(crate) async fn try_range(
+        &self,
+        origin: Origin,
+        request: Bytes,
+        room: impl Future<Output = Result<(), Status>>,
+    ) -> Result<VecDeque<Bytes>, Status> {
+        let responses = self.open(origin, None);
+        let call = responses.call;
+        let (is_large, has_proved_large) = oneshot::channel();
+        self.send(InternalCallCommand::Try { call, request, is_large });
+        let resuming = async {
+            if has_proved_large.await.is_ok() {
+                room.await?;
+                self.send(InternalCallCommand::Resume { call });
+            }
+            Ok(())
+        };
+        tokio::select! {
+            pieces = responses.pieces() => pieces,
+            Err(status) = resuming => Err(status),
         }
-        if pieces.is_empty() { Err(Error::Stopped.into()) } else { Ok(pieces) }
     }
 
     /// Makes a call with one request and many responses.
@@ -195,6 +219,15 @@ impl Responses {
     /// The next response. An error is the last one; `None` means that the call has succeeded.
     pub(crate) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// All pieces of the response to a client's `Range`.
+    async fn pieces(mut self) -> Result<VecDeque<Bytes>, Status> {
+        let mut pieces = VecDeque::new();
+        while let Some(piece) = self.next().await {
+            pieces.push_back(piece?);
+        }
+        if pieces.is_empty() { Err(Error::Stopped.into()) } else { Ok(pieces) }
     }
 
     /// As [`Responses::next`], for callers that poll.

@@ -177,6 +177,13 @@ impl Call {
         response.await.err().and_then(|err| err.reason())
     }
 
+    /// Waits for the head of a response that has messages.
+    pub(crate) async fn head(&mut self) {
+        let response = self.response.take().expect("not yet answered").await.expect("an answer");
+        assert!(!response.headers().contains_key("grpc-status"), "{:?}", response.headers());
+        self.received = Some(response.into_body());
+    }
+
     /// The next message, or the end of the call.
     pub(crate) async fn next<M: Message + Default>(&mut self) -> Result<M, End> {
         self.next_bytes().await.map(|message| M::decode(message).expect("a message"))

@@ -238,6 +238,50 @@ async fn a_client_may_wait_for_all_heads_before_it_reads_a_body() {
 }
 
 #[tokio::test]
+async fn small_reads_and_transactions_do_not_wait_behind_large_lists() {
+    // The core reads a list of few rows itself, and leaves one of many to a worker thread.
+    for (rows, row_bytes) in [(1, 200_000), (200, 1000)] {
+        let member = start(Limits {
+            unwritten_bytes_max: 512 << 10,
+            stall_timeout: Duration::from_secs(3600),
+            ..Limits::default()
+        });
+        let writer = Client::connect(member.address).await;
+        for row in 0..rows {
+            let value = vec![b'x'; row_bytes].into();
+            let put = pb::PutRequest { key: format!("k{row}").into(), value, ..Default::default() };
+            assert_eq!(writer.call(PUT, &put).await.code, 0);
+        }
+        let client = connect_http2(&member).await;
+        let mut lists = Vec::new();
+        // More than the turns of both kinds.
+        for _ in 0..80 {
+            lists.push(send_http2(&client, "/v3/kv/range", LIST.into(), true).await.0);
+        }
+        let keys = LIST.replace('}', r#","keys_only":true}"#);
+        let txn = format!(r#"{{"success":[{{"request_range":{keys}}}]}}"#);
+        for (path, body) in [("/v3/kv/range", keys), ("/v3/kv/txn", txn)] {
+            let (response, _) = send_http2(&client, path, body, true).await;
+            assert_eq!(response.await.expect("an answer").status(), 200);
+        }
+        let readers: JoinSet<_> = lists.into_iter().map(body_bytes).collect();
+        assert!(readers.join_all().await.iter().all(|bytes| *bytes > rows * row_bytes));
+    }
+}
+
+/// Reads a response, and returns the length of its body.
+async fn body_bytes(response: ResponseFuture) -> usize {
+    let mut body = response.await.expect("an answer").into_body();
+    let mut bytes = 0;
+    while let Some(data) = body.data().await {
+        let len = data.expect("data").len();
+        body.flow_control().release_capacity(len).expect("open");
+        bytes += len;
+    }
+    bytes
+}
+
+#[tokio::test]
 async fn serializable_reads_do_not_wait_behind_requests_that_need_a_quorum() {
     let member = start(Limits { disk_timeout: Duration::from_secs(3600), ..Limits::default() });
     member.machine.pause();

@@ -17,6 +17,7 @@ mod member;
 mod members;
 mod pages;
 mod pings;
+mod range_memory;
 mod reflection;
 mod shares;
 mod streams;

@@ -91,6 +91,17 @@ impl Member {
     pub(crate) fn with_login(limits: Limits, options: &LoginOptions) -> Self {
         let mut state = State::new(7, 1, "3.7.4");
         state.login = options.read().expect("good options");
+        Self::with_state(limits, state)
+    }
+
+    /// Starts a member whose large ranges share this many bytes.
+    pub(crate) fn with_range_memory(bytes: usize) -> Self {
+        let mut state = State::new(7, 1, "3.7.4");
+        state.range_memory = Some(rpc::RangeMemory::new(bytes));
+        Self::with_state(Limits { drain_timeout: Duration::ZERO, ..Limits::default() }, state)
+    }
+
+    fn with_state(limits: Limits, state: State) -> Self {
         let state = Arc::new(state);
         let machine = Arc::new(Machine::new(Arc::clone(&state)));
         state.leader.store(1, std::sync::atomic::Ordering::Relaxed);

@@ -1,3 +1,4 @@
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -5,7 +6,7 @@ use api::mvccpb::event::EventType;
 use pb::watch_request::RequestUnion;
 use sha2::{Digest, Sha256};
 
-use crate::client::{Call, Client, End, PUT, RANGE, WATCH};
+use crate::client::{Call, Client, End, PUT, RANGE, WATCH, frame, get};
 use crate::member::Member;
 
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
@@ -281,6 +282,47 @@ async fn endless_renewals_are_all_answered() {
     assert_eq!(renewals.next_bytes().await.map_err(|end| end.code), Err(0));
 }
 
+/// The renewals are more than the queue to the apply thread holds, or that to the leader.
+#[tokio::test]
+async fn a_burst_of_renewals_overflows_no_queue() {
+    const LEASES: i64 = 30_000;
+    for leader in [1, 2] {
+        let (member, client) = Member::start_with_client().await;
+        member.state.leader.store(leader, Ordering::Relaxed);
+        member.machine.set_leader_answer(Ok(rpc::LeaderAnswer::Renewed(None)));
+        let mut renewals = client.open(KEEP_ALIVE, &[]).await;
+        let burst = (0..LEASES).flat_map(|id| frame(&pb::LeaseKeepAliveRequest { id }));
+        renewals.send_bytes(burst.collect(), true);
+        for id in 0..LEASES {
+            let response: pb::LeaseKeepAliveResponse = renewals.next().await.expect("an answer");
+            assert_eq!(response.id, id);
+        }
+        assert_eq!(renewals.next_bytes().await.map_err(|end| end.code), Err(0));
+    }
+}
+
+#[tokio::test]
+async fn renewals_are_answered_on_a_connection_without_room_for_calls() {
+    let member = Member::with_limits(rpc::Limits {
+        unwritten_bytes_max: 100_000,
+        stall_timeout: Duration::from_secs(3600),
+        drain_timeout: Duration::ZERO,
+        ..rpc::Limits::default()
+    });
+    let client = Client::connect(member.address).await;
+    put(&client, "k", &"v".repeat(1_000_000)).await;
+    let mut unread = client.open(RANGE, &[]).await;
+    unread.send_bytes(frame(&get()), true);
+    unread.head().await;
+    let mut renewals = client.open(KEEP_ALIVE, &[]).await;
+    for id in 0..3 {
+        renewals.send(&pb::LeaseKeepAliveRequest { id });
+    }
+    for id in 0..3 {
+        assert_eq!(renewals.next::<pb::LeaseKeepAliveResponse>().await.expect("an answer").id, id);
+    }
+}
+
 #[tokio::test]
 async fn a_range_stream_equals_a_range() {
     let (_member, client) = Member::start_with_client().await;
@@ -406,7 +448,7 @@ async fn streams_that_need_a_leader_end_without_one() {
         watch.send(&create("a", |_| ()));
         assert_eq!(next(watch).await, "0@1 created");
     }
-    member.state.leader.store(0, std::sync::atomic::Ordering::Relaxed);
+    member.state.leader.store(0, Ordering::Relaxed);
     assert_eq!(next(&mut needs).await, "end 14 etcdserver: no leader");
     waits.send(&cancel(0));
     assert_eq!(next(&mut waits).await, "0@1 canceled");

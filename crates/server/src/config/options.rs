@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster::Version;
 use platform::{Clock, OsClock, Resources};
-use rpc::{Limits, Login, LoginOptions};
+use rpc::{Limits, Login, LoginOptions, RangeMemory};
 use settings::ExtraSettings;
 
 use crate::{Config, StartError};
@@ -151,6 +151,11 @@ pub(crate) fn front_door(config: &Config, extra: &ExtraSettings, resources: Reso
         ..Limits::default()
     };
     fit_into_memory(limits, resources)
+}
+
+/// The memory for the responses of large ranges. A single one may take half of the limit; etcd holds each response twice.
+pub(crate) fn range_memory(resources: Resources) -> Option<RangeMemory> {
+    memory_part(resources, 4).map(RangeMemory::new)
 }
 
 /// Lowers the limits so that clients cannot make the member exceed its memory limit. Two requests of the largest size

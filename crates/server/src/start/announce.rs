@@ -163,7 +163,8 @@ pub(crate) fn configuration(config: &Config, resources: Resources, is_initialize
     if let Some(bytes) = resources.memory_bytes.filter(|bytes| *bytes < SMALL_MEMORY_BYTES) {
         warn!(
             "memory-limit" = human_size(bytes),
-            "the memory limit is small; if the kernel ends this member, raise it so that the key index and the log fit"
+            "the memory limit is below {}; if the kernel ends this member, raise it so that the key index and the log fit",
+            human_size(SMALL_MEMORY_BYTES)
         );
     }
 }

@@ -1,13 +1,13 @@
 //! Reads the messages of a call from the body of an HTTP request.
 
 use api::json::{self, Values};
-use api::request::RangeRequestRef;
 use api::schema::Route;
 use api::service::Rpc;
-use api::txn::decode_txn_request;
 use api::{Code, Error, Status};
 use bytes::Bytes;
+use tokio::sync::OwnedSemaphorePermit;
 
+use super::Turns;
 use crate::task::claim::{Claim, TOO_MANY_INCOMPLETE};
 
 /// The body of a request, as it arrives.
@@ -18,13 +18,13 @@ pub(crate) trait Source: Send + Sync + 'static {
     /// Counts the pieces as an incomplete request. A reader that does not keep all of them releases the others.
     fn claim(&self) -> &Claim;
 
-    /// Waits until the connection has room for another response that can be large.
-    fn wait_for_turn(
-        &self,
-        _is_serializable: impl FnOnce() -> bool + Send,
-    ) -> impl Future<Output = ()> + Send {
-        std::future::ready(())
+    /// The turns of the connection, if it can have many requests at a time.
+    fn turns(&self) -> Option<&Turns> {
+        None
     }
+
+    /// Leaves a turn with the connection, which returns it when it has room for the response.
+    fn hand_over(&self, _turn: OwnedSemaphorePermit) {}
 }
 
 /// Cuts a body into JSON values, and converts each to a message.
@@ -74,24 +74,11 @@ impl<S: Source> Reader<S> {
         }
     }
 
-    /// Returns the request of a method that has only one. Without a value, the message is empty.
-    pub(super) async fn only(mut self, max_txn_ops: usize) -> Result<Bytes, Status> {
-        let message = self.next().await?.unwrap_or_default();
-        if matches!(self.route.rpc, Rpc::KvRange | Rpc::KvTxn) {
-            let turn =
-                self.body.wait_for_turn(|| is_serializable(self.route.rpc, &message, max_txn_ops));
-            self.claim().unless_ended(turn).await.ok_or(TOO_MANY_INCOMPLETE)?;
-        }
-        Ok(message)
+    /// Returns the request of a method that has only one, and the body, whose claim counts that request. Without a value,
+    /// the message is empty.
+    pub(super) async fn only(mut self) -> Result<(Bytes, S), Status> {
+        Ok((self.next().await?.unwrap_or_default(), self.body))
     }
-}
-
-/// Whether a range or a transaction is answered without a quorum.
-fn is_serializable(rpc: Rpc, request: &Bytes, max_txn_ops: usize) -> bool {
-    if rpc == Rpc::KvRange {
-        return RangeRequestRef::decode(request).is_ok_and(|range| range.serializable);
-    }
-    decode_txn_request(request, max_txn_ops).is_ok_and(|txn| apply::is_serializable(&txn))
 }
 
 fn refusal(rpc: Rpc, error: &json::Error) -> Status {

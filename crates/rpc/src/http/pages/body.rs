@@ -7,9 +7,10 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::io::Buffers;
-use crate::http::gateway::{Body, Source};
+use crate::http::gateway::{Body, Source, Turns};
 use crate::http::page_streams::Pieces;
 use crate::task::claim::Claim;
 
@@ -71,9 +72,16 @@ impl Source for RequestBody {
         &self.claim
     }
 
-    async fn wait_for_turn(&self, is_serializable: impl FnOnce() -> bool + Send) {
+    fn turns(&self) -> Option<&Turns> {
+        match &self.input {
+            Input::Http1(..) => None,
+            Input::Http2(pieces) => Some(&pieces.turns),
+        }
+    }
+
+    fn hand_over(&self, turn: OwnedSemaphorePermit) {
         if let Input::Http2(pieces) = &self.input {
-            pieces.wait_for_turn(is_serializable()).await;
+            pieces.hand_over(turn);
         }
     }
 }

@@ -147,7 +147,7 @@ impl Http2 {
 
     /// Lets further reads of the gateway begin if there is room for responses.
     pub(super) fn resume_gateway_reads(&mut self, core: &CoreState) {
-        if !self.is_full(Account::Bulk, core)
+        if !self.is_full(Account::Calls, core)
             && let Some(pages) = &mut self.pages
         {
             pages.return_turns();
@@ -166,7 +166,7 @@ impl Http2 {
             return job.start();
         }
         self.queued_jobs.insert(stream);
-        if !job.is_large {
+        if job.proven_bytes.is_none() {
             self.untried_jobs.insert(stream);
         }
         self.keep_queued(stream, QueuedRequest::Job(job), core);

@@ -1,6 +1,6 @@
 //! The responses of a connection: sends what handlers and streams have written into the core's frame.
 
-use api::service::Rpc;
+use api::service::{Kind, Rpc};
 use api::{Code, Status};
 use grpc::server::StatusFields;
 use http2::{Account, Field, StreamId};
@@ -16,9 +16,6 @@ use crate::observe::{EndedCall, Kept, Source};
 use crate::service::{self, CallState, CallStream, Next};
 use crate::task::Job;
 use crate::transport::Remote;
-
-/// With more unanswered renewals than this, a LeaseKeepAlive stream gets no more flow-control window.
-const RENEWALS_MAX: usize = 1024;
 
 impl CallOwner for Http2 {
     type Id = StreamId;
@@ -85,7 +82,7 @@ impl CallOwner for Http2 {
                 self.blocked_watch_streams.push(stream);
             }
             CallState::Stream(CallStream::LeaseKeepAlive(keep_alive))
-                if keep_alive.open > RENEWALS_MAX || unsent > UNSENT_MAX => {}
+                if keep_alive.is_behind() || unsent > UNSENT_MAX => {}
             CallState::Stream(CallStream::Reflection(_)) if unsent > UNSENT_MAX => {}
             #[cfg(feature = "interop")]
             CallState::Stream(CallStream::Interop(duplex)) if duplex.is_behind() => {}
@@ -107,6 +104,8 @@ impl CallOwner for Http2 {
         let request = read.range_request(arena);
         match self.room(core) {
             Room::All => {}
+            // A call can queue only one request. A stream of requests is held back by its window instead.
+            Room::Nothing if read.call.rpc.method().kind == Kind::Bidi => {}
             Room::Small => begin_congested(&mut self.engine, &mut read.call),
             Room::Nothing => {
                 self.replace_place(stream, request.unwrap_or_default(), core);

@@ -1,0 +1,187 @@
+//! Bounds the memory of large ranges under a memory limit, from their first row until their client has read them.
+//!
+//! Only its response shows the size of a range. So a range takes memory while it is read. If none is left, the range gives
+//! back what it has and only measures the rest. Then it waits until its whole response fits, and is read again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::{Code, Status};
+use bytes::Bytes;
+use http2::Account;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout};
+
+/// A share grows by this many bytes at a time.
+const STEP_BYTES: usize = 128 << 10;
+/// How long a range may wait for memory.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// How often the log says that ranges wait.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The memory that all cores share for the responses of large ranges.
+#[derive(Clone, Debug)]
+pub struct RangeMemory {
+    /// Has a permit for each free byte. Ranges get them in the order in which they have begun to wait.
+    free: Arc<Semaphore>,
+    bytes: usize,
+    last_warning: Arc<Mutex<Option<Instant>>>,
+}
+
+/// The part of the [`RangeMemory`] that one range holds.
+#[derive(Debug)]
+pub(crate) struct Share {
+    memory: RangeMemory,
+    permit: OwnedSemaphorePermit,
+}
+
+/// A piece of a response that frees its part of a share when it is dropped.
+struct CountedPiece {
+    bytes: Bytes,
+    #[expect(dead_code, reason = "held only for its `Drop`")]
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl AsRef<[u8]> for CountedPiece {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl RangeMemory {
+    /// All responses together may have `bytes`, but less than 4 GiB. One that has no others beside it may have twice as many.
+    #[must_use]
+    pub fn new(bytes: usize) -> Self {
+        let bytes = bytes.min(u32::MAX as usize).min(Semaphore::MAX_PERMITS);
+        Self { free: Arc::new(Semaphore::new(bytes)), bytes, last_warning: Arc::default() }
+    }
+
+    /// Checks that a response of this size can ever fit.
+    pub(crate) fn check(&self, bytes: usize) -> Result<(), Status> {
+        let max = self.bytes.saturating_mul(2);
+        if bytes <= max {
+            return Ok(());
+        }
+        let text = format!(
+            "the response is larger than {max} bytes, which is the most under this member's memory limit; \
+             read the range in pages with a limit, or raise the memory limit"
+        );
+        Err(Status::new(Code::ResourceExhausted, text))
+    }
+
+    /// A share without memory.
+    pub(crate) fn empty_share(&self) -> Share {
+        let permit = self.try_take(0).expect("the semaphore is never closed");
+        Share { memory: self.clone(), permit }
+    }
+
+    /// Waits for the memory of a response that had this size. `None` if it has not become free within [`WAIT_MAX`].
+    pub(crate) async fn reserve(&self, bytes: usize) -> Option<Share> {
+        // The range may have grown meanwhile, and gets no more memory while others wait.
+        let bytes = bytes.saturating_add(bytes / 16).min(self.bytes);
+        let permit = match self.try_take(bytes) {
+            Some(permit) => permit,
+            None => {
+                self.warn();
+                let taking = Arc::clone(&self.free).acquire_many_owned(permits(bytes));
+                timeout(WAIT_MAX, taking).await.ok()?.ok()?
+            }
+        };
+        Some(Share { memory: self.clone(), permit })
+    }
+
+    fn try_take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.free).try_acquire_many_owned(permits(bytes)).ok()
+    }
+
+    fn warn(&self) {
+        let mut last = self.last_warning.lock();
+        if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+            *last = Some(Instant::now());
+            tracing::warn!(
+                "bytes-for-ranges" = self.bytes,
+                "large ranges wait until clients have read earlier ones, to stay within the memory limit; \
+                 list in pages, or raise the limit"
+            );
+        }
+    }
+}
+
+fn permits(bytes: usize) -> u32 {
+    u32::try_from(bytes).expect("no share exceeds the whole memory")
+}
+
+impl Share {
+    /// Takes the memory for a response of this size, and returns whether it was free. Small responses need none.
+    pub(crate) fn grow_to(&mut self, bytes: usize) -> bool {
+        let all = self.memory.bytes;
+        let held = self.permit.num_permits();
+        if bytes <= Account::SMALL_BYTES_MAX || bytes.min(all) <= held {
+            return true;
+        }
+        let more = bytes.next_multiple_of(STEP_BYTES).min(all) - held;
+        self.memory.try_take(more).map(|permit| self.permit.merge(permit)).is_some()
+    }
+
+    /// Returns a function that passes this share on to the pieces of a response, which have `bytes` in all. So the memory
+    /// becomes free as fast as the client reads.
+    pub(crate) fn spread_over(mut self, mut bytes: usize) -> impl FnMut(Bytes) -> Bytes {
+        move |piece| {
+            bytes = bytes.saturating_sub(piece.len());
+            let permit = self.permit.split(self.permit.num_permits().saturating_sub(bytes));
+            Bytes::from_owner(CountedPiece { bytes: piece, permit })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn shares_grow_until_the_memory_is_used_up() {
+        let memory = RangeMemory::new(4 * MIB);
+        let [mut first, mut second] = [(); 2].map(|()| memory.empty_share());
+        assert!(first.grow_to(3 * MIB) && second.grow_to(MIB));
+        assert!(!first.grow_to(3 * MIB + 1));
+        assert!(memory.empty_share().grow_to(Account::SMALL_BYTES_MAX));
+        drop(second);
+        assert!(first.grow_to(8 * MIB), "it has all of the memory");
+        assert!(memory.check(8 * MIB).is_ok() && memory.check(8 * MIB + 1).is_err());
+    }
+
+    #[test]
+    fn memory_becomes_free_piece_by_piece() {
+        // The second response is larger than the memory.
+        for (pieces, expected) in [(3, vec![2, 3, 4]), (6, vec![0, 0, 1, 2, 3, 4])] {
+            let memory = RangeMemory::new(4 * MIB);
+            let mut share = memory.empty_share();
+            assert!(share.grow_to(pieces * MIB));
+            let response = vec![Bytes::from(vec![7; MIB]); pieces];
+            let counted = Vec::from_iter(response.into_iter().map(share.spread_over(pieces * MIB)));
+            let free = counted.into_iter().map(|piece| {
+                assert_eq!(piece.len(), MIB);
+                drop(piece);
+                memory.free.available_permits() / MIB
+            });
+            assert_eq!(Vec::from_iter(free), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_range_that_waits_comes_before_new_ones() {
+        let memory = RangeMemory::new(4 * MIB);
+        let first = memory.reserve(2 * MIB).await;
+        let mut waiting = pin!(memory.reserve(3 * MIB));
+        assert!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert!(!memory.empty_share().grow_to(MIB));
+        drop(first);
+        assert!(waiting.await.expect("memory").grow_to(3 * MIB));
+    }
+}

@@ -1,0 +1,274 @@
+//! Jobs compute the responses of unary calls on worker threads.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+use api::{Error, Status};
+use bytes::Bytes;
+use http2::Account;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use super::{CancelFlag, Cancellation, TaskMessage, WorkerResult, cancelled};
+use crate::RangeMemory;
+use crate::call::CallInfo;
+use crate::member::range_memory::Share;
+use crate::message::Frame;
+
+/// Work for a worker thread that has not started.
+pub(crate) struct Job {
+    work: Box<dyn FnOnce(Result<Demand, Error>) + Send>,
+    cancellation: Arc<Cancellation>,
+    memory: Option<RangeMemory>,
+    /// The size of the request that the job holds.
+    pub(crate) request_bytes: usize,
+    /// The size that the response has at least, if it has proved large. A trial is then of no use.
+    pub(crate) proven_bytes: Option<usize>,
+}
+
+impl Job {
+    /// Prepares to compute a response, whose rows count in `memory`. When the [`Demand`] is over, `compute` should return
+    /// [`cancelled`]. It does not start at all if the call ends while the job still waits.
+    pub(crate) fn new(
+        to_core: mpsc::UnboundedSender<TaskMessage>,
+        call: CallInfo,
+        request: Bytes,
+        memory: Option<RangeMemory>,
+        compute: impl FnOnce(&mut Frame, &Demand) -> Result<(), Status> + Send + 'static,
+    ) -> (CancelFlag, Self) {
+        let (flag, cancellation) = CancelFlag::new();
+        let request_bytes = request.len();
+        let work = Box::new(move |demand: Result<Demand, Error>| {
+            let begun = Instant::now();
+            let outcome = match demand {
+                Ok(demand) => demand.meet(compute),
+                Err(error) => Outcome::Done(Err(error.into())),
+            };
+            let message = match outcome {
+                Outcome::Done(result) => {
+                    let took = begun.elapsed();
+                    TaskMessage::WorkerResult(WorkerResult { call, request, took, result })
+                }
+                Outcome::NoRoom(bytes) => TaskMessage::LargeRange { call, request, bytes },
+            };
+            // The core may be gone.
+            let _ = to_core.send(message);
+        });
+        (flag, Self { work, cancellation, memory, request_bytes, proven_bytes: None })
+    }
+
+    /// Starts the job. If its response has proved large, it first waits for the memory.
+    pub(crate) fn start(self) {
+        let Some((memory, bytes)) = self.memory.clone().zip(self.proven_bytes) else {
+            let share = self.memory.as_ref().map(RangeMemory::empty_share);
+            return self.run(usize::MAX, Ok(share));
+        };
+        tokio::spawn(async move {
+            let share = tokio::select! {
+                share = memory.reserve(bytes) => share,
+                () = self.cancellation.wait() => return,
+            };
+            self.run(usize::MAX, share.map(Some).ok_or(Error::TooManyRequests));
+        });
+    }
+
+    /// Starts the job with room only for a small response. A range that needs more ends with [`TaskMessage::LargeRange`];
+    /// the responses of all other jobs are small.
+    pub(crate) fn start_trial(self) {
+        self.run(Account::SMALL_BYTES_MAX, Ok(None));
+    }
+
+    fn run(self, bytes_max: usize, share: Result<Option<Share>, Error>) {
+        let Self { work, cancellation, memory, .. } = self;
+        let demand = share.map(|share| Demand {
+            cancellation,
+            bytes: Cell::new(0),
+            bytes_max,
+            memory: memory.filter(|_| share.is_some()),
+            share: RefCell::new(share),
+        });
+        spawn_blocking(move || work(demand));
+    }
+}
+
+impl std::fmt::Debug for Job {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Job")
+    }
+}
+
+enum Outcome {
+    Done(Result<Frame, Status>),
+    /// The response needs at least this many bytes, and there was no room for them.
+    NoRoom(usize),
+}
+
+/// Tells a running job whether the rest of its response is still wanted.
+#[derive(Debug)]
+pub(crate) struct Demand {
+    cancellation: Arc<Cancellation>,
+    bytes: Cell<usize>,
+    /// The size at which a trial ends.
+    bytes_max: usize,
+    /// The memory in which the response counts, if any.
+    memory: Option<RangeMemory>,
+    /// The response's part of `memory`. Once that has run out, this is `None`, and the job only measures the rest.
+    share: RefCell<Option<Share>>,
+}
+
+impl Demand {
+    /// Counts a part of the response, and returns whether there is room for it. If not, the job should drop the earlier parts.
+    pub(crate) fn takes(&self, bytes: usize) -> bool {
+        let bytes = self.bytes.get() + bytes;
+        self.bytes.set(bytes);
+        if self.memory.is_none() {
+            return bytes <= self.bytes_max;
+        }
+        let mut share = self.share.borrow_mut();
+        share.take_if(|share| self.check_size().is_err() || !share.grow_to(bytes));
+        share.is_some()
+    }
+
+    /// Whether the call has ended, or the response has proved too large for a trial or for all of the memory.
+    pub(crate) fn is_over(&self) -> bool {
+        self.cancellation.is_set()
+            || self.bytes.get() > self.bytes_max
+            || self.check_size().is_err()
+    }
+
+    fn check_size(&self) -> Result<(), Status> {
+        self.memory.as_ref().map_or(Ok(()), |memory| memory.check(self.bytes.get()))
+    }
+
+    /// Computes the response, and passes its memory on to it.
+    fn meet(self, compute: impl FnOnce(&mut Frame, &Self) -> Result<(), Status>) -> Outcome {
+        let mut frame = Frame::default();
+        let result = if self.is_over() { Err(cancelled()) } else { compute(&mut frame, &self) };
+        if let Err(status) = self.check_size() {
+            return Outcome::Done(Err(status));
+        }
+        let bytes = self.bytes.get().max(frame.message_len());
+        match self.share.into_inner() {
+            Some(share) => frame.wrap_rows(|bytes| share.spread_over(bytes)),
+            None if self.memory.is_some() || bytes > self.bytes_max => {
+                return Outcome::NoRoom(bytes);
+            }
+            None => {}
+        }
+        Outcome::Done(result.map(|()| frame))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::service::Rpc;
+    use grpc::server::Head;
+    use http2::StreamId;
+    use tokio::runtime::Builder;
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::call::users::CredentialsId;
+    use crate::call::{CallKey, ConnectionKey};
+
+    /// Runs a test on a runtime with one worker thread.
+    fn run(test: impl Future<Output = ()>) {
+        let mut builder = Builder::new_current_thread();
+        builder.max_blocking_threads(1).build().expect("a runtime").block_on(test);
+    }
+
+    fn call(stream: u32) -> CallInfo {
+        let connection = ConnectionKey { index: 0, generation: 0 };
+        let key = CallKey { connection, stream: StreamId(stream) };
+        CallInfo::new(key, &Head::new(Rpc::KvRange), CredentialsId::NONE, Instant::now())
+    }
+
+    fn start(
+        to_core: &mpsc::UnboundedSender<TaskMessage>,
+        stream: u32,
+        work: impl FnOnce(&mut Frame, &Demand) -> Result<(), Status> + Send + 'static,
+    ) -> CancelFlag {
+        let (flag, job) = Job::new(to_core.clone(), call(stream), Bytes::new(), None, work);
+        job.start();
+        flag
+    }
+
+    /// Waits for the next result. Returns the call's stream id, and whether the work succeeded.
+    async fn outcome(worked: &mut mpsc::UnboundedReceiver<TaskMessage>) -> (u32, bool) {
+        match worked.recv().await.expect("an outcome") {
+            TaskMessage::WorkerResult(WorkerResult { call, result, .. }) => {
+                (call.key.stream.0, result.is_ok())
+            }
+            other => panic!("unexpected {other:?}"),
+        }
+    }
+
+    /// Starts work that signals when it has begun, and ends when it is told to.
+    fn long(
+        to_core: &mpsc::UnboundedSender<TaskMessage>,
+    ) -> (CancelFlag, oneshot::Receiver<()>, oneshot::Sender<()>) {
+        let (begin, has_begun) = oneshot::channel();
+        let (end, may_end) = oneshot::channel();
+        let flag = start(to_core, 1, move |_, demand| {
+            assert!(!demand.is_over());
+            begin.send(()).expect("the test waits");
+            may_end.blocking_recv().expect("the test goes on");
+            if demand.is_over() { Err(cancelled()) } else { Ok(()) }
+        });
+        (flag, has_begun, end)
+    }
+
+    #[test]
+    fn work_learns_that_its_call_is_over() {
+        run(async {
+            let (to_core, mut worked) = mpsc::unbounded_channel();
+            for is_cancelled in [false, true] {
+                let (flag, has_begun, end) = long(&to_core);
+                has_begun.await.expect("begun");
+                let kept = (!is_cancelled).then_some(flag);
+                end.send(()).expect("it waits");
+                assert_eq!(outcome(&mut worked).await, (1, !is_cancelled));
+                drop(kept);
+            }
+        });
+    }
+
+    #[test]
+    fn a_trial_is_judged_by_its_whole_message() {
+        run(async {
+            let (to_core, mut worked) = mpsc::unbounded_channel();
+            // The second row is within the limit, but not with its tag, its length and the header.
+            for (spare, is_large) in [(100, false), (0, true)] {
+                let row = vec![0; Account::SMALL_BYTES_MAX - spare];
+                let (_flag, job) =
+                    Job::new(to_core.clone(), call(1), Bytes::new(), None, move |frame, demand| {
+                        assert!(demand.takes(row.len()));
+                        frame.begin();
+                        frame.row(2, &mvcc::Row::Made(&row));
+                        let header = api::etcdserverpb::ResponseHeader::default();
+                        frame.finish(&header).expect("a small message");
+                        Ok(())
+                    });
+                job.start_trial();
+                let message = worked.recv().await.expect("an outcome");
+                assert_eq!(matches!(message, TaskMessage::LargeRange { .. }), is_large);
+            }
+        });
+    }
+
+    #[test]
+    fn work_does_not_begin_when_its_call_is_over() {
+        run(async {
+            let (to_core, mut worked) = mpsc::unbounded_channel();
+            let (_first, has_begun, end) = long(&to_core);
+            has_begun.await.expect("begun");
+            drop(start(&to_core, 3, |_, _| panic!("nobody wants it")));
+            let _last = start(&to_core, 5, |_, _| Ok(()));
+            end.send(()).expect("it waits");
+            for expected in [(1, true), (3, false), (5, true)] {
+                assert_eq!(outcome(&mut worked).await, expected);
+            }
+        });
+    }
+}
