@@ -16,6 +16,7 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use api::mvccpb::event::EventType;
 use api::{Code, Status};
@@ -200,6 +201,11 @@ pub struct EndpointWatcher {
     watcher: Option<Watcher>,
     is_over: bool,
 }
+
+// Released programs may rely on these, which the `Client` inside would take away. A panic leaves a client as usable as any of
+// its clones.
+impl UnwindSafe for EndpointWatcher {}
+impl RefUnwindSafe for EndpointWatcher {}
 
 /// The former name of [`EndpointWatcher`].
 #[deprecated(note = "renamed to `EndpointWatcher`")]
