@@ -1,31 +1,25 @@
 //! Tests of gofail's HTTP interface over a socket, of the points that it sets, and of a point that ends the process.
 
-use std::io::{ErrorKind, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
-use failpoints::{StartError, Value, points};
+use failpoints::{Value, points};
+use testkit::Port;
 
 /// The environment variable that tells the child process of [`a_panic_ends_the_process`] that it is the child.
 const CHILD: &str = "FAILPOINTS_TEST_CHILD";
 
 /// Sets the points of `list` and serves the HTTP interface; returns its address and the messages about invalid points.
 fn start(list: &str) -> (String, Vec<String>) {
-    loop {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let address = listener.local_addr().expect("an address").to_string();
-        drop(listener);
-        let complaints = failpoints::start(|name| match name {
-            "GOFAIL_HTTP" => Some(address.clone()),
-            "GOFAIL_FAILPOINTS" => Some(list.to_owned()),
-            _ => None,
-        });
-        match complaints {
-            // Another process took the port in the meantime.
-            Err(StartError::Listen(_, err)) if err.kind() == ErrorKind::AddrInUse => {}
-            complaints => return (address, complaints.expect("started")),
-        }
-    }
+    let port = Port::reserve();
+    let address = port.address();
+    let complaints = failpoints::start(|name| match name {
+        "GOFAIL_HTTP" => Some(address.clone()),
+        "GOFAIL_FAILPOINTS" => Some(list.to_owned()),
+        _ => None,
+    });
+    (address, complaints.expect("started"))
 }
 
 /// Sends a request; returns the status line and the body.

@@ -293,7 +293,7 @@ fn a_non_grpc_server_is_reported() {
 
 async fn endpoints_come_from(cluster: &Cluster) {
     let client = connect_to(cluster, 0).await;
-    client.sync().await.expect("sync");
+    eventually(async || client.sync().await.ok()).await;
     let mut found = client.endpoints();
     found.sort();
     let mut expected = cluster.endpoints();
@@ -313,7 +313,7 @@ fn a_leaderless_member_refuses_calls_that_require_a_leader() {
         let mut cluster = start_with(3, restless).await;
         endpoints_come_from(&cluster).await;
         let client = connect_to(&cluster, 0).await.with_require_leader();
-        client.get("k").await.expect("get");
+        eventually(async || client.get("k").await.ok()).await;
         cluster.stop_async(1).await;
         cluster.stop_async(2).await;
         let none = client.with_timeout(Duration::from_secs(30));

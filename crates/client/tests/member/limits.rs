@@ -60,7 +60,7 @@ fn the_reason_of_attempts_that_failed_is_told() {
         let restless = |config| server::Config { heartbeat_ms: 20, election_ms: 200, ..config };
         let mut cluster = start_with(3, restless).await;
         let client = connect_to(&cluster, 0).await.with_require_leader();
-        client.get("k").await.expect("get");
+        eventually(async || client.get("k").await.ok()).await;
         cluster.stop_async(1).await;
         cluster.stop_async(2).await;
         let error = eventually(async || {

@@ -8,7 +8,7 @@ use client::maintenance::AlarmMember;
 use client::{Client, EtcdError};
 use sha2::{Digest as _, Sha256};
 
-use crate::support::{Cluster, Wire, alone, connect, connect_to, run, start};
+use crate::support::{Cluster, Wire, alone, connect, connect_to, eventually, run, start_with};
 
 #[test]
 fn members_are_listed_and_changed() {
@@ -38,7 +38,9 @@ fn members_are_listed_and_changed() {
 #[test]
 fn maintenance_targets_one_member_and_leadership_is_transferred() {
     run(async {
-        let cluster = start(3).await;
+        // No election may change the leader while the test looks at it.
+        let cluster =
+            start_with(3, |config| server::Config { election_ms: 10_000, ..config }).await;
         let client = connect(&cluster).await;
         let put = client.put("k", "v").await.expect("put").header.expect("a header");
         let mut hashes = Vec::new();
@@ -66,8 +68,12 @@ async fn hand_over(cluster: &Cluster, client: &Client) {
     let at_leader = client::Config::new(leader.client_urls.clone());
     let at_leader = Client::connect(at_leader).await.expect("a client");
     at_leader.move_leader(next.id).await.expect("move");
-    let status = at_leader.status(&next.client_urls[0]).await.expect("status");
-    assert_eq!(status.leader, next.id);
+    // The old leader may learn of the change before the new one shows it.
+    let shown = eventually(async || {
+        let shown = at_leader.status(&next.client_urls[0]).await.expect("status").leader;
+        (shown != 0 && shown != leader.id).then_some(shown)
+    });
+    assert_eq!(shown.await, next.id);
 }
 
 #[test]
@@ -90,6 +96,10 @@ fn a_snapshot_is_whole_or_nothing() {
         assert!(heard.is_sorted_by_key(|progress| progress.received_bytes));
         assert!(!cluster.scratch.join("saved.db.part").exists());
 
+        // The snapshot must exceed the client's window, or all of it could arrive before the cut.
+        for row in 0..8 {
+            client.put(format!("large{row}"), vec![0; 1 << 20]).await.expect("put");
+        }
         let wire = Wire::to(cluster.address(0)).await;
         let cut = Client::connect(client::Config::new([wire.endpoint()])).await.expect("a client");
         let failed = cut.snapshot_save(&path, |_| wire.cut()).await;

@@ -160,7 +160,7 @@ fn the_compaction_hash_check_finds_a_diverged_member() {
 
 #[test]
 fn equal_members_are_found_equal() {
-    let flags = ["--corrupt-check-time=100ms", COMPACTIONS[0], COMPACTIONS[1]];
+    let flags = ["--corrupt-check-time=100ms", COMPACTIONS[0], COMPACTIONS[1], crate::ONE_LEADER];
     let cluster = Cluster::start("not-corrupt", 3, &flags);
     // The checks run during writes and compactions, when some members have not applied all of them.
     let mut revision = 0;

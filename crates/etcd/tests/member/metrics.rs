@@ -10,14 +10,23 @@ use testkit::{Scratch, eventually};
 fn metrics_have_etcds_names_and_count() {
     let scratch = Scratch::new("metrics");
     let server = Launch::new(&scratch.data()).flags(&["--quota-backend-bytes=77777777"]).start();
-    let before = server.metrics();
+    // Two threads publish these indexes, and a response may come before either.
+    let at_index = |minimum: f64| {
+        eventually("the indexes are published", || {
+            let metrics = server.metrics();
+            let [committed, applied] = ["committed", "applied"]
+                .map(|it| metrics[&format!("etcd_server_proposals_{it}_total")]);
+            (committed == applied && applied >= minimum).then_some(metrics)
+        })
+    };
+    let before = at_index(server.client().status().raft_index as f64);
     let client = server.client();
     for _ in 0..5 {
         client.put(b"k", b"v").expect("put");
     }
     client.get(b"k").expect("get");
     client.delete(b"k").expect("delete");
-    let metrics = server.metrics();
+    let metrics = at_index(client.status().raft_index as f64);
     for (name, delta) in [
         ("etcd_mvcc_put_total", 5.0),
         ("etcd_mvcc_delete_total", 1.0),

@@ -8,6 +8,8 @@ use api::etcdserverpb as pb;
 use testkit::etcd::{Cluster, Launch, Outcome, refused};
 use testkit::{Scratch, eventually};
 
+use crate::ONE_LEADER;
+
 /// A member that founds a cluster, with its name, its advertised URLs and its list of members.
 fn founder(scratch: &Scratch, name: &str, advertised: &str, initial: &str) -> Launch {
     Launch::new(&scratch.data()).flags(&["--name", name]).flags(&[
@@ -69,7 +71,7 @@ fn the_list_of_members_must_fit_the_member() {
 
 #[test]
 fn a_wiped_member_rejoining_with_its_old_id_exits_and_the_others_continue() {
-    let mut cluster = Cluster::start("lost", 3, &[]);
+    let mut cluster = Cluster::start("lost", 3, &[ONE_LEADER]);
     let lost = cluster.follower();
     for number in 0..20 {
         cluster.put(number % 3, &format!("k{number}"));
@@ -210,7 +212,7 @@ fn two_members_of_one_name_are_told_by_their_ids() {
 
 #[test]
 fn a_second_process_with_the_id_of_a_member_ends_and_the_others_go_on() {
-    let cluster = Cluster::start("one-id", 3, &[]);
+    let cluster = Cluster::start("one-id", 3, &[ONE_LEADER]);
     let twin = cluster.follower();
     let id = cluster.id(twin);
     cluster.put(twin, "before");

@@ -9,6 +9,8 @@ use serde_json::Value;
 use testkit::etcd::{Cluster, Launch, Server};
 use testkit::{End, Scratch, eventually};
 
+use crate::ONE_LEADER;
+
 /// Warnings that etcd also writes at a normal start, and those that a slow machine causes.
 const USUAL_WARNINGS: [&str; 8] = [
     "Running http and grpc server on single port. This is not recommended for production.",
@@ -66,7 +68,7 @@ fn a_start_logs_nothing_to_worry_about() {
 
 #[test]
 fn members_that_start_together_log_nothing_to_worry_about() {
-    let mut cluster = Cluster::start("quiet-three", 3, &[]);
+    let mut cluster = Cluster::start("quiet-three", 3, &[ONE_LEADER]);
     for start in ["first", "second"] {
         cluster.leader();
         for number in 0..3 {

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use testkit::etcd::{Client, Cluster, Failure, Launch, Outcome, refused};
 use testkit::{Scratch, eventually, eventually_within, http};
 
+use crate::ONE_LEADER;
+
 #[test]
 fn a_cluster_of_three_survives_the_loss_of_any_member() {
     let mut cluster = Cluster::start("three", 3, &[]);
@@ -109,7 +111,7 @@ fn members_do_not_wait_for_a_leader_that_is_gone() {
 
 #[test]
 fn leadership_moves() {
-    let cluster = Cluster::start("move", 3, &[]);
+    let cluster = Cluster::start("move", 3, &[ONE_LEADER]);
     let leader = cluster.leader();
     let follower = cluster.follower();
     let request = pb::MoveLeaderRequest { target_id: cluster.id(follower) };
@@ -171,7 +173,7 @@ fn members_come_and_go() {
 
 #[test]
 fn any_member_is_asked_for_a_promotion() {
-    let mut cluster = Cluster::start("promotion", 3, &[]);
+    let mut cluster = Cluster::start("promotion", 3, &[ONE_LEADER]);
     let leader = cluster.leader();
     let follower = cluster.follower();
     let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(3)], is_learner: true };
@@ -367,7 +369,7 @@ fn a_member_that_waits_for_others_can_be_stopped() {
 
 #[test]
 fn a_client_sees_one_cluster() {
-    let cluster = Cluster::start("one", 3, &[]);
+    let cluster = Cluster::start("one", 3, &[ONE_LEADER]);
     let headers: Vec<pb::ResponseHeader> = (0..3)
         .map(|number| cluster.server(number).client().status().header.expect("a header"))
         .collect();

@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
 use testkit::etcd::embedded::{self, Cluster};
+use testkit::{copy_dir, eventually};
 
-use crate::support::{Setup, wait_for};
+use crate::support::{Follower, Setup, wait_for};
 
 /// Starts three members. The calls of the setup go to the last of them.
 fn start_cluster(setup: &mut Setup) -> Cluster {
@@ -123,7 +124,7 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     assert_eq!(setup.succeeds("get k"), good);
 
     setup.store = "spared";
-    let follower = setup.follow(&all, "following");
+    let follower = follow_knowing_the_damage(&setup, &all);
     setup.wait_stored(3);
     follower.stop();
     assert_eq!(setup.succeeds("get k"), good);
@@ -133,7 +134,11 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     let follower = setup.follow(&format!("{} --hash-interval 0", flag(&cluster, 1)), "following");
     setup.wait_stored(3);
     follower.stop();
-    setup.follow(&all, "following").stop();
+    // A follower that stops records no hash if a member is slow.
+    wait_for("does not have the hash", || {
+        setup.follow(&all, "following").stop();
+        setup.run("verify --restore").2
+    });
     setup.refuses("verify --restore", "does not have the hash");
 
     let balanced = format!("--endpoints {}", balancer(&addresses(&cluster, 3)).0);
@@ -146,4 +151,21 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     setup.store = "tie";
     setup.follow(&flag(&cluster, 2), "stored a base").logs("since the timeline has no other");
     setup.refuses("verify", "was contradicted by members");
+}
+
+/// Starts a follower that has compared all members. One that has left out a slow member is ended, and its writes are undone.
+fn follow_knowing_the_damage(setup: &Setup, flags: &str) -> Follower {
+    let store = setup.dir.join(setup.store);
+    let copy = setup.dir.join("store-before");
+    copy_dir(&store, &copy);
+    eventually("a follower compares all members", || {
+        let follower = setup.follow(flags, "following");
+        if follower.log().split("following").next()?.contains("the members' data differs") {
+            return Some(follower);
+        }
+        drop(follower);
+        fs::remove_dir_all(&store).expect("the store");
+        copy_dir(&copy, &store);
+        None
+    })
 }

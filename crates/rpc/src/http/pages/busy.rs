@@ -58,7 +58,8 @@ async fn report(shared: &Shared) -> Result<Value, Error> {
 }
 
 fn hot_spots(activity: &Activity) -> Value {
-    let ((windows, slowest), now) = (activity.hot_spots(), activity.time(Instant::now()));
+    let (windows, slowest) = activity.hot_spots();
+    let now = activity.time(Instant::now());
     let summary = Summary::of(&windows, now);
     let slowest = Slowest::ranking(&slowest, now).into_iter().map(|(took, request)| {
         let mut row = json!(**request);
