@@ -229,7 +229,8 @@ impl View<'_> {
             items.iter().for_each(|item| sink(Row::Made(&item.row)));
         } else if args.sort_target == SortTarget::Value {
             for item in items {
-                send_row(args, Row::Memory(&item.row), sink)?;
+                // The row may be lent by the file, so a receiver that keeps it must copy it.
+                send_row(args, Row::Made(&item.row), sink)?;
             }
         } else {
             let mut rows = Rows::default();
@@ -241,6 +242,7 @@ impl View<'_> {
         Ok(())
     }
 
+    /// Reads the rows without a copy: all values of a range may be far more than the memory.
     fn fetch(&self, items: &mut [Item]) -> Result<(), Error> {
         for chunk in items.chunks_mut(WALK_KEYS).take_while(|_| !self.is_over()) {
             let keys: Vec<_> =
@@ -248,7 +250,7 @@ impl View<'_> {
             self.backend.get_many(&keys, |position, row| {
                 let item = &mut chunk[position];
                 let row = row.unwrap_or_else(|| missing(item.found.modified));
-                item.row = row.to_owned();
+                item.row = row.lend();
                 ControlFlow::Continue(())
             })?;
         }

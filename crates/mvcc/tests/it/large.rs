@@ -2,7 +2,7 @@
 
 use backend::{Backend, Bucket, REWRITTEN_BYTES_MAX};
 use bytes::Bytes;
-use mvcc::{CompactionProgress, Error, RangeArgs, Store};
+use mvcc::{CompactionProgress, Error, RangeArgs, SortOrder, SortTarget, Store};
 use platform::{Disk, MemDisk, OsDisk};
 use rustix::mm::{MprotectFlags, mprotect};
 
@@ -118,4 +118,31 @@ fn a_compaction_commits_few_large_rows_at_a_time() {
     }
     // The last value of `replaced` stays, and one row marks the compaction as finished.
     assert_eq!(removed, KEPT);
+}
+
+#[test]
+fn a_sort_by_value_copies_no_values() {
+    let mut member = Member::open(MemDisk::new());
+    let mut txn = member.store.begin(&mut member.backend, false);
+    for key in 0..10 {
+        txn.put(&[b'a' + key], &vec![9 - key; 10_000], 0, false).expect("a put");
+    }
+    assert!(txn.finish().is_some());
+    member.commit();
+    let places = |sort_target| {
+        let args = RangeArgs {
+            key: b"a",
+            range_end: b"z",
+            sort_order: SortOrder::Ascend,
+            sort_target,
+            ..RangeArgs::default()
+        };
+        let mut places = Vec::new();
+        member.store.reader().range(&args, |row| places.push(row.as_ptr())).expect("a range");
+        places
+    };
+    let mut in_the_file = places(SortTarget::Key);
+    in_the_file.reverse();
+    assert_eq!(in_the_file.len(), 10);
+    assert_eq!(places(SortTarget::Value), in_the_file);
 }
