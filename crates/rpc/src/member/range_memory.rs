@@ -2,6 +2,8 @@
 //!
 //! Only its response shows the size of a range. So a range takes memory while it is read. If none is left, the range gives
 //! back what it has and only measures the rest. Then it waits until its whole response fits, and is read again.
+//!
+//! One slow client can hold all of that memory. So pages and single keys have a spare amount, which long lists cannot use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,14 +13,23 @@ use bytes::Bytes;
 use http2::Account;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 
 /// A share grows by this many bytes at a time.
 const STEP_BYTES: usize = 128 << 10;
+/// The spare memory is this part of the common one, and a response may take this part of the spare.
+const SPARE_DIVISOR: usize = 4;
 /// How long a range may wait for memory.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// How often the log says that ranges wait.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The status of a range that has waited for [`WAIT_MAX`].
+const NO_MEMORY: Status = Status::fixed(
+    Code::ResourceExhausted,
+    "no memory for the response became free within a minute, because other clients read slowly; \
+     try again, or read the range in pages",
+);
 
 /// The memory that all cores share for the responses of large ranges.
 #[derive(Clone, Debug)]
@@ -26,6 +37,8 @@ pub struct RangeMemory {
     /// Has a permit for each free byte. Ranges get them in the order in which they have begun to wait.
     free: Arc<Semaphore>,
     bytes: usize,
+    /// The same for the spare memory.
+    spare: Arc<Semaphore>,
     last_warning: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -50,11 +63,12 @@ impl AsRef<[u8]> for CountedPiece {
 }
 
 impl RangeMemory {
-    /// All responses together may have `bytes`, but less than 4 GiB. One that has no others beside it may have twice as many.
+    /// All long responses together may have `bytes`, but less than 4 GiB. One that is alone may have twice as many.
     #[must_use]
     pub fn new(bytes: usize) -> Self {
         let bytes = bytes.min(u32::MAX as usize).min(Semaphore::MAX_PERMITS);
-        Self { free: Arc::new(Semaphore::new(bytes)), bytes, last_warning: Arc::default() }
+        let [free, spare] = [bytes, bytes / SPARE_DIVISOR].map(Semaphore::new).map(Arc::new);
+        Self { free, bytes, spare, last_warning: Arc::default() }
     }
 
     /// Checks that a response of this size can ever fit.
@@ -65,7 +79,7 @@ impl RangeMemory {
         }
         let text = format!(
             "the response is larger than {max} bytes, which is the most under this member's memory limit; \
-             read the range in pages with a limit, or raise the memory limit"
+             read the range in pages or as a stream, or raise the memory limit"
         );
         Err(Status::new(Code::ResourceExhausted, text))
     }
@@ -76,19 +90,23 @@ impl RangeMemory {
         Share { memory: self.clone(), permit }
     }
 
-    /// Waits for the memory of a response that had this size. `None` if it has not become free within [`WAIT_MAX`].
-    pub(crate) async fn reserve(&self, bytes: usize) -> Option<Share> {
+    /// Waits for the memory of a response that had this size.
+    pub(crate) async fn reserve(&self, bytes: usize) -> Result<Share, Status> {
         // The range may have grown meanwhile, and gets no more memory while others wait.
         let bytes = bytes.saturating_add(bytes / 16).min(self.bytes);
-        let permit = match self.try_take(bytes) {
-            Some(permit) => permit,
-            None => {
-                self.warn();
-                let taking = Arc::clone(&self.free).acquire_many_owned(permits(bytes));
-                timeout(WAIT_MAX, taking).await.ok()?.ok()?
-            }
+        let fits_spare = bytes <= self.bytes / SPARE_DIVISOR / SPARE_DIVISOR;
+        let take = |free: &Arc<Semaphore>| Arc::clone(free).acquire_many_owned(permits(bytes));
+        let giving_up = async {
+            self.warn();
+            sleep(WAIT_MAX).await;
         };
-        Some(Share { memory: self.clone(), permit })
+        let permit = tokio::select! {
+            biased;
+            Ok(permit) = take(&self.free) => permit,
+            Ok(permit) = take(&self.spare), if fits_spare => permit,
+            () = giving_up => return Err(NO_MEMORY),
+        };
+        Ok(Share { memory: self.clone(), permit })
     }
 
     fn try_take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
@@ -102,7 +120,7 @@ impl RangeMemory {
             tracing::warn!(
                 "bytes-for-ranges" = self.bytes,
                 "large ranges wait until clients have read earlier ones, to stay within the memory limit; \
-                 list in pages, or raise the limit"
+                 list in pages or as a stream, or raise the limit"
             );
         }
     }
@@ -114,11 +132,15 @@ fn permits(bytes: usize) -> u32 {
 
 impl Share {
     /// Takes the memory for a response of this size, and returns whether it was free. Small responses need none.
+    /// A share of the spare memory does not grow.
     pub(crate) fn grow_to(&mut self, bytes: usize) -> bool {
         let all = self.memory.bytes;
         let held = self.permit.num_permits();
         if bytes <= Account::SMALL_BYTES_MAX || bytes.min(all) <= held {
             return true;
+        }
+        if !Arc::ptr_eq(self.permit.semaphore(), &self.memory.free) {
+            return false;
         }
         let more = bytes.next_multiple_of(STEP_BYTES).min(all) - held;
         self.memory.try_take(more).map(|permit| self.permit.merge(permit)).is_some()
@@ -183,5 +205,15 @@ mod tests {
         assert!(!memory.empty_share().grow_to(MIB));
         drop(first);
         assert!(waiting.await.expect("memory").grow_to(3 * MIB));
+    }
+
+    #[tokio::test]
+    async fn pages_pass_the_lists_that_hold_or_await_the_memory() {
+        let memory = RangeMemory::new(32 * MIB);
+        let _holding = memory.reserve(60 * MIB).await;
+        let mut waiting = pin!(memory.reserve(3 * MIB));
+        assert!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        let mut page = memory.reserve(MIB).await.expect("spare memory");
+        assert!(page.grow_to(MIB) && !page.grow_to(2 * MIB));
     }
 }

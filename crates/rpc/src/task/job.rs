@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-use api::{Error, Status};
+use api::Status;
 use bytes::Bytes;
 use http2::Account;
 use tokio::sync::mpsc;
@@ -18,7 +18,7 @@ use crate::message::Frame;
 
 /// Work for a worker thread that has not started.
 pub(crate) struct Job {
-    work: Box<dyn FnOnce(Result<Demand, Error>) + Send>,
+    work: Box<dyn FnOnce(Result<Demand, Status>) + Send>,
     cancellation: Arc<Cancellation>,
     memory: Option<RangeMemory>,
     /// The size of the request that the job holds.
@@ -39,11 +39,11 @@ impl Job {
     ) -> (CancelFlag, Self) {
         let (flag, cancellation) = CancelFlag::new();
         let request_bytes = request.len();
-        let work = Box::new(move |demand: Result<Demand, Error>| {
+        let work = Box::new(move |demand: Result<Demand, Status>| {
             let begun = Instant::now();
             let outcome = match demand {
                 Ok(demand) => demand.meet(compute),
-                Err(error) => Outcome::Done(Err(error.into())),
+                Err(status) => Outcome::Done(Err(status)),
             };
             let message = match outcome {
                 Outcome::Done(result) => {
@@ -69,7 +69,7 @@ impl Job {
                 share = memory.reserve(bytes) => share,
                 () = self.cancellation.wait() => return,
             };
-            self.run(usize::MAX, share.map(Some).ok_or(Error::TooManyRequests));
+            self.run(usize::MAX, share.map(Some));
         });
     }
 
@@ -79,7 +79,7 @@ impl Job {
         self.run(Account::SMALL_BYTES_MAX, Ok(None));
     }
 
-    fn run(self, bytes_max: usize, share: Result<Option<Share>, Error>) {
+    fn run(self, bytes_max: usize, share: Result<Option<Share>, Status>) {
         let Self { work, cancellation, memory, .. } = self;
         let demand = share.map(|share| Demand {
             cancellation,

@@ -157,16 +157,21 @@ pub(crate) fn configuration(config: &Config, resources: Resources, is_initialize
     info!(
         "front-door-threads" = config.front_door_threads,
         processors = resources.processors,
-        "memory-limit" = resources.memory_bytes.map(human_size),
+        "memory-limit" = resources.memory_bytes.map_or("none".to_owned(), in_mib),
         "fitted the member to its host"
     );
     if let Some(bytes) = resources.memory_bytes.filter(|bytes| *bytes < SMALL_MEMORY_BYTES) {
         warn!(
-            "memory-limit" = human_size(bytes),
+            "memory-limit" = in_mib(bytes),
             "the memory limit is below {}; if the kernel ends this member, raise it so that the key index and the log fit",
-            human_size(SMALL_MEMORY_BYTES)
+            in_mib(SMALL_MEMORY_BYTES)
         );
     }
+}
+
+/// A memory limit in the unit in which operators set it.
+fn in_mib(bytes: u64) -> String {
+    format!("{}MiB", bytes >> 20)
 }
 
 /// The feature gates that differ from their defaults, in the form of `--feature-gates`.

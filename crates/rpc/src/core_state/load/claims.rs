@@ -88,6 +88,10 @@ impl Load {
             claim.bytes >= share && claim.progress + limits.stall_timeout <= now
         });
         for (_, claim) in stalled {
+            tracing::warn!(
+                "unread-bytes" = claim.bytes,
+                "ending an HTTP response whose client has stopped reading, because memory for responses is short"
+            );
             self.unwritten_bytes -= claim.bytes;
             claim.end.signal();
         }

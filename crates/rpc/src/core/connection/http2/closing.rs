@@ -35,6 +35,11 @@ impl Http2 {
             return NextAction::Close;
         }
         if self.is_stalled(core) {
+            tracing::warn!(
+                remote = %self.remote,
+                "unread-bytes" = self.unwritten_bytes,
+                "closing a connection whose client has stopped reading, because memory for responses is short"
+            );
             return NextAction::Close;
         }
         if self.engine.wants_close() {
