@@ -21,7 +21,9 @@ A setting can be given in three ways:
 | a variable | `ETCD_DATA_DIR=one` | The name is that of the flag, in capitals after `ETCD_`. A member does not start if both are given. |
 | a key of `--config-file` | `data-dir: one` | The file is YAML or JSON, and replaces all flags and variables. A key like `a.b` stands for `a: {b: ...}`. |
 
-Durations are written like `100ms` or `1h30m`. The entries of lists are separated by commas.
+Durations are written like `100ms` or `1h30m`. The entries of lists are separated by commas. A setting whose name ends in `-bytes` takes a
+unit, such as `8GiB`, in the file and in `etcdctl settings set`, but not as a flag or variable. An unknown flag stops the start; an unknown variable or key
+causes a warning.
 
 The last column says where a setting differs from this. Those marked *changeable* can [change while the member runs](settings.md), and all others need a restart.
 etcd refuses to start with one that is marked *not in etcd*.
