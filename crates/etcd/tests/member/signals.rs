@@ -33,7 +33,19 @@ fn fatal_signals_end_the_process_immediately() {
         assert_eq!(end.code(), 2, "signal {number}");
         assert!(end.log().contains("received signal; exiting immediately"), "{}", end.log());
     }
-    assert_eq!(launch.start().signal(Signal::HUP).signal(), Some(1));
+}
+
+/// A process inherits which signals are ignored, so the test sets that itself: it may run under `nohup`.
+#[test]
+fn a_hang_up_ends_the_process_unless_its_parent_has_ignored_it() {
+    let scratch = Scratch::new("hang-up");
+    let start = |option| Launch::new(&scratch.data()).under(&["env", option]).start();
+    assert_eq!(start("--default-signal=HUP").signal(Signal::HUP).signal(), Some(1));
+
+    let server = start("--ignore-signal=HUP");
+    server.send(Signal::HUP);
+    server.client().put(b"a", b"b").expect("it goes on");
+    assert_eq!(server.terminate().signal(), Some(15));
 }
 
 #[test]
