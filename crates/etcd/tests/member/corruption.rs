@@ -110,7 +110,7 @@ fn a_member_with_other_data_does_not_start() {
 
 #[test]
 fn the_periodic_check_finds_a_diverged_member() {
-    let flags = ["--corrupt-check-time=200ms"];
+    let flags = ["--corrupt-check-time=200ms", crate::ONE_LEADER];
     let (mut cluster, altered) = altered("corrupt-periodic", &flags, Cluster::follower);
     cluster.run(altered, 3);
     let id = cluster.id(altered);
@@ -127,20 +127,24 @@ fn the_periodic_check_finds_a_diverged_member() {
 fn the_compaction_hash_check_finds_a_diverged_member() {
     // The altered member is found even if it leads, because most members have the right hash.
     for leads in [false, true] {
-        let (mut cluster, altered) = altered("corrupt-compaction", &COMPACTIONS, Cluster::follower);
+        let flags = [COMPACTIONS[0], COMPACTIONS[1], crate::ONE_LEADER];
+        let (mut cluster, altered) = altered("corrupt-compaction", &flags, Cluster::follower);
+        // The sound members finish first. With only two hashes there is no majority, and the alarm names no member.
+        let request = pb::CompactionRequest { revision: 5, physical: true };
+        let leader = cluster.server(cluster.leader()).client();
+        let _: pb::CompactionResponse = leader.call("KV/Compact", &request).expect("compacted");
+        for sound in cluster.running() {
+            cluster.server_mut(sound).wait_for("finished scheduled compaction");
+        }
         cluster.run(altered, 3);
         let id = cluster.id(altered);
         if leads {
             let request = pb::MoveLeaderRequest { target_id: id };
-            let leader = cluster.server(cluster.leader()).client();
             let moved: Result<pb::MoveLeaderResponse, _> =
                 leader.call("Maintenance/MoveLeader", &request);
             moved.expect("another leader");
             assert_eq!(cluster.leader(), altered);
         }
-        let request = pb::CompactionRequest { revision: 5, physical: true };
-        let client = cluster.server(altered).client();
-        let _: pb::CompactionResponse = client.call("KV/Compact", &request).expect("compacted");
         corrupt(&cluster, id);
         let request = pb::AlarmRequest {
             action: AlarmAction::Deactivate.into(),
@@ -148,12 +152,12 @@ fn the_compaction_hash_check_finds_a_diverged_member() {
             alarm: CORRUPT,
         };
         // The next check finds the same difference, and the leader raises the alarm again.
+        let client = cluster.server(altered).client();
         let _: pb::AlarmResponse = client.call("Maintenance/Alarm", &request).expect("ended");
         eventually("second alarm", || (alarms(&cluster, 0) == [(id, CORRUPT)]).then_some(()));
         let leader = cluster.leader();
-        let end = cluster.take(leader).kill();
         for message in ["starting compact hash check", "Detected compaction hash mismatch"] {
-            assert!(end.log().contains(message), "no {message:?} in {}", end.log());
+            cluster.server_mut(leader).wait_for(message);
         }
     }
 }

@@ -68,16 +68,11 @@ impl Cluster<'_> {
         let result = self.refuses_to_start(altered, id);
         self.case(&format!("{title}: it does not start if it compares"), result);
 
-        self.nodes[altered].server = Some(self.launch(altered, &[])?);
+        // The sound members finish first. With only two hashes there is no majority, and the alarm names no member.
         if check == Check::Compaction {
-            let revision = self.revision()?.to_string();
-            self.eventually("compaction", |this| {
-                this.etcdctl(leader, &["compaction", &revision, "--physical"]).or_else(|why| {
-                    // The previous attempt has compacted.
-                    if why.contains("has been compacted") { Ok(String::new()) } else { Err(why) }
-                })
-            })?;
+            self.compact(leader)?;
         }
+        self.nodes[altered].server = Some(self.launch(altered, &[])?);
         let alarm = format!("memberID:{id} alarm:CORRUPT");
         let result = self.running().into_iter().try_for_each(|through| {
             self.eventually("alarm", |this| {
@@ -109,6 +104,23 @@ impl Cluster<'_> {
         });
         self.case(&format!("{title}: what was undone is forgotten"), result);
         self.agree(&title)
+    }
+
+    /// Compacts to the current revision, and waits until all running members have finished.
+    fn compact(&self, through: usize) -> Result<(), String> {
+        let revision = self.revision()?.to_string();
+        self.eventually("compaction", |this| {
+            this.etcdctl(through, &["compaction", &revision, "--physical"]).or_else(|why| {
+                // The previous attempt has compacted.
+                if why.contains("has been compacted") { Ok(String::new()) } else { Err(why) }
+            })
+        })?;
+        let end = format!(r#""finished scheduled compaction","compact-revision":{revision},"#);
+        self.nodes.iter().filter_map(|node| node.server.as_ref()).try_for_each(|server| {
+            self.eventually("end of the compaction", |_| {
+                if server.log().contains(&end) { Ok(()) } else { Err(server.log_tail()) }
+            })
+        })
     }
 
     /// Starts a member that may not become healthy, because of the alarm or of these additional flags.
