@@ -231,8 +231,11 @@ impl EventLoop {
 
     /// Reads the connections that have input. Their requests go to the handlers at once.
     fn read_connections(&mut self, cx: &Context<'_>) {
+        self.ready.take(&mut self.ready_connections, cx.waker());
+        if self.ready_connections.is_empty() {
+            return;
+        }
         let mut ready = std::mem::take(&mut self.ready_connections);
-        self.ready.take(&mut ready, cx.waker());
         for index in ready.drain(..) {
             let Some(connection) = self.connections.at(index) else { continue };
             let action = connection.read(&mut self.buffer, &mut self.core);
@@ -274,11 +277,13 @@ impl EventLoop {
         if self.core.pending.has_failures() {
             self.end_failed_calls();
         }
-        let mut dirty_next_turn = std::mem::take(&mut self.dirty_next_turn);
-        for key in dirty_next_turn.drain(..) {
-            self.mark_dirty(key);
+        if !self.dirty_next_turn.is_empty() {
+            let mut dirty_next_turn = std::mem::take(&mut self.dirty_next_turn);
+            for key in dirty_next_turn.drain(..) {
+                self.mark_dirty(key);
+            }
+            self.dirty_next_turn = dirty_next_turn;
         }
-        self.dirty_next_turn = dirty_next_turn;
         let mut dirty = std::mem::take(&mut self.dirty);
         for key in dirty.drain(..) {
             let Some(connection) = self.connections.get(key) else { continue };

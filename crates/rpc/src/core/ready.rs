@@ -31,10 +31,11 @@ impl ReadyList {
     /// Moves all indexes into `into`. The next connection that is woken wakes `core`.
     pub(super) fn take(&self, into: &mut Vec<u32>, core: &Waker) {
         let mut list = self.list.lock();
-        into.extend(list.indexes.drain(..).map(|entry| {
+        for entry in &list.indexes {
             entry.is_listed.store(false, Ordering::Release);
-            entry.index
-        }));
+            into.push(entry.index);
+        }
+        list.indexes.clear();
         list.core = Some(core.clone());
     }
 }
