@@ -4,21 +4,36 @@
 //! CPU time of the server processes per operation, their anonymous memory with many keys, and the
 //! times of a first start and of a restart after SIGKILL. `tls` adds certificates and users, `echo`
 //! compares the front door alone with tonic, `proxy` compares the gRPC proxies, and `limit` puts the limits of the
-//! machine beside both servers.
+//! machine beside both servers. The [`SCENARIOS`] have clients of their own: the load of a Kubernetes cluster, long lists,
+//! heavy neighbours and failing leaders.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
 mod activity;
+mod cluster;
+mod device;
 mod echo;
+mod failures;
 mod filled;
+mod kubernetes;
 mod limit;
+mod list;
+mod memory;
+mod neighbours;
+mod nodes;
+mod pace;
+mod pages;
 mod proxy;
+mod rounds;
 mod scale;
+mod steady;
 mod tls;
 mod upkeep;
+mod values;
 
 use std::fmt::Write as _;
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::thread;
@@ -30,8 +45,15 @@ use harness::server::{Member, Server};
 use harness::tools::{self, Tools};
 use lexopt::prelude::{Long, ValueExt as _};
 
-const USAGE: &str =
-    "usage: cargo xtask bench [--quick] [--ours PATH] [--markdown FILE] [--only NAME,...]";
+use self::rounds::Setup;
+
+const USAGE: &str = "\
+usage: cargo xtask bench [--quick] [--ours PATH] [--etcd PATH] [--markdown FILE] [--only NAME,...]
+with --only kubernetes, nodes, pages, neighbours or failures:
+  --rounds N   the runs of each server, whose median is printed (3)
+with --only kubernetes or nodes:
+  --nodes N    the size of the Kubernetes cluster, or where the search begins (3000)
+  --seconds N  the length of a run (45)";
 /// The profile of `Cargo.toml` with which our programs are measured: that of the packages.
 const PROFILE: &str = "dist";
 
@@ -46,8 +68,25 @@ const LONG_RUNS: [(&str, LongRun); 4] = [
     ("activity", activity::run),
 ];
 
+/// A comparison that needs nothing but the two servers, and runs them in alternating rounds.
+type Scenario = fn(&Setup, &mut Outcome) -> rounds::Result<Vec<Row>>;
+
+/// These, too, run only if they are named.
+const SCENARIOS: [(&str, Scenario); 5] = [
+    ("kubernetes", kubernetes::run),
+    ("nodes", nodes::run),
+    ("pages", pages::run),
+    ("neighbours", neighbours::run),
+    ("failures", failures::run),
+];
+
+#[derive(Default)]
 struct Options {
     ours: Option<PathBuf>,
+    etcd: Option<PathBuf>,
+    rounds: Option<u64>,
+    nodes: Option<u64>,
+    seconds: Option<u64>,
     markdown: Option<PathBuf>,
     only: Vec<String>,
     quick: bool,
@@ -176,14 +215,20 @@ fn main() -> ExitCode {
 /// A missing tool, or a server that does not start; a load that fails is counted in the outcome.
 fn run(options: Options) -> Result<bool, String> {
     let mut outcome = Outcome::default();
-    let tools = tools::prepare(&mut outcome.skipped)?;
-    if !tools.bin("benchmark").exists() {
+    let is_scenario = |name: &String| SCENARIOS.iter().any(|(it, _)| it == name);
+    let needs_tools = options.only.is_empty() || !options.only.iter().all(is_scenario);
+    let tools = match needs_tools || options.etcd.is_none() {
+        true => tools::prepare(&mut outcome.skipped)?,
+        false => tools::folders()?,
+    };
+    if needs_tools && !tools.bin("benchmark").exists() {
         return Err("etcd's benchmark tool is not there".to_owned());
     }
     let begun = Instant::now();
     let mut tables = String::new();
-    let has_own_table =
-        |name: &String| name == "echo" || LONG_RUNS.iter().any(|(it, _)| it == name);
+    let has_own_table = |name: &String| {
+        name == "echo" || is_scenario(name) || LONG_RUNS.iter().any(|(it, _)| it == name)
+    };
     if options.only.is_empty() || !options.only.iter().all(has_own_table) {
         let rows = compare_servers(&tools, &options, &mut outcome)?;
         print_table(&rows);
@@ -201,6 +246,18 @@ fn run(options: Options) -> Result<bool, String> {
         println!("{table}");
         let _ = write!(tables, "\n{table}");
     }
+    for (_, run) in SCENARIOS.iter().filter(|(name, _)| options.only.iter().any(|it| it == name)) {
+        let setup = setup(&tools, &options)?;
+        let failed_before = outcome.failed;
+        let rows = run(&setup, &mut outcome).map_err(|err| err.to_string())?;
+        print_table(&rows);
+        let _ = write!(tables, "\n{}", markdown(&rows, options.quick));
+        if outcome.failed == failed_before {
+            let _ = fs::remove_dir_all(&setup.work);
+        } else {
+            println!("The members' logs are in {}.", setup.work.display());
+        }
+    }
     let build = match &options.ours {
         Some(path) => format!("Our server is {}.", path.display()),
         None => format!("Our programs are built with the profile `{PROFILE}`."),
@@ -217,13 +274,25 @@ fn run(options: Options) -> Result<bool, String> {
 
 /// Returns both servers, and an empty place for their data.
 fn prepare(tools: &Tools, options: &Options) -> Result<([Side; 2], PathBuf), String> {
-    let sides = [
-        Side { name: "etcd", binary: tools.bin("etcd") },
-        Side { name: "ours", binary: our_server(options)? },
-    ];
+    let etcd = match &options.etcd {
+        Some(path) => path.canonicalize().map_err(|e| format!("--etcd {}: {e}", path.display()))?,
+        None => tools.bin("etcd"),
+    };
+    let sides =
+        [Side { name: "etcd", binary: etcd }, Side { name: "ours", binary: our_server(options)? }];
     let work = tools.work.join("bench");
     let _ = fs::remove_dir_all(&work);
     Ok((sides, work))
+}
+
+/// Prepares a scenario. Sizes that the options do not give are those of a full or of a quick run.
+fn setup(tools: &Tools, options: &Options) -> Result<Setup, String> {
+    let (sides, work) = prepare(tools, options)?;
+    let quick = options.quick;
+    let rounds = options.rounds.unwrap_or(if quick { 1 } else { 3 }) as usize;
+    let nodes = options.nodes.unwrap_or(if quick { 200 } else { 3000 });
+    let duration = Duration::from_secs(options.seconds.unwrap_or(if quick { 6 } else { 45 }));
+    Ok(Setup { sides, work, quick, rounds, nodes, duration })
 }
 
 /// The given server, or a build with [`PROFILE`].
@@ -264,11 +333,15 @@ fn compare_servers(
 }
 
 fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
-    let mut options = Options { ours: None, markdown: None, only: Vec::new(), quick: false };
+    let mut options = Options::default();
     while let Some(arg) = args.next()? {
         match arg {
             Long("quick") => options.quick = true,
             Long("ours") => options.ours = Some(args.value()?.into()),
+            Long("etcd") => options.etcd = Some(args.value()?.into()),
+            Long("rounds") => options.rounds = Some(number(&mut args, "rounds", 1..=99)?),
+            Long("nodes") => options.nodes = Some(number(&mut args, "nodes", kubernetes::NODES)?),
+            Long("seconds") => options.seconds = Some(number(&mut args, "seconds", 6..=3600)?),
             Long("markdown") => options.markdown = Some(args.value()?.into()),
             Long("only") => {
                 options.only = args.value()?.string()?.split(',').map(str::to_owned).collect();
@@ -277,6 +350,17 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
         }
     }
     Ok(options)
+}
+
+/// Reads the value of the option `name`, which must lie in `range`.
+fn number(
+    args: &mut lexopt::Parser,
+    name: &str,
+    range: RangeInclusive<u64>,
+) -> Result<u64, lexopt::Error> {
+    let number = args.value()?.parse().ok().filter(|number| range.contains(number));
+    let advice = || format!("give --{name} a number from {} to {}", range.start(), range.end());
+    Ok(number.ok_or_else(advice)?)
 }
 
 impl Comparison<'_> {
@@ -453,18 +537,23 @@ fn cpu_seconds(pid: u32) -> Result<f64, String> {
 }
 
 fn anonymous_memory(pid: u32) -> Result<f64, String> {
+    status_bytes(pid, "RssAnon:")
+}
+
+/// The size in the line of a process's status that begins with `name`.
+fn status_bytes(pid: u32, name: &str) -> Result<f64, String> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("RssAnon:"));
+    let line = text.lines().find_map(|line| line.strip_prefix(name));
     let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-    kilobytes.map(|kb| kb * 1024.0).ok_or_else(|| format!("{path}: no RssAnon"))
+    kilobytes.map(|kb| kb * 1024.0).ok_or_else(|| format!("{path}: no line {name}"))
 }
 
 fn print_table(rows: &[Row]) {
     println!("{:<62} {:>12} {:>12}  ours/etcd", "", "etcd 3.7.4", "ours");
     for row in rows {
         let what = format!("{} [{}]", row.what, row.unit);
-        let (etcd, ours) = (digits(row.etcd), digits(row.ours));
+        let (etcd, ours) = (cell(row.etcd, row.unit), cell(row.ours, row.unit));
         println!("{what:<62} {etcd:>12} {ours:>12}  {}", ratio(row));
     }
 }
@@ -474,7 +563,7 @@ fn markdown(rows: &[Row], quick: bool) -> String {
     text.push_str(if quick { " (quick run).\n\n" } else { ".\n\n" });
     text.push_str("| | unit | etcd 3.7.4 | ours | ours/etcd |\n|---|---|---:|---:|---:|\n");
     for row in rows {
-        let (etcd, ours) = (digits(row.etcd), digits(row.ours));
+        let (etcd, ours) = (cell(row.etcd, row.unit), cell(row.ours, row.unit));
         let ratio = ratio(row);
         let _ = writeln!(text, "| {} | {} | {etcd} | {ours} | {ratio} |", row.what, row.unit);
     }
@@ -502,9 +591,15 @@ fn ratio(row: &Row) -> String {
     }
 }
 
-/// The number with three significant digits.
+/// A value of a table. Counts have no decimals.
+fn cell(value: f64, unit: &str) -> String {
+    if unit == "count" { value.to_string() } else { digits(value) }
+}
+
+/// The number with three significant digits, or a dash if it was not measured.
 fn digits(value: f64) -> String {
     match value {
+        v if v.is_nan() => "-".to_owned(),
         v if v >= 100.0 => format!("{v:.0}"),
         v if v >= 10.0 => format!("{v:.1}"),
         v if v >= 1.0 => format!("{v:.2}"),

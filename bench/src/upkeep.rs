@@ -14,10 +14,13 @@ use harness::server::{Member, Server};
 use harness::tools::Tools;
 use tokio::runtime::{Builder, Runtime};
 
+pub(crate) use self::probe::percentiles;
+pub(crate) use self::work::write;
 use self::work::{Target, Work};
 use crate::{Side, digits, median};
 
-const VALUE: [u8; 256] = [b'v'; 256];
+pub(crate) const KEY_PREFIX: &str = "/keys/";
+pub(crate) const VALUE: [u8; 256] = [b'v'; 256];
 
 /// How far maintenance may raise the p99.9 of puts above its idle value.
 const RISE_MAX: f64 = 1.5;
@@ -107,9 +110,8 @@ fn measure(side: &Side, folder: &Path, size: &Size) -> Result<Vec<Figures>, Stri
                 seconds = begun.elapsed().as_secs_f64() / f64::from(times);
                 Ok(())
             })?;
-            let puts = probe::percentiles(&mut latencies.puts);
-            let figures =
-                Figures { puts, reads: probe::percentiles(&mut latencies.reads), seconds };
+            let puts = percentiles(&mut latencies.puts);
+            let figures = Figures { puts, reads: percentiles(&mut latencies.reads), seconds };
             eprintln!("bench: {name} in {}, {seconds:.1} s: {}", side.name, figures.cells());
             rounds.push(figures);
         }
@@ -141,11 +143,11 @@ impl Figures {
 }
 
 /// A key of 32 bytes.
-fn key(number: u64) -> String {
-    format!("/keys/{number:026}")
+pub(crate) fn key(number: u64) -> String {
+    format!("{KEY_PREFIX}{number:026}")
 }
 
-fn runtime() -> Result<Runtime, String> {
+pub(crate) fn runtime() -> Result<Runtime, String> {
     Builder::new_current_thread().enable_all().build().map_err(|err| err.to_string())
 }
 

@@ -98,7 +98,7 @@ async fn request(client: &Client, key: &str, is_put: bool) -> client::Result<()>
 }
 
 /// p50, p99, p99.9 and the maximum in milliseconds, by the nearest rank.
-pub(super) fn percentiles(latencies: &mut [Duration]) -> [f64; 4] {
+pub(crate) fn percentiles(latencies: &mut [Duration]) -> [f64; 4] {
     latencies.sort_unstable();
     [500, 990, 999, 1000].map(|per_mille| {
         let rank = (latencies.len() * per_mille).div_ceil(1000);

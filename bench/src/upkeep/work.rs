@@ -164,7 +164,7 @@ pub(super) fn yield_to_others() -> std::result::Result<(), String> {
 }
 
 /// Writes keys, and waits until the member has had time to commit them to its file.
-async fn write(client: &Client, puts: impl Iterator<Item = Put>) -> Result {
+pub(crate) async fn write(client: &Client, puts: impl Iterator<Item = Put>) -> Result {
     let mut puts = puts.peekable();
     let transactions = std::iter::from_fn(|| {
         puts.peek()?;

@@ -1,0 +1,143 @@
+//! A new cluster for one run, which leaves no process and no data behind.
+
+use std::fs;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use client::{Client, Config, Tls};
+use harness::certificates::Certificates;
+use harness::process::KillOnDrop;
+use harness::server::{Member, Server, initial_cluster};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::rounds::Result;
+use crate::{Side, cpu_seconds};
+
+/// The longest wait for a request. It is longer than the servers' own limit, so their answer is what counts.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// The largest quota that etcd recommends, and the interval of progress notifications that kubeadm sets.
+const FLAGS: [&str; 2] =
+    ["--quota-backend-bytes=8589934592", "--watch-progress-notify-interval=5s"];
+
+/// Running members. They are killed when this is dropped, and only their logs are kept.
+pub(crate) struct Cluster {
+    /// One for each member, see [`guard`].
+    guards: Vec<KillOnDrop>,
+    servers: Vec<Server>,
+    tls: Option<Tls>,
+}
+
+impl Cluster {
+    /// Starts members without TLS.
+    pub(crate) fn plain(side: &Side, work: &Path, members: usize) -> Result<Self> {
+        Self::start(side, &new_members(side, work, members), &[], None)
+    }
+
+    /// Starts members that require certificates from their clients and from each other.
+    pub(crate) fn secured(side: &Side, work: &Path, members: usize) -> Result<Self> {
+        let certificates = Certificates::make(&work.join("certificates"))?;
+        let secure = |member: Member| Member { peer_scheme: "https", ..member.secured() };
+        let members: Vec<_> = new_members(side, work, members).into_iter().map(secure).collect();
+        let flags = [certificates.server_flags(), certificates.peer_flags()].concat();
+        let [authority, certificate, key] = certificates.etcdctl("root").map(|(_, path)| path);
+        let tls = Tls::new().authorities(authority).certificate(certificate, key);
+        Self::start(side, &members, &flags, Some(tls))
+    }
+
+    fn start(side: &Side, members: &[Member], flags: &[String], tls: Option<Tls>) -> Result<Self> {
+        let list = format!("--initial-cluster={}", initial_cluster(members));
+        let flags: Vec<_> = flags.iter().chain([&list]).map(String::as_str).chain(FLAGS).collect();
+        let mut cluster = Self { guards: Vec::new(), servers: Vec::new(), tls };
+        for member in members {
+            let server = Server::launch(&side.binary, member, &flags)?;
+            cluster.guards.push(guard(server.pid())?);
+            cluster.servers.push(server);
+        }
+        for server in &mut cluster.servers {
+            server.wait_healthy(2 * PATIENCE)?;
+        }
+        Ok(cluster)
+    }
+
+    /// Opens a new connection to one member.
+    pub(crate) async fn connect(&self, member: usize) -> Result<Client> {
+        let mut config = Config::new([self.url(member)]).timeout(PATIENCE);
+        if let Some(tls) = &self.tls {
+            config = config.tls(tls.clone());
+        }
+        let client = Client::connect(config).await?;
+        client.status(&self.url(member)).await?;
+        Ok(client)
+    }
+
+    fn url(&self, member: usize) -> String {
+        let member = &self.servers[member].member;
+        format!("{}://{}", member.client_scheme, member.endpoint())
+    }
+
+    /// The index of the member that leads.
+    pub(crate) async fn leader(&self) -> Result<usize> {
+        for member in 0..self.servers.len() {
+            let status = self.connect(member).await?.status(&self.url(member)).await?;
+            if status.header.is_some_and(|header| header.member_id == status.leader) {
+                return Ok(member);
+            }
+        }
+        Err("no member is the leader".into())
+    }
+
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.servers.iter().map(Server::pid).collect()
+    }
+
+    /// Sends a signal directly. [`Server::signal`] starts a process for it, which takes too long for short pauses.
+    pub(crate) fn signal(&self, member: usize, signal: Signal) -> Result {
+        let pid = Pid::from_raw(self.servers[member].pid().cast_signed()).ok_or("no process")?;
+        Ok(kill_process(pid, signal)?)
+    }
+
+    /// The CPU time that all members have used so far.
+    pub(crate) fn cpu_seconds(&self) -> Result<f64> {
+        Ok(self.pids().into_iter().map(cpu_seconds).sum::<std::result::Result<_, _>>()?)
+    }
+
+    /// The size of the largest database, as the members report it. The files grow in larger steps.
+    pub(crate) async fn database_bytes(&self) -> Result<i64> {
+        let mut largest = 0;
+        for member in 0..self.servers.len() {
+            let status = self.connect(member).await?.status(&self.url(member)).await?;
+            largest = largest.max(status.db_size);
+        }
+        Ok(largest)
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        // The guards end first, so that none of them holds the id of a process that is gone.
+        self.guards.clear();
+        for server in self.servers.drain(..) {
+            let folder = server.member.dir.clone();
+            server.kill();
+            let _ = fs::remove_dir_all(folder);
+        }
+    }
+}
+
+fn new_members(side: &Side, work: &Path, count: usize) -> Vec<Member> {
+    let member =
+        |number| Member::named(&format!("n{number}"), work.join(format!("{}-{number}", side.name)));
+    (1..=count).map(member).collect()
+}
+
+/// Starts a shell that kills a member when its input closes, which happens if this program dies by a signal or a panic.
+/// Nothing is dropped then, and a stopped member does not react to Ctrl-C. The shell has a process group of its own, so
+/// Ctrl-C does not reach it.
+fn guard(pid: u32) -> Result<KillOnDrop> {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("read -r line; kill -KILL {pid}")]).process_group(0);
+    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    Ok(KillOnDrop(shell.spawn().map_err(|err| format!("cannot run sh: {err}"))?))
+}

@@ -1,0 +1,77 @@
+//! `--only failures`: writes through a follower while the leader is frozen, or runs only a tenth of the time.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use harness::Outcome;
+use rustix::process::Signal;
+
+use crate::Row;
+use crate::cluster::Cluster;
+use crate::pace::block_on;
+use crate::rounds::{Figure, Result, Setup, figure};
+use crate::steady::{self, Summary};
+
+const MEMBERS: usize = 3;
+/// The turns of a slow leader. Its pause is shorter than the election timeout, so the followers do not replace it.
+const STOPPED: Duration = Duration::from_millis(450);
+const RUNNING: Duration = Duration::from_millis(50);
+
+pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
+    let duration = Duration::from_secs(if setup.quick { 4 } else { 20 });
+    let start = |side: &_| Cluster::plain(side, &setup.work, MEMBERS);
+    let mut rows = setup.alternate("frozen leader", |side| freeze(&start(side)?, duration / 2))?;
+    rows.extend(setup.alternate("slow leader", |side| slow_down(&start(side)?, duration))?);
+    Ok(rows)
+}
+
+/// Stops the leader for good, and goes on writing for `duration`.
+fn freeze(cluster: &Cluster, duration: Duration) -> Result<Vec<Figure>> {
+    let leader = block_on(cluster.leader())?;
+    let (writes, ()) = steady::during(cluster, (leader + 1) % MEMBERS, || {
+        thread::sleep(duration / 5);
+        cluster.signal(leader, Signal::STOP)?;
+        thread::sleep(duration);
+        Ok(())
+    })?;
+    let summary = Summary::of(&writes);
+    Ok(vec![
+        figure("frozen leader: longest write", "s", summary.longest / 1e3),
+        figure("frozen leader: failed writes", "count", summary.failed),
+        figure("frozen leader: all writes", "count", writes.len() as f64),
+    ])
+}
+
+/// Writes with a healthy leader, and then for `duration` while that member is stopped again and again.
+fn slow_down(cluster: &Cluster, duration: Duration) -> Result<Vec<Figure>> {
+    let leader = block_on(cluster.leader())?;
+    let follower = (leader + 1) % MEMBERS;
+    let (healthy, ()) = steady::during(cluster, follower, || {
+        thread::sleep(duration / 4);
+        Ok(())
+    })?;
+    if block_on(cluster.leader())? != leader {
+        return Err("the leader has changed while it was healthy".into());
+    }
+    let (writes, ()) = steady::during(cluster, follower, || {
+        let begun = Instant::now();
+        while begun.elapsed() < duration {
+            cluster.signal(leader, Signal::STOP)?;
+            thread::sleep(STOPPED);
+            cluster.signal(leader, Signal::CONT)?;
+            thread::sleep(RUNNING);
+        }
+        Ok(())
+    })?;
+    let half = duration / 2;
+    let healthy = Summary::of(&healthy).median;
+    let all = Summary::of(&writes);
+    let late = Summary::of(writes.iter().filter(|write| write.time >= half)).median;
+    Ok(vec![
+        figure("healthy leader: median write", "ms", healthy),
+        figure(format!("slow leader: median write over {duration:?}"), "ms", all.median),
+        figure(format!("slow leader: median write over the last {half:?}"), "ms", late),
+        figure("slow leader: the latter against a healthy leader", "times", late / healthy),
+        figure("slow leader: failed writes", "count", all.failed),
+    ])
+}

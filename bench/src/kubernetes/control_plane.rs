@@ -1,0 +1,353 @@
+//! The API servers: each has its own member and a connection for each resource, and sends what Kubernetes sends.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use client::{Client, Compare, Comparison, Delete, EtcdError, Get, KeyValue, OpResponse, Put};
+use tokio::sync::Mutex;
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::error::Elapsed;
+use tokio::time::{sleep, timeout, timeout_at};
+
+use super::SEED;
+use super::cache::Cache;
+use super::ledger::{Entry, Ledger};
+use super::resource::{Object, Resource};
+use super::schedule::{API_SERVERS, Action, Change, PERIODS, Request};
+use crate::cluster::{Cluster, PATIENCE};
+use crate::list;
+use crate::rounds::Result;
+use crate::values::Values;
+
+const COMPACTION_KEY: &str = "compact_rev_key";
+const EVENTS_PER_LEASE: u32 = 1000;
+/// The number of puts that are under way at once while the first objects are stored.
+const PUTS_AT_ONCE: usize = 64;
+
+/// What has become of a request.
+pub(super) struct Answer {
+    /// For a write, the time since it was due. A failure counts as [`PATIENCE`], so that refusing is never fast.
+    pub(super) write_took: Option<Duration>,
+    pub(super) error: Option<String>,
+}
+
+struct ApiServer {
+    clients: BTreeMap<Resource, Client>,
+    caches: BTreeMap<Resource, Rc<Cache>>,
+    compactor: Client,
+    event_lease: Mutex<Option<SharedLease>>,
+}
+
+struct SharedLease {
+    id: i64,
+    granted: Instant,
+    events: u32,
+}
+
+/// What the API servers know of an object.
+#[derive(Default)]
+struct Known {
+    /// The revision of its last acknowledged put, or 0 if it does not exist.
+    revision: Cell<i64>,
+    /// Keeps its writes in order when the server falls behind.
+    turn: Mutex<()>,
+}
+
+#[derive(Default)]
+struct Compactions {
+    /// The version of [`COMPACTION_KEY`].
+    version: i64,
+    /// The revision of the last round, to which the next one compacts.
+    next: i64,
+    done: i64,
+}
+
+pub(super) struct ControlPlane {
+    servers: Vec<ApiServer>,
+    values: Rc<Values>,
+    period: Duration,
+    objects: RefCell<BTreeMap<Object, Rc<Known>>>,
+    ledgers: BTreeMap<Resource, RefCell<Ledger>>,
+    compactions: Mutex<Compactions>,
+    last_stamp: Cell<u64>,
+    value_bytes: Cell<usize>,
+    /// The first event that has a lease.
+    expiring: Cell<Option<Object>>,
+    /// The first answer that was wrong.
+    wrong: RefCell<Option<String>>,
+}
+
+impl ApiServer {
+    async fn start(cluster: &Cluster, at: usize, nodes: u64, values: &Rc<Values>) -> Result<Self> {
+        let mut clients = BTreeMap::new();
+        let mut caches = BTreeMap::new();
+        for resource in Resource::all() {
+            let client = cluster.connect(at).await?;
+            if resource.is_cached() {
+                let count = resource.stored(nodes);
+                let cache = Cache::start(&client, resource, count, Rc::clone(values));
+                caches.insert(resource, timeout(PATIENCE, cache).await??);
+            }
+            clients.insert(resource, client);
+        }
+        let compactor = cluster.connect(at).await?;
+        let mut rounds = compactor.watch(COMPACTION_KEY).await?;
+        spawn_local(async move { while rounds.next().await.is_some() {} });
+        Ok(Self { clients, caches, compactor, event_lease: Mutex::default() })
+    }
+
+    /// The lease for a new event. It is shared for half a period and lasts two, so that events expire within the run.
+    async fn lease(&self, period: Duration) -> Result<i64> {
+        let mut shared = self.event_lease.lock().await;
+        if let Some(lease) = &mut *shared
+            && lease.events < EVENTS_PER_LEASE
+            && lease.granted.elapsed() < period / 2
+        {
+            lease.events += 1;
+            return Ok(lease.id);
+        }
+        let granted = Instant::now();
+        let ttl = (2 * period).as_secs().cast_signed();
+        let id = self.clients[&Resource::Events].lease_grant(ttl).await?.id;
+        *shared = Some(SharedLease { id, granted, events: 1 });
+        Ok(id)
+    }
+}
+
+impl ControlPlane {
+    /// Stores the first objects, and starts the API servers for a run of this duration.
+    pub(super) async fn start(cluster: &Cluster, nodes: u64, duration: Duration) -> Result<Self> {
+        let mut plane = Self {
+            servers: Vec::new(),
+            values: Rc::new(Values::new(SEED)),
+            period: duration / PERIODS,
+            objects: RefCell::default(),
+            ledgers: Resource::all().map(|resource| (resource, RefCell::default())).collect(),
+            compactions: Mutex::default(),
+            last_stamp: Cell::default(),
+            value_bytes: Cell::default(),
+            expiring: Cell::default(),
+            wrong: RefCell::default(),
+        };
+        plane.store(&cluster.connect(0).await?, nodes).await?;
+        eprintln!("bench:   starting {API_SERVERS} API servers");
+        for member in 0..API_SERVERS {
+            plane.servers.push(ApiServer::start(cluster, member, nodes, &plane.values).await?);
+        }
+        Ok(plane)
+    }
+
+    /// Puts the objects one by one and in a mixed order. Large transactions would be faster, but the members keep their
+    /// last entries in memory, which would distort that row.
+    async fn store(&self, client: &Client, nodes: u64) -> Result {
+        let stored = |it: Resource| (0..it.stored(nodes)).map(move |number| it.object(number));
+        let mut objects: Vec<_> = Resource::all().flat_map(stored).collect();
+        fastrand::Rng::with_seed(SEED).shuffle(&mut objects);
+        eprintln!("bench:   storing {} objects", objects.len());
+        let mut running = JoinSet::<Result>::new();
+        for object in objects {
+            if running.len() == PUTS_AT_ONCE {
+                running.join_next().await.transpose()?.transpose()?;
+            }
+            let value = self.values.make(self.new_stamp(), object.resource.value_bytes());
+            let put = client.put(object.key(), value);
+            let known = self.known(object);
+            running.spawn_local(async move {
+                known.revision.set(put.await?.header.unwrap_or_default().revision);
+                Ok(())
+            });
+        }
+        running.join_all().await.into_iter().collect()
+    }
+
+    fn new_stamp(&self) -> u64 {
+        self.last_stamp.replace(self.last_stamp.get() + 1)
+    }
+
+    fn known(&self, object: Object) -> Rc<Known> {
+        Rc::clone(self.objects.borrow_mut().entry(object).or_default())
+    }
+
+    /// The bytes of the values in all acknowledged writes of the run.
+    pub(super) fn value_bytes(&self) -> usize {
+        self.value_bytes.get()
+    }
+
+    pub(super) async fn perform(self: Rc<Self>, due: Instant, (server, action): Request) -> Answer {
+        let acting = Box::pin(self.act(&self.servers[server], action, due));
+        let result = timeout_at((due + PATIENCE).into(), acting).await;
+        let error = result.unwrap_or_else(|elapsed| Err(elapsed.into())).err();
+        let mut write_took = None;
+        if let Action::Write(object, _) = action {
+            write_took = Some(if error.is_some() { PATIENCE } else { due.elapsed() });
+            self.ledgers[&object.resource].borrow_mut().uncertain += usize::from(error.is_some());
+        }
+        // All errors but those of the client and of timers come from the checks of answers.
+        let is_wrong =
+            error.as_ref().is_some_and(|err| !err.is::<client::Error>() && !err.is::<Elapsed>());
+        let error = error.map(|err| format!("{action:?}: {err}"));
+        if is_wrong && self.wrong.borrow().is_none() {
+            self.wrong.replace(error.clone());
+        }
+        Answer { write_took, error }
+    }
+
+    async fn act(&self, server: &ApiServer, action: Action, due: Instant) -> Result {
+        match action {
+            Action::Write(object, change) => self.write(server, object, change, due).await,
+            Action::Get(object) => self.get(&server.clients[&object.resource], object).await,
+            Action::ConsistentList(it) => server.caches[&it].catch_up(&server.clients[&it]).await,
+            Action::PagedList(it) => {
+                let check = |found: &KeyValue| self.check_value(it, found);
+                list::in_pages(&server.clients[&it], &it.prefix(), check).await
+            }
+            Action::CountEvents => {
+                let events = server.clients[&Resource::Events].get(Resource::Events.prefix());
+                Ok(events.prefix().count_only().await.map(drop)?)
+            }
+            Action::Compact => self.compact(&server.compactor).await,
+        }
+    }
+
+    /// Changes an object if it has the known revision. Otherwise the transaction reads it, and is repeated.
+    async fn write(&self, via: &ApiServer, object: Object, change: Change, due: Instant) -> Result {
+        let resource = object.resource;
+        let key = object.key();
+        let known = self.known(object);
+        let _turn = known.turn.lock().await;
+        let stamp = (change != Change::Delete).then(|| self.new_stamp());
+        let lease = if resource == Resource::Events { via.lease(self.period).await? } else { 0 };
+        let mut is_outdated = change == Change::ConflictingUpdate;
+        loop {
+            // No object has the revision 1, which is that of the empty database.
+            let expected = if is_outdated { 1 } else { known.revision.get() };
+            let unchanged = Compare::mod_revision(key.as_str(), Comparison::Equal, expected);
+            let mut txn = via.clients[&resource].txn().when(unchanged);
+            txn = match stamp.map(|stamp| self.values.make(stamp, resource.value_bytes())) {
+                Some(value) => txn.then(Put::new(key.as_str(), value).lease(lease)),
+                None => txn.then(Delete::new(key.as_str())),
+            };
+            if change != Change::Create {
+                txn = txn.otherwise(Get::new(key.as_str()));
+            }
+            let mut answer = txn.await?;
+            let revision = answer.header.unwrap_or_default().revision;
+            if answer.succeeded && is_outdated {
+                return Err("an update of an outdated revision has succeeded".into());
+            }
+            if answer.succeeded {
+                known.revision.set(if stamp.is_some() { revision } else { 0 });
+                return self.record(object, expected, Entry { revision, stamp, time: due });
+            }
+            let Some(Ok(OpResponse::Get(found))) = answer.responses.pop().map(OpResponse::try_from)
+            else {
+                return Err("a transaction has neither written nor read its object".into());
+            };
+            let current = found.kvs.first().map_or(0, |found| found.mod_revision);
+            // Only a failed write that took effect can have changed the object unnoticed.
+            if current != known.revision.get() && self.ledgers[&resource].borrow().uncertain == 0 {
+                return Err("the object does not have the revision of its last write".into());
+            }
+            known.revision.set(current);
+            is_outdated = false;
+        }
+    }
+
+    /// Notes a successful write to an object that had the revision `previous`.
+    fn record(&self, object: Object, previous: i64, write: Entry) -> Result {
+        if write.stamp.is_some() {
+            self.value_bytes.set(self.value_bytes.get() + object.resource.value_bytes());
+        } else if previous == 0 {
+            // The object's creation has failed, so its deletion has changed nothing.
+            return Ok(());
+        }
+        if object.resource == Resource::Events && self.expiring.get().is_none() {
+            self.expiring.set(Some(object));
+        }
+        Ok(self.ledgers[&object.resource].borrow_mut().acknowledge(write)?)
+    }
+
+    /// Reads an object, which must be at least as new as its last acknowledged write.
+    async fn get(&self, client: &Client, object: Object) -> Result {
+        let acknowledged = self.known(object).revision.get();
+        let answer = client.get(object.key()).limit(1).await?;
+        match answer.kvs.first() {
+            Some(found) if found.mod_revision >= acknowledged => {
+                self.check_value(object.resource, found)
+            }
+            None if matches!(object.resource, Resource::Pods | Resource::Events) => Ok(()),
+            _ => Err("the object is outdated or missing".into()),
+        }
+    }
+
+    fn check_value(&self, resource: Resource, found: &KeyValue) -> Result {
+        self.values.stamp_of(&found.value, resource.value_bytes()).ok_or("a value is damaged")?;
+        Ok(())
+    }
+
+    /// Claims the round, and compacts to the revision of the previous one. The first round has none.
+    async fn compact(&self, client: &Client) -> Result {
+        let mut rounds = self.compactions.lock().await;
+        let unclaimed = Compare::version(COMPACTION_KEY, Comparison::Equal, rounds.version);
+        let claim = Put::new(COMPACTION_KEY, rounds.next.to_string());
+        let txn = client.txn().when(unclaimed).then(claim).otherwise(Get::new(COMPACTION_KEY));
+        let revision = txn.await?.header.unwrap_or_default().revision;
+        rounds.version += 1;
+        let previous = std::mem::replace(&mut rounds.next, revision);
+        if previous > 0 {
+            client.compact(previous, false).await?;
+            rounds.done = previous;
+        }
+        Ok(())
+    }
+
+    fn caches(&self) -> impl Iterator<Item = (&Cache, &RefCell<Ledger>)> {
+        let caches = self.servers.iter().flat_map(|server| &server.caches);
+        caches.map(|(resource, cache)| (&**cache, &self.ledgers[resource]))
+    }
+
+    /// Gives the watches time to get the last writes. [`Self::verify`] reports those that have not.
+    pub(super) async fn await_watches(&self) {
+        let all = async {
+            for (cache, ledger) in self.caches() {
+                let last = ledger.borrow().last_revision();
+                cache.reach(last).await;
+            }
+        };
+        let _ = timeout(PATIENCE, all).await;
+    }
+
+    /// Returns the lag of each event, and whether the server has done all its work.
+    pub(super) async fn verify(&self) -> (Vec<Duration>, std::result::Result<(), String>) {
+        let mut lags = Vec::new();
+        let mut verified = self.wrong.take().map_or(Ok(()), Err);
+        for (cache, ledger) in self.caches() {
+            verified = verified.and(cache.check(&ledger.borrow(), &mut lags));
+        }
+        if verified.is_ok() {
+            verified = self.check_removals().await.map_err(|err| err.to_string());
+        }
+        (lags, verified)
+    }
+
+    /// Checks that compacted revisions are gone, and that events expire.
+    async fn check_removals(&self) -> Result {
+        let client = &self.servers[0].compactor;
+        let compacted = self.compactions.lock().await.done;
+        let old = client.get(COMPACTION_KEY).revision(compacted - 1).await;
+        if !old.is_err_and(|err| err.is(EtcdError::Compacted)) {
+            return Err("the history is not compacted".into());
+        }
+        let event = self.expiring.get().ok_or("no event was written")?.key();
+        let deadline = Instant::now() + PATIENCE;
+        while client.get(event.as_str()).await?.count > 0 {
+            if Instant::now() > deadline {
+                return Err("the first event has not expired".into());
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,81 @@
+//! What a Kubernetes cluster stores: its resources, and the keys and sizes of their objects.
+
+/// The number of resources beside the four that have names here.
+pub(super) const OTHERS: u64 = 60;
+const PODS_IN_NAMESPACE: u64 = 3000;
+
+/// A kind of object. Each API server has a connection for each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Resource {
+    Leases,
+    Nodes,
+    Pods,
+    Events,
+    Other(u64),
+}
+
+/// One key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Object {
+    pub(super) resource: Resource,
+    pub(super) number: u64,
+}
+
+impl Resource {
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        let named = [Self::Leases, Self::Nodes, Self::Pods, Self::Events];
+        named.into_iter().chain((0..OTHERS).map(Self::Other))
+    }
+
+    /// Whether the API servers watch it.
+    pub(super) fn is_cached(self) -> bool {
+        self != Self::Events
+    }
+
+    pub(super) fn prefix(self) -> String {
+        match self {
+            Self::Leases => "/registry/leases/".to_owned(),
+            Self::Nodes => "/registry/minions/".to_owned(),
+            Self::Pods => "/registry/pods/".to_owned(),
+            Self::Events => "/registry/events/".to_owned(),
+            Self::Other(number) => format!("/registry/example.com/kind{number}/"),
+        }
+    }
+
+    pub(super) fn value_bytes(self) -> usize {
+        match self {
+            Self::Leases => 500,
+            Self::Nodes => 20_000,
+            Self::Pods => 10_000,
+            Self::Events => 800,
+            Self::Other(_) => 2000,
+        }
+    }
+
+    /// The number of objects at the start. A real cluster has 10 to 30 pods for each node, 90 to 180 events and 3 to 16
+    /// other objects. With fewer, a run is ready within seconds, and three members fit on a small machine.
+    pub(super) fn stored(self, nodes: u64) -> u64 {
+        match self {
+            Self::Leases | Self::Nodes | Self::Pods => nodes,
+            Self::Events => 3 * nodes,
+            Self::Other(_) => nodes.div_ceil(OTHERS),
+        }
+    }
+
+    pub(super) fn object(self, number: u64) -> Object {
+        Object { resource: self, number }
+    }
+}
+
+impl Object {
+    pub(super) fn key(self) -> String {
+        let prefix = self.resource.prefix();
+        // Multiplying by an odd number scatters the names, and keeps them distinct.
+        let name = self.number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        match self.resource {
+            Resource::Leases => format!("{prefix}kube-node-lease/node-{name:016x}"),
+            Resource::Nodes => format!("{prefix}node-{name:016x}"),
+            _ => format!("{prefix}team-{}/web-{name:016x}", self.number / PODS_IN_NAMESPACE),
+        }
+    }
+}

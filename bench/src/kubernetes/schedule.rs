@@ -1,0 +1,226 @@
+//! The requests of a Kubernetes cluster with their times. They depend only on its size, the duration and a seed.
+
+use std::time::Duration;
+
+use super::resource::{OTHERS, Object, Resource};
+
+pub(super) const API_SERVERS: usize = 3;
+/// A run has this many periods. Each stands for five minutes of a real cluster, and has one burst and one compaction.
+pub(super) const PERIODS: u32 = 4;
+
+/// For each node: the seconds between renewals of its lease, reports of its status, replacements of a pod, and
+/// consistent lists.
+const RENEWAL_SECONDS: f64 = 10.0;
+const STATUS_SECONDS: f64 = 300.0;
+const REPLACEMENT_SECONDS: f64 = 200.0;
+const LIST_SECONDS: f64 = 1000.0;
+/// The writes that come with the replacement of a pod.
+const POD_WRITES: u64 = 8;
+const EVENTS: u64 = 5;
+const OTHER_WRITES: u64 = 3;
+const GETS_PER_WRITE: f64 = 0.8;
+const CONFLICTS_PER_UPDATE: f64 = 0.01;
+/// The part of a period in which pods are replaced at twice the mean rate.
+const BURST: f64 = 0.1;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    Create,
+    Update,
+    /// An update whose first attempt names an outdated revision.
+    ConflictingUpdate,
+    Delete,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Write(Object, Change),
+    Get(Object),
+    ConsistentList(Resource),
+    PagedList(Resource),
+    CountEvents,
+    Compact,
+}
+
+/// An action, and the API server that performs it.
+pub(super) type Request = (usize, Action);
+
+struct Planner {
+    random: fastrand::Rng,
+    seconds: f64,
+    requests: Vec<(Duration, Request)>,
+}
+
+/// All requests of a run, in the order of their times.
+pub(super) fn schedule(nodes: u64, duration: Duration, seed: u64) -> Vec<(Duration, Request)> {
+    let random = fastrand::Rng::with_seed(seed);
+    let mut planner = Planner { random, seconds: duration.as_secs_f64(), requests: Vec::new() };
+    planner.heartbeats(nodes);
+    planner.replacements(nodes);
+    planner.lists_and_compactions(nodes);
+    planner.requests.sort_by_key(|(time, _)| *time);
+    planner.requests
+}
+
+impl Planner {
+    fn heartbeats(&mut self, nodes: u64) {
+        for (resource, interval) in
+            [(Resource::Leases, RENEWAL_SECONDS), (Resource::Nodes, STATUS_SECONDS)]
+        {
+            for (number, time) in self.spread(nodes as f64 / interval) {
+                self.write(time, resource.object(number % nodes), Change::Update);
+            }
+        }
+    }
+
+    /// Pods are numbered by age, and the oldest is replaced. Many are on their way at once, each with a second between its
+    /// writes: creation, binding and three statuses; later the mark of deletion, a status and the deletion.
+    fn replacements(&mut self, nodes: u64) {
+        let rate = nodes as f64 / REPLACEMENT_SECONDS;
+        let in_a_second = rate.ceil() as u64;
+        for (number, time) in self.spread(rate * POD_WRITES as f64) {
+            let oldest = number / POD_WRITES;
+            let newest = oldest + Resource::Pods.stored(nodes);
+            let (pod, change) = match number % POD_WRITES {
+                0 => (newest, Change::Create),
+                step @ 1..=4 => (newest - step * in_a_second, Change::Update),
+                step @ 5..=6 => (oldest + (7 - step) * in_a_second, Change::Update),
+                _ => (oldest, Change::Delete),
+            };
+            self.write(self.in_bursts(time), Resource::Pods.object(pod), change);
+        }
+        for (number, time) in self.spread(rate * EVENTS as f64) {
+            let event = Resource::Events.object(Resource::Events.stored(nodes) + number);
+            self.write(self.in_bursts(time), event, Change::Create);
+        }
+        for (_, time) in self.spread(rate * OTHER_WRITES as f64) {
+            let resource = Resource::Other(self.random.u64(..OTHERS));
+            let object = resource.object(self.random.u64(..resource.stored(nodes)));
+            self.write(self.in_bursts(time), object, Change::Update);
+        }
+    }
+
+    fn lists_and_compactions(&mut self, nodes: u64) {
+        let cached: Vec<_> = Resource::all().filter(|resource| resource.is_cached()).collect();
+        for (_, time) in self.spread(nodes as f64 / LIST_SECONDS) {
+            let resource = cached[self.random.usize(..cached.len())];
+            self.add(time, Action::ConsistentList(resource));
+        }
+        // Each API server checks its caches once, in its own part of the run.
+        let checks = (0..API_SERVERS).flat_map(|server| cached.iter().map(move |it| (server, *it)));
+        let gap = self.seconds / (API_SERVERS * cached.len()) as f64;
+        for (number, (server, resource)) in checks.enumerate() {
+            let time = Duration::from_secs_f64(number as f64 * gap);
+            self.requests.push((time, (server, Action::PagedList(resource))));
+        }
+        for period in 0..PERIODS {
+            let begin = f64::from(period) * self.period();
+            self.add(begin + 0.25 * self.period(), Action::CountEvents);
+            self.add(begin + 0.5 * self.period(), Action::Compact);
+        }
+    }
+
+    /// Numbered times at this rate. Each lies at a random place in its own slot, so different series are not in step.
+    fn spread(&mut self, rate: f64) -> Vec<(u64, f64)> {
+        let count = (rate * self.seconds).round() as u64;
+        let slot = self.seconds / count as f64;
+        (0..count).map(|number| (number, (number as f64 + self.random.f64()) * slot)).collect()
+    }
+
+    fn period(&self) -> f64 {
+        self.seconds / f64::from(PERIODS)
+    }
+
+    /// Moves evenly spread times so that each period ends with a burst. Their order and their mean rate stay.
+    fn in_bursts(&self, time: f64) -> f64 {
+        let periods = time / self.period();
+        let rest = 1.0 - periods.fract();
+        let rest = match rest < 2.0 * BURST {
+            true => rest / 2.0,
+            false => BURST + (rest - 2.0 * BURST) * (1.0 - BURST) / (1.0 - 2.0 * BURST),
+        };
+        (periods.floor() + 1.0 - rest) * self.period()
+    }
+
+    /// Adds a write, and mostly a get of its object in the second before.
+    fn write(&mut self, time: f64, object: Object, change: Change) {
+        let conflicts = change == Change::Update && self.random.f64() < CONFLICTS_PER_UPDATE;
+        let change = if conflicts { Change::ConflictingUpdate } else { change };
+        self.add(time, Action::Write(object, change));
+        if self.random.f64() < GETS_PER_WRITE {
+            let earlier = (time - self.random.f64()).rem_euclid(self.seconds);
+            self.add(earlier, Action::Get(object));
+        }
+    }
+
+    fn add(&mut self, time: f64, action: Action) {
+        let server = self.random.usize(..API_SERVERS);
+        self.requests.push((Duration::from_secs_f64(time), (server, action)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    const DURATION: Duration = Duration::from_secs(45);
+
+    fn writes(nodes: u64) -> impl Iterator<Item = (Duration, Object, Change)> {
+        schedule(nodes, DURATION, 1).into_iter().filter_map(|(time, (_, action))| match action {
+            Action::Write(object, change) => Some((time, object, change)),
+            _ => None,
+        })
+    }
+
+    #[test]
+    fn the_seed_decides_and_the_times_ascend_within_the_run() {
+        let requests = schedule(100, DURATION, 1);
+        assert_eq!(requests, schedule(100, DURATION, 1));
+        assert_ne!(requests, schedule(100, DURATION, 2));
+        assert!(requests.is_sorted_by_key(|(time, _)| *time));
+        assert!(requests.iter().all(|(time, _)| *time <= DURATION));
+    }
+
+    #[test]
+    fn the_rates_are_those_of_the_model() {
+        let all: Vec<_> = writes(3000).collect();
+        let rate = |resource| all.iter().filter(|it| it.1.resource == resource).count() / 45;
+        let named = [Resource::Leases, Resource::Nodes, Resource::Pods, Resource::Events];
+        assert_eq!(named.map(rate), [300, 10, 120, 75]);
+        assert_eq!(all.len(), 550 * 45);
+        let puts = all.iter().filter(|it| it.2 != Change::Delete);
+        assert_eq!(puts.map(|it| it.1.resource.value_bytes()).sum::<usize>(), 69_750_000);
+        let conflicts = all.iter().filter(|it| it.2 == Change::ConflictingUpdate).count();
+        assert!((150..250).contains(&conflicts), "{conflicts}");
+        let requests = schedule(3000, DURATION, 1);
+        let gets = requests.iter().filter(|(_, (_, it))| matches!(it, Action::Get(_))).count();
+        assert!((430..450).contains(&(gets / 45)), "{gets}");
+    }
+
+    #[test]
+    fn a_burst_has_twice_the_mean_rate() {
+        let in_burst = |(time, object, _): &(Duration, Object, Change)| {
+            object.resource == Resource::Pods && time.as_secs() == 44
+        };
+        let count = writes(3000).filter(in_burst).count();
+        assert!((239..=241).contains(&count), "{count}");
+    }
+
+    #[test]
+    fn only_objects_that_exist_are_updated_or_deleted() {
+        for nodes in [100, 1234] {
+            let stored = |it: Resource| (0..it.stored(nodes)).map(move |number| it.object(number));
+            let mut existing: BTreeSet<_> = Resource::all().flat_map(stored).collect();
+            for (_, object, change) in writes(nodes) {
+                let is_possible = match change {
+                    Change::Create => existing.insert(object),
+                    Change::Update | Change::ConflictingUpdate => existing.contains(&object),
+                    Change::Delete => existing.remove(&object),
+                };
+                assert!(is_possible, "{change:?} of {object:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Lists keys in pages, as the API server of Kubernetes does.
+
+use client::{Client, KeyValue, prefix_end};
+
+use crate::rounds::Result;
+
+const PAGE_KEYS: i64 = 500;
+
+/// Calls `visit` for each key with this prefix. Later pages name the revision of the first. The keys must ascend, and each
+/// page must have the exact count of the keys that remain.
+pub(crate) async fn in_pages(
+    client: &Client,
+    prefix: &str,
+    mut visit: impl FnMut(&KeyValue) -> Result,
+) -> Result {
+    let end = prefix_end(prefix.as_bytes());
+    let mut from = prefix.as_bytes().to_vec();
+    let mut revision = 0;
+    let mut remaining = 0;
+    loop {
+        let get = client.get(from.as_slice()).range(end.to_vec());
+        let page = get.revision(revision).limit(PAGE_KEYS).await?;
+        if revision == 0 {
+            revision = page.header.unwrap_or_default().revision;
+            remaining = page.count;
+        }
+        let keys = page.kvs.len() as i64;
+        let expected = (remaining.min(PAGE_KEYS), remaining, remaining > PAGE_KEYS);
+        let got = (keys, page.count, page.more);
+        if got != expected {
+            let what = "(keys, count, more)";
+            return Err(format!("a page of {prefix} has {what} {got:?}, not {expected:?}").into());
+        }
+        for found in &page.kvs {
+            if *found.key < *from {
+                return Err(format!("{:?} is out of order", found.key).into());
+            }
+            visit(found)?;
+            from.clear();
+            from.extend_from_slice(&found.key);
+            from.push(0);
+        }
+        if !page.more {
+            return Ok(());
+        }
+        remaining -= keys;
+    }
+}

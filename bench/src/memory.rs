@@ -1,0 +1,50 @@
+//! Finds the highest memory of processes by sampling it.
+
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use crate::rounds::{Figure, Result, figure};
+use crate::status_bytes;
+
+const INTERVAL: Duration = Duration::from_millis(50);
+/// The lines of `/proc/PID/status`, and their names in the table. Anonymous memory is the heap and the stacks. RSS adds
+/// the mapped pages of files, mostly of the database, which the kernel can take back.
+const MEASURES: [(&str, &str); 2] = [("RssAnon:", "anonymous memory"), ("VmRSS:", "RSS")];
+
+/// A thread that samples memory until this is finished or dropped.
+pub(crate) struct Sampler {
+    running: Sender<()>,
+    thread: JoinHandle<std::result::Result<[f64; 2], String>>,
+}
+
+impl Sampler {
+    pub(crate) fn start(pids: Vec<u32>) -> Self {
+        let (running, stop) = mpsc::channel();
+        let thread = thread::spawn(move || {
+            let mut peaks = [0.0_f64; 2];
+            loop {
+                for &pid in &pids {
+                    for (peak, (line, _)) in peaks.iter_mut().zip(MEASURES) {
+                        *peak = peak.max(status_bytes(pid, line)?);
+                    }
+                }
+                if stop.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
+                    return Ok(peaks);
+                }
+            }
+        });
+        Self { running, thread }
+    }
+
+    /// The highest value of each measure that any one process had. The names of the figures begin with `title`.
+    pub(crate) fn finish(self, title: &str) -> Result<Vec<Figure>> {
+        drop(self.running);
+        let peaks = self.thread.join().expect("the sampler does not panic");
+        let peaks = peaks.map_err(|why| format!("a member has ended: {why}"))?;
+        let named = |(bytes, (_, name)): (f64, (&str, &str))| {
+            figure(format!("{title}: highest {name} of a member"), "MB", bytes / 1e6)
+        };
+        Ok(peaks.into_iter().zip(MEASURES).map(named).collect())
+    }
+}

@@ -1,0 +1,86 @@
+//! Runs a measurement on both servers in turn, several times, and takes the medians.
+
+use std::error::Error;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::{Row, Side, cell, median};
+
+pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
+
+/// What one run has measured: a name, a unit and a value. A value that could not be measured is NaN.
+pub(crate) type Figure = (String, &'static str, f64);
+
+/// The servers, and the size of the runs.
+pub(crate) struct Setup {
+    pub(crate) sides: [Side; 2],
+    /// The folder of the members' data.
+    pub(crate) work: PathBuf,
+    pub(crate) quick: bool,
+    pub(crate) rounds: usize,
+    /// The size and the length of the Kubernetes load.
+    pub(crate) nodes: u64,
+    pub(crate) duration: Duration,
+}
+
+impl Setup {
+    /// Calls `measure` for each server in each round. It must always return the same names in the same order.
+    pub(crate) fn alternate(
+        &self,
+        name: &str,
+        mut measure: impl FnMut(&Side) -> Result<Vec<Figure>>,
+    ) -> Result<Vec<Row>> {
+        let mut runs = [Vec::new(), Vec::new()];
+        for round in 1..=self.rounds {
+            for (side, runs) in self.sides.iter().zip(&mut runs) {
+                eprintln!("bench: {name} in {}, round {round} of {}", side.name, self.rounds);
+                let figures = measure(side).map_err(|err| self.explain(name, side, &*err))?;
+                for (what, unit, value) in &figures {
+                    eprintln!("bench:   {what} [{unit}]: {}", cell(*value, unit));
+                }
+                runs.push(figures);
+            }
+        }
+        Ok(medians(&runs))
+    }
+
+    /// The message for a run that could not be completed.
+    pub(crate) fn explain(&self, name: &str, side: &Side, err: &dyn Error) -> String {
+        format!(
+            "{name} in {}: {err}\nRead the members' logs in {}. If the machine is busy or its disk is full, \
+             make room, or try --quick.",
+            side.name,
+            self.work.display()
+        )
+    }
+}
+
+pub(crate) fn figure(what: impl Into<String>, unit: &'static str, value: f64) -> Figure {
+    (what.into(), unit, value)
+}
+
+fn medians([etcd, ours]: &[Vec<Vec<Figure>>; 2]) -> Vec<Row> {
+    let middle = |runs: &[Vec<Figure>], at: usize| {
+        median(&mut runs.iter().map(|figures| figures[at].2).collect::<Vec<_>>())
+    };
+    let names = etcd.first().into_iter().flatten().enumerate();
+    let row = |(at, (what, unit, _)): (usize, &Figure)| Row {
+        what: what.clone(),
+        unit,
+        etcd: middle(etcd, at),
+        ours: middle(ours, at),
+    };
+    names.map(row).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_without_a_value_counts_as_the_worst() {
+        let runs = |values: [f64; 3]| values.map(|value| vec![figure("a", "s", value)]).to_vec();
+        let rows = medians(&[runs([f64::NAN, 1.0, 2.0]), runs([9.0, 3.0, 4.0])]);
+        assert_eq!((rows[0].etcd, rows[0].ours), (2.0, 4.0));
+    }
+}
