@@ -2,36 +2,32 @@
 //!
 //! The index takes most of a member's memory, so a key has no allocation of its own. Up to 128 neighbouring keys share a
 //! leaf, which stores their common prefix once and their revisions as varints, and a B-tree finds the leaf. No operation
-//! moves more than a leaf or two, however many keys there are.
+//! moves more than a leaf or two, however many keys there are. The tree also counts the keys, because each page of a list
+//! says how many remain.
 
 mod builder;
 mod history;
 mod leaf;
 mod packed;
+mod tree;
 pub(crate) mod varint;
 
-use std::collections::BTreeMap;
-use std::ops::{Bound, Range};
+use std::ops::{ControlFlow, Range};
 
 pub(crate) use builder::Builder;
 pub(crate) use history::{Change, Found, History, Mark, Origin};
 use leaf::Leaf;
 pub(crate) use leaf::shared_len;
 use packed::Histories;
+use tree::{Part, Tally, Tree};
 
 use crate::Rev;
 
-/// The leaves, each under the least key that belongs in it. Invariant: the first leaf is under the empty key, and no
-/// other leaf is empty.
-type Leaves = BTreeMap<Box<[u8]>, Leaf>;
-
 /// All keys with at least one revision that is not compacted.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Index {
-    leaves: Leaves,
+    tree: Tree,
     histories: Histories,
-    /// The number of keys that exist at the current revision.
-    live: usize,
     /// A history on its way into a leaf. It is a field so that its memory is reused.
     packed: Vec<u8>,
 }
@@ -71,7 +67,7 @@ impl<'a> Span<'a> {
     fn end_in(&self, leaf: &Leaf) -> usize {
         match self.end {
             End::Single => leaf.search(self.from).map_or_else(|at| at, |at| at + 1),
-            End::Before(end) => leaf.search(end).unwrap_or_else(|at| at),
+            End::Before(end) => leaf.keys_before(end),
             End::Unbounded => leaf.len(),
         }
     }
@@ -91,98 +87,101 @@ impl Cursor {
         self.done
     }
 
-    /// Moves past the next `keys_max` keys of `span`. Calls `visit` for each leaf that has some of them, with its key in
-    /// `leaves` and their positions.
-    fn advance<'l>(
+    /// Moves past the next `keys_max` keys of `span`. Calls `visit` for each leaf that has some of them, with their positions.
+    fn advance<'t>(
         &mut self,
-        leaves: &'l Leaves,
+        tree: &'t Tree,
         span: &Span<'_>,
         mut keys_max: usize,
-        mut visit: impl FnMut(&'l [u8], &'l Leaf, Range<usize>),
+        mut visit: impl FnMut(&'t Leaf, Range<usize>),
     ) {
         if self.done {
             return;
         }
-        let from = self.next.as_deref().unwrap_or(span.from);
-        let first = leaf_of(leaves, from);
-        let mut start = first.1.search(from).unwrap_or_else(|at| at);
-        // Most short ranges end in their first leaf, and need no second search.
-        let after = || leaves.range::<[u8], _>((Bound::Excluded(first.0), Bound::Unbounded));
-        let others = std::iter::once_with(after).flatten().map(|(from, leaf)| (&**from, leaf));
-        for (leaf_key, leaf) in std::iter::once(first).chain(others) {
+        let resumed = self.next.take();
+        let from = resumed.as_deref().unwrap_or(span.from);
+        let mut first = Some(from);
+        let _ = tree.leaves_from(from, |leaf| {
+            let start = first.take().map_or(0, |from| leaf.keys_before(from));
             let end = span.end_in(leaf);
             let count = (end - start).min(keys_max);
             if count > 0 {
-                visit(leaf_key, leaf, start..start + count);
+                visit(leaf, start..start + count);
             }
+            keys_max -= count;
             if start + count < end {
                 self.next = Some(leaf.key(start + count));
-                return;
             }
-            if end < leaf.len() {
-                break;
+            if start + count < leaf.len() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
             }
-            (start, keys_max) = (0, keys_max - count);
-        }
-        self.done = true;
+        });
+        self.done = self.next.is_none();
     }
 
-    /// Like [`Cursor::advance`], for callers that change the leaves: returns their keys and the positions.
+    /// Like [`Cursor::advance`], for callers that change the leaves: returns a key of each, and the positions.
     fn take(
         &mut self,
-        leaves: &Leaves,
+        tree: &Tree,
         span: &Span<'_>,
         keys_max: usize,
     ) -> Vec<(Vec<u8>, Range<usize>)> {
         let mut parts = Vec::new();
-        self.advance(leaves, span, keys_max, |from, _, range| parts.push((from.to_vec(), range)));
+        self.advance(tree, span, keys_max, |leaf, range| {
+            parts.push((leaf.key(range.start), range))
+        });
         parts
-    }
-}
-
-impl Default for Index {
-    fn default() -> Self {
-        let leaves = Leaves::from([Default::default()]);
-        Self { leaves, histories: Histories::default(), live: 0, packed: Vec::new() }
     }
 }
 
 impl Index {
     /// Whether the index takes enough memory to matter beside the rest of a member: from about 100,000 keys on.
     pub(crate) fn is_large(&self) -> bool {
-        self.leaves.len() >= 1024
+        self.tree.leaves() >= 1024
     }
 
     /// The number of keys that exist at the current revision.
     pub(crate) fn live(&self) -> usize {
-        self.live
+        self.tree.tally().live
     }
 
     /// The key as of revision `at`.
     pub(crate) fn get(&self, key: &[u8], at: i64) -> Option<Found> {
-        let (_, leaf) = leaf_of(&self.leaves, key);
+        let leaf = self.tree.leaf_of(key);
         self.histories.get(leaf.history(leaf.search(key).ok()?), at)
     }
 
     /// Adds a put; returns the state of the key that it replaces.
     pub(crate) fn put(&mut self, key: &[u8], rev: Rev, leased: bool) -> Option<Found> {
         let change = Change::new(rev, if leased { Mark::PutLeased } else { Mark::Put });
-        let leaf = leaf_of_mut(&mut self.leaves, key);
-        let position = leaf.search(key);
-        let history = position.map(|at| leaf.history(at)).unwrap_or_default();
-        let replaced = self.histories.push(history, change, &mut self.packed);
-        self.live += usize::from(replaced.is_none());
-        let next = match position {
-            Ok(at) => {
-                leaf.set_history(at, &self.packed);
-                None
+        let mut replaced = None;
+        self.tree.change(key, |leaf, tally| {
+            let position = leaf.search(key);
+            let history = position.map(|at| leaf.history(at)).unwrap_or_default();
+            replaced = self.histories.push(history, change, &mut self.packed);
+            if replaced.is_none() {
+                *tally = tally.plus(Tally { live: 1, since: rev.main });
             }
-            Err(at) => insert(leaf, at, key, &self.packed),
-        };
-        if let Some(next) = next {
-            let from = separator(leaf, &next);
-            self.leaves.insert(from, next);
-        }
+            match position {
+                Ok(at) => {
+                    leaf.set_history(at, &self.packed);
+                    None
+                }
+                Err(at) => {
+                    let next = insert(leaf, at, key, &self.packed)?;
+                    let are_all_live = tally.live == leaf.len() + next.len();
+                    let live = if are_all_live {
+                        next.len()
+                    } else {
+                        count_in(&next, 0..next.len(), &self.histories, i64::MAX)
+                    };
+                    tally.live -= live;
+                    Some((next, Tally { live, ..*tally }))
+                }
+            }
+        });
         replaced
     }
 
@@ -197,7 +196,7 @@ impl Index {
         mut visit: impl FnMut(&[u8], Found),
     ) {
         let mut key = Vec::new();
-        cursor.advance(&self.leaves, span, keys_max, |_, leaf, range| {
+        cursor.advance(&self.tree, span, keys_max, |leaf, range| {
             leaf.prefix().clone_into(&mut key);
             let shared = key.len();
             for (suffix, history) in range.map(|position| leaf.record(position)) {
@@ -210,6 +209,49 @@ impl Index {
         });
     }
 
+    /// Counts the keys of `span` that exist at revision `at`, in chunks like [`Index::walk`]. It looks only into the leaves at the
+    /// ends of the span, and those in which a key was created or deleted after `at`. It begins no leaf after `keys_max` such keys.
+    pub(crate) fn count(
+        &self,
+        span: &Span<'_>,
+        cursor: &mut Cursor,
+        at: i64,
+        keys_max: usize,
+    ) -> usize {
+        if std::mem::replace(&mut cursor.done, true) {
+            return 0;
+        }
+        let end = match span.end {
+            End::Single => return usize::from(self.get(span.from, at).is_some()),
+            End::Before(end) => Some(end),
+            End::Unbounded => None,
+        };
+        let resumed = cursor.next.take();
+        let from = resumed.as_deref().unwrap_or(span.from);
+        let mut count = 0;
+        let mut looked_at = 0;
+        let _ = self.tree.parts(from, end, at, |part| {
+            match part {
+                Part::Counted(keys) => count += keys,
+                Part::Leaf(leaf, tally) => {
+                    let range = leaf.keys_before(from)..span.end_in(leaf);
+                    if tally.since <= at && tally.live == leaf.len() {
+                        count += range.len();
+                    } else if looked_at < keys_max {
+                        looked_at += range.len();
+                        count += count_in(leaf, range, &self.histories, at);
+                    } else if !range.is_empty() {
+                        cursor.next = Some(leaf.key(range.start));
+                        return ControlFlow::Break(());
+                    }
+                }
+            }
+            ControlFlow::Continue(())
+        });
+        cursor.done = cursor.next.is_none();
+        count
+    }
+
     /// Deletes the existing keys of `span`, in chunks like [`Index::walk`]. `delete` gets the key
     /// and its last state, and returns the revision of the delete.
     pub(crate) fn delete(
@@ -219,15 +261,20 @@ impl Index {
         keys_max: usize,
         mut delete: impl FnMut(&[u8], Found) -> Rev,
     ) {
-        for (from, range) in cursor.take(&self.leaves, span, keys_max) {
-            let leaf = leaf_of_mut(&mut self.leaves, &from);
-            for at in range {
-                let Some(found) = self.histories.get(leaf.history(at), i64::MAX) else { continue };
-                let change = Change::new(delete(&leaf.key(at), found), Mark::Tombstone);
-                self.histories.push(leaf.history(at), change, &mut self.packed);
-                leaf.set_history(at, &self.packed);
-                self.live -= 1;
-            }
+        for (key, range) in cursor.take(&self.tree, span, keys_max) {
+            self.tree.change(&key, |leaf, tally| {
+                for at in range {
+                    let Some(found) = self.histories.get(leaf.history(at), i64::MAX) else {
+                        continue;
+                    };
+                    let rev = delete(&leaf.key(at), found);
+                    let change = Change::new(rev, Mark::Tombstone);
+                    self.histories.push(leaf.history(at), change, &mut self.packed);
+                    leaf.set_history(at, &self.packed);
+                    *tally = Tally { live: tally.live - 1, since: rev.main };
+                }
+                None
+            });
         }
     }
 
@@ -242,52 +289,33 @@ impl Index {
     ) -> usize {
         let all = Span { from: b"", end: End::Unbounded };
         let mut kept = 0;
-        for (from, range) in cursor.take(&self.leaves, &all, keys_max) {
-            let leaf = leaf_of_mut(&mut self.leaves, &from);
-            // Backwards, so that a removal does not move the keys that are still to be visited.
-            for position in range.rev() {
-                let history = leaf.history(position);
-                let compacted = self.histories.compact(history, at, &mut removed, &mut self.packed);
-                kept += usize::from(compacted.kept);
-                if compacted.empty {
-                    leaf.remove(position);
-                } else {
-                    leaf.set_history(position, &self.packed);
+        for (key, range) in cursor.take(&self.tree, &all, keys_max) {
+            // The tally stays true: only deleted keys leave.
+            self.tree.change(&key, |leaf, _| {
+                // Backwards, so that a removal does not move the keys that are still to be visited.
+                for position in range.rev() {
+                    let history = leaf.history(position);
+                    let compacted =
+                        self.histories.compact(history, at, &mut removed, &mut self.packed);
+                    kept += usize::from(compacted.kept);
+                    if compacted.empty {
+                        leaf.remove(position);
+                    } else {
+                        leaf.set_history(position, &self.packed);
+                    }
                 }
-            }
-            leaf.shrink();
-            self.merge_with_previous(&from);
+                leaf.shrink();
+                None
+            });
+            self.tree.merge(&key);
         }
         kept
     }
-
-    /// Removes the leaf under `from` if it is empty, or if its keys can move to the leaf before it.
-    fn merge_with_previous(&mut self, from: &[u8]) {
-        let mut leaves = self.leaves.range_mut::<[u8], _>(up_to(from)).map(|(_, leaf)| leaf);
-        let (Some(leaf), Some(previous)) = (leaves.next_back(), leaves.next_back()) else { return };
-        if leaf.len() > 0 {
-            if !previous.fits_with(leaf) {
-                return;
-            }
-            previous.append(leaf);
-        }
-        self.leaves.remove(from);
-    }
 }
 
-fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
-    (Bound::Unbounded, Bound::Included(key))
-}
-
-/// The leaf in which `key` belongs, with its key in `leaves`.
-fn leaf_of<'l>(leaves: &'l Leaves, key: &[u8]) -> (&'l [u8], &'l Leaf) {
-    let found = leaves.range::<[u8], _>(up_to(key)).next_back();
-    found.map(|(from, leaf)| (&**from, leaf)).expect("the first leaf is under the empty key")
-}
-
-fn leaf_of_mut<'l>(leaves: &'l mut Leaves, key: &[u8]) -> &'l mut Leaf {
-    let found = leaves.range_mut::<[u8], _>(up_to(key)).next_back();
-    found.expect("the first leaf is under the empty key").1
+/// How many of the keys at these positions exist at revision `at`.
+fn count_in(leaf: &Leaf, range: Range<usize>, histories: &Histories, at: i64) -> usize {
+    range.filter(|position| histories.get(leaf.history(*position), at).is_some()).count()
 }
 
 /// Inserts a key at position `at` of `leaf`. If that takes two leaves, returns the second one.
@@ -304,12 +332,6 @@ fn insert(leaf: &mut Leaf, at: usize, key: &[u8], history: &[u8]) -> Option<Leaf
         *leaf = leaf.part(0..leaf.len() / 2);
         next
     })
-}
-
-/// The shortest key that is above all keys of `before`, and not above those of `after`.
-fn separator(before: &Leaf, after: &Leaf) -> Box<[u8]> {
-    let first = after.key(0);
-    first[..=shared_len(&before.key(before.len() - 1), &first)].into()
 }
 
 #[cfg(test)]

@@ -73,7 +73,7 @@ impl View<'_> {
         let mut result = RangeResult { revision: self.current, count: 0, more: false };
         let (at, Some(span)) = self.resolve(args)? else { return Ok(result) };
         if args.count_only {
-            self.walk(&span, at, |_, _| result.count += 1);
+            result.count = self.count(&span, Cursor::default(), at);
         } else if let Some(key) = span.single() {
             // The lock on the index ends here: apply must not wait while the row is read and sent.
             let found = self.shared.index.read().get(key, at);
@@ -146,12 +146,13 @@ impl View<'_> {
         self.is_over.is_some_and(|is_over| is_over())
     }
 
-    /// Visits all keys of `span` that exist at revision `at`, in ascending order.
-    fn walk(&self, span: &Span<'_>, at: i64, mut visit: impl FnMut(&[u8], Found)) {
-        let mut cursor = Cursor::default();
+    /// Counts the keys of `span` from `cursor` on that exist at revision `at`.
+    fn count(&self, span: &Span<'_>, mut cursor: Cursor, at: i64) -> i64 {
+        let mut count = 0;
         while !cursor.is_done() && !self.is_over() {
-            self.shared.index.read().walk(span, &mut cursor, at, WALK_KEYS, &mut visit);
+            count += self.shared.index.read().count(span, &mut cursor, at, WALK_KEYS);
         }
+        i64::try_from(count).expect("there are fewer than 2^63 keys")
     }
 
     /// Sends the rows while it walks the index, so that memory does not grow with the range.
@@ -166,7 +167,7 @@ impl View<'_> {
         let mut cursor = Cursor::default();
         let mut rows = Rows::default();
         let mut left = args.limit();
-        while !cursor.is_done() && !self.is_over() {
+        while !cursor.is_done() && !result.more && !self.is_over() {
             let index = self.shared.index.read();
             index.walk(span, &mut cursor, at, WALK_KEYS, |key, found| {
                 result.count += 1;
@@ -183,6 +184,9 @@ impl View<'_> {
             drop(index);
             rows.send(args, self.backend, sink)?;
         }
+        if !cursor.is_done() {
+            result.count += self.count(span, cursor, at);
+        }
         Ok(())
     }
 
@@ -197,12 +201,16 @@ impl View<'_> {
     ) -> Result<(), Error> {
         let mut items = Vec::new();
         let fetch_limit = args.fetch_limit();
-        self.walk(span, at, |key, found| {
-            result.count += 1;
-            if items.len() < fetch_limit && args.passes(&found) {
-                items.push(Item::new(args, key, found));
-            }
-        });
+        let mut cursor = Cursor::default();
+        while !cursor.is_done() && items.len() < fetch_limit && !self.is_over() {
+            self.shared.index.read().walk(span, &mut cursor, at, WALK_KEYS, |key, found| {
+                result.count += 1;
+                if items.len() < fetch_limit && args.passes(&found) {
+                    items.push(Item::new(args, key, found));
+                }
+            });
+        }
+        result.count += self.count(span, cursor, at);
         self.sort(args, &mut items)?;
         if items.len() > args.limit() {
             items.truncate(args.limit());

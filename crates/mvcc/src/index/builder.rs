@@ -1,25 +1,27 @@
 //! Builds an index from sorted keys, a whole leaf at a time.
 
 use super::leaf::Leaf;
-use super::{History, Index, separator};
+use super::tree::Tally;
+use super::{History, Index};
 
 /// An index that is being built.
 #[derive(Debug, Default)]
 pub(crate) struct Builder {
     index: Index,
-    leaves: Vec<(Box<[u8]>, Leaf)>,
     /// The keys of the next leaf, whose prefix is not known yet.
     open: Leaf,
+    tally: Tally,
 }
 
 impl Builder {
     /// Adds a key that is above all others. `fill` gets its history, which is empty.
     pub(crate) fn push(&mut self, key: &[u8], fill: impl FnOnce(&mut History)) {
-        let Index { histories, packed, live, .. } = &mut self.index;
-        histories.change(b"", packed, |history| {
+        let Index { histories, packed, .. } = &mut self.index;
+        let tally = histories.change(b"", packed, |history| {
             fill(history);
-            *live += usize::from(history.is_live());
+            Tally { live: usize::from(history.is_live()), since: history.created_or_deleted() }
         });
+        self.tally = self.tally.plus(tally);
         self.open.push([key, b""], packed);
         if self.open.is_full() {
             self.close_leaf();
@@ -28,7 +30,6 @@ impl Builder {
 
     pub(crate) fn finish(mut self) -> Index {
         self.close_leaf();
-        self.index.leaves.append(&mut self.leaves.into_iter().collect());
         self.index
     }
 
@@ -37,8 +38,15 @@ impl Builder {
             return;
         }
         let leaf = self.open.part(0..self.open.len());
-        let from = self.leaves.last().map(|(_, before)| separator(before, &leaf));
-        self.leaves.push((from.unwrap_or_default(), leaf));
+        let tally = std::mem::take(&mut self.tally);
+        self.index.tree.change(&leaf.key(0), |last, last_tally| {
+            if last.len() > 0 {
+                return Some((leaf, tally));
+            }
+            *last = leaf;
+            *last_tally = tally;
+            None
+        });
         self.open.clear();
     }
 }

@@ -147,6 +147,12 @@ impl History {
         self.live_start < self.changes.len()
     }
 
+    /// The main revision since which the key has existed, or not existed. If the put that created the key is compacted, this is
+    /// the oldest one that remains.
+    pub(super) fn created_or_deleted(&self) -> i64 {
+        self.changes.get(self.live_start).or(self.changes.last()).map_or(0, |change| change.main)
+    }
+
     /// Adds the latest change; returns the state of the key that it replaces.
     pub(super) fn push(&mut self, change: Change) -> Option<Found> {
         let replaced = self.get(i64::MAX);

@@ -78,6 +78,11 @@ impl Leaf {
         Err(low)
     }
 
+    /// How many keys of the leaf are less than `key`.
+    pub(super) fn keys_before(&self, key: &[u8]) -> usize {
+        self.search(key).unwrap_or_else(|at| at)
+    }
+
     /// Whether `key` can be inserted without making the other records much longer, as a key does that lacks a long prefix.
     pub(super) fn suits(&self, key: &[u8]) -> bool {
         (self.start(0) - shared_len(self.prefix(), key)) * self.len() <= BYTES_MAX

@@ -1,5 +1,7 @@
 //! Compares the index with a plain map of histories, with enough keys to split and merge leaves.
 
+use std::collections::BTreeMap;
+
 use super::*;
 
 const ALL: Span<'static> = Span { from: b"", end: End::Unbounded };
@@ -20,6 +22,23 @@ fn some_key(seed: u64) -> Vec<u8> {
         5 => vec![0; 1 + number % 200],
         _ => format!("key/{}", number % 3000).into_bytes(),
     }
+}
+
+/// The number of keys from `cursor` on, and the number of chunks that it took to count them.
+fn count(
+    index: &Index,
+    span: &Span<'_>,
+    mut cursor: Cursor,
+    at: i64,
+    keys_max: usize,
+) -> (usize, usize) {
+    let mut keys = 0;
+    let mut chunks = 0;
+    while !cursor.is_done() {
+        keys += index.count(span, &mut cursor, at, keys_max);
+        chunks += 1;
+    }
+    (keys, chunks)
 }
 
 #[derive(Default)]
@@ -52,6 +71,12 @@ impl Both {
         }
         assert_eq!(seen, self.expected(span, at));
         assert!(seen.iter().all(|(key, found)| self.index.get(key, at) == Some(*found)));
+        assert_eq!(count(&self.index, span, Cursor::default(), at, 50).0, seen.len());
+        // A page: a walk over the first keys, and a count of the others.
+        let mut cursor = Cursor::default();
+        let mut first = 0;
+        self.index.walk(span, &mut cursor, at, 70, |_, _| first += 1);
+        assert_eq!(first + count(&self.index, span, cursor, at, 1).0, seen.len());
     }
 
     fn delete(&mut self, span: &Span<'_>, rev: Rev) {
@@ -102,13 +127,15 @@ fn the_index_agrees_with_a_plain_map() {
             1 | 2 => both.delete(&span, rev),
             3..8 => both.compact(main - 100),
             8..20 => both.check(&span, main - 50),
-            20..400 => both.delete(&Span { from: &key, end: End::Single }, rev),
+            20..26 => both.check(&span, main - (scramble(seed) % 100) as i64),
+            26..30 => both.check(&span, main),
+            30..400 => both.delete(&Span { from: &key, end: End::Single }, rev),
             _ => both.put(key, rev),
         }
     }
     both.delete(&ALL, Rev::first_of(40_000));
     both.compact(40_001);
-    assert_eq!((both.index.leaves.len(), both.index.histories.long()), (1, 0));
+    assert_eq!((both.index.tree.leaves(), both.index.histories.long()), (1, 0));
 }
 
 #[test]
@@ -119,11 +146,40 @@ fn a_key_of_32_bytes_takes_less_than_50_in_any_order() {
         for number in 0..KEYS {
             index.put(key(number).as_bytes(), Rev::first_of(1_000_000 + number as i64), false);
         }
-        let leaves = index.leaves.iter();
-        let bytes = leaves.map(|(from, leaf)| from.len() + size_of::<Leaf>() + leaf.heap_bytes());
-        bytes.sum::<usize>() as u64 / KEYS
+        index.tree.heap_bytes() as u64 / KEYS
     };
     assert!(bytes_per_key(|number| format!("{:<32x}", scramble(number))) < 50);
     assert!(bytes_per_key(|number| format!("{number:032}")) < 20);
     assert!(bytes_per_key(|number| format!("{:032}", KEYS - number)) < 20);
+}
+
+#[test]
+fn a_count_looks_only_into_the_leaves_that_have_gained_or_lost_a_key_since_its_revision() {
+    const KEYS: i64 = 20_000;
+    let key = |number: i64| format!("{number:08}").into_bytes();
+    let mut both = Both::default();
+    for number in 0..KEYS {
+        both.put(key(number * 7919 % KEYS), Rev::first_of(1 + number));
+    }
+    for number in 0..KEYS {
+        both.put(key(number), Rev::first_of(KEYS + 1 + number));
+    }
+    for number in [100, 9000, 19_000] {
+        both.delete(&Span { from: &key(number), end: End::Single }, Rev::first_of(3 * KEYS));
+    }
+    let from = key(5000);
+    let span = Span { from: &from, end: End::Unbounded };
+    for _restart in 0..2 {
+        // With a limit of one key, each leaf that is looked into is a chunk.
+        assert_eq!(count(&both.index, &span, Cursor::default(), KEYS, 1), (15_000, 2));
+        assert_eq!(count(&both.index, &span, Cursor::default(), 3 * KEYS, 1), (14_998, 1));
+        both.check(&span, KEYS / 2);
+        let mut parts = 0;
+        let _ = both.index.tree.parts(&from, None, 3 * KEYS, |_| {
+            parts += 1;
+            ControlFlow::Continue(())
+        });
+        assert!(parts < 24 && both.index.tree.leaves() > 150, "{parts} parts");
+        both.rebuild();
+    }
 }
