@@ -12,9 +12,11 @@
 
 mod backlog;
 pub mod boot;
+mod forwarded;
 pub mod heal;
 mod log_writer;
 mod message;
+mod pace;
 mod reads;
 mod replica;
 mod writes;

@@ -6,7 +6,8 @@ use known_bugs::known_bug;
 /// A request to commit.
 #[derive(Clone, Debug)]
 pub struct Proposal {
-    /// The request id in the entry's header; the answer has the same id.
+    /// The request id in the entry's header; the answer has the same id. With any other id, the proposal is never reported
+    /// as [`Effect::Lost`].
     pub id: u64,
     /// The encoded `InternalRaftRequest`.
     pub data: Bytes,
@@ -118,6 +119,9 @@ pub enum Effect {
     ReadReady(Vec<u64>),
     /// These proposals did not enter the log, for this reason.
     Refused(Vec<u64>, api::Error),
+    /// These proposals went to a leader that has been replaced. They are not committed and never will be, so they may be
+    /// proposed again. Do that only while their clients wait: a client that has given up may have written something newer.
+    Lost(Vec<u64>),
     /// The leader or the term has changed.
     LeaderChanged {
         /// The current term.

@@ -3,6 +3,7 @@
 mod back_pressure;
 mod leadership;
 mod log;
+mod placement;
 mod promoter;
 mod proposals;
 mod start;
@@ -18,6 +19,7 @@ use raft::{
 };
 
 use crate::backlog::Backlog;
+use crate::forwarded::Forwarded;
 use crate::message::{Effect, Event, Proposal};
 use crate::reads::Reads;
 use crate::writes::Writes;
@@ -25,6 +27,7 @@ use crate::writes::Writes;
 use back_pressure::FORWARDED;
 use leadership::Leadership;
 use log::AppendAck;
+use placement::Placement;
 use proposals::refuse;
 
 pub use promoter::Promoter;
@@ -42,6 +45,7 @@ pub struct Replica {
     /// Membership changes that raft has not accepted yet, with the number of ticks that they may
     /// still wait.
     held_changes: VecDeque<(u32, raft::ConfChange)>,
+    forwarded: Forwarded,
     reads: Reads,
     writes: Writes,
     /// Set under a memory limit.
@@ -64,6 +68,7 @@ pub struct Replica {
     /// The log is not compacted by snapshots before this index, because a receiver is still catching up.
     keep_log_until: u64,
     leadership: Leadership,
+    placement: Placement,
     committed: u64,
     /// The ticks during which this member tries to become leader, counted from now, because the
     /// leader is gone.
@@ -142,6 +147,7 @@ impl Replica {
                 self.handle_tick(out);
                 out.extend(self.reads.tick().map(Effect::ReadDelayed));
                 self.try_to_lead();
+                self.tick_placement(out);
             }
             Event::Propose(proposals) => self.hold(proposals, out),
             Event::Read { id } => self.reads.ask(id),
@@ -155,13 +161,23 @@ impl Replica {
                 if self.backlog.is_some() && !self.admit_message(&mut message, out) {
                     return;
                 }
+                if matches!(message.msg_type, MessageType::HeartbeatResp | MessageType::TimeoutNow)
+                {
+                    self.placement.hear(&message, self.node.basic_status().hard_state.term);
+                }
                 // Raft refuses other invalid messages, without any effect.
                 if let Err(err @ raft::Error::LogLost { .. }) = self.node.step(message) {
                     out.push(Effect::Fatal(err));
                 }
             }
-            Event::Unreachable(id) => self.node.report_unreachable(id),
-            Event::Gone(id) => self.handle_gone(id),
+            Event::Unreachable(id) => {
+                self.placement.miss(id);
+                self.node.report_unreachable(id);
+            }
+            Event::Gone(id) => {
+                self.placement.miss(id);
+                self.handle_gone(id);
+            }
             Event::SnapshotSent { to, status } => self.handle_snapshot_sent(to, status),
             Event::TransferLeader(id) => self.node.transfer_leader(id),
             Event::Stop => self.handle_stop(out),
@@ -170,6 +186,7 @@ impl Replica {
 
     fn handle_tick(&mut self, out: &mut Vec<Effect>) {
         self.writes.tick();
+        self.forwarded.tick();
         if let Some(backlog) = &mut self.backlog {
             backlog.tick();
         }
@@ -194,7 +211,7 @@ impl Replica {
     pub fn flush(&mut self, out: &mut Vec<Effect>) {
         match self.backlog {
             None if self.held.is_empty() => {}
-            None => self.propose_held(self.held.len()),
+            None => self.propose_held(self.held.len(), out),
             Some(_) => self.propose_within_backlog(out),
         }
         self.propose_held_changes();
@@ -246,6 +263,12 @@ impl Replica {
                 for response in message.responses {
                     self.applying.push_back((last, response));
                 }
+                if !self.forwarded.is_empty() {
+                    let lost = self.forwarded.settle(&message.entries);
+                    if !lost.is_empty() {
+                        out.push(Effect::Lost(lost));
+                    }
+                }
                 out.push(Effect::Apply(message.entries));
             }
             _ if message.msg_type == MessageType::Snap => {
@@ -254,6 +277,9 @@ impl Replica {
                 }
                 self.snapshots_in_flight += 1;
                 out.push(Effect::SendSnapshot(message));
+            }
+            _ if message.msg_type == MessageType::HeartbeatResp => {
+                out.push(Effect::Send(Message { reject_hint: self.claimed_priority(), ..message }));
             }
             _ => out.push(Effect::Send(message)),
         }

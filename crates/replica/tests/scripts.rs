@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use bytes::Bytes;
 use raft::{
@@ -26,6 +27,9 @@ struct Member {
 fn options() -> Options {
     Options {
         id: 1,
+        tick: Duration::from_millis(100),
+        leader_priority: 0,
+        hands_over_when_slow: true,
         election_ticks: 10,
         pre_vote: true,
         change_ticks: 70,
@@ -163,6 +167,7 @@ impl Member {
             Effect::Refused(ids, error) => {
                 let _ = write!(text, "refused {ids:?}: {error}");
             }
+            Effect::Lost(ids) => panic!("no script forwards a request with an id: {ids:?}"),
             Effect::LeaderChanged { term, leader, is_leader } => {
                 let _ = write!(text, "role term={term} leader={leader} is_leader={is_leader}");
             }

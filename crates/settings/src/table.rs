@@ -247,6 +247,14 @@ declare! {
         SELF_HEAL_DRY_RUN: Bool = flag("self-heal-dry-run", "false").not_in_etcd()
             => extra(self_heal_dry_run, with_self_heal_dry_run);
 
+        /// Priority of this member for the leadership. A leader hands over to a healthy voter with a higher priority.
+        LEADER_PRIORITY: Uint<u64> = flag("leader-priority", "0").not_in_etcd()
+            => extra(leader_priority, with_leader_priority);
+
+        /// Hand the leadership over if this member is much slower than a follower for several seconds.
+        SLOW_LEADER_TRANSFER: Bool = flag("slow-leader-transfer", "true").not_in_etcd()
+            => extra(slow_leader_transfer, with_slow_leader_transfer);
+
         /// Enable the raft Pre-Vote algorithm.
         PRE_VOTE: Bool = flag("pre-vote", "true") => config(pre_vote);
 

@@ -36,6 +36,8 @@ struct PendingCall {
     /// The user that makes the call; empty for none.
     caller: &'static str,
     op: Op,
+    /// The entry of a change, which the front door keeps in case a leader loses it.
+    entry: Option<Bytes>,
 }
 
 /// A lease, as the clients know it.
@@ -225,7 +227,8 @@ impl World {
         let life = self.sites[site].life;
         let think = self.clients.rng.below(2 * self.clients.think + 1);
         let (begin, asked) = (self.now, op.clone());
-        let pending = PendingCall { client, site, life, begin, floor, think, caller, op: asked };
+        let pending =
+            PendingCall { client, site, life, begin, floor, think, caller, op: asked, entry: None };
         self.clients.made.push(turn);
         self.trace.say(self.now, || {
             format!("c{client} {caller} asks m{site}: {op:?} ({id:x}, call {turn})")
@@ -242,6 +245,7 @@ impl World {
         let process = self.sites[site].process.as_ref();
         let identity = process.map(|process| users::identity(process, caller)).unwrap_or_default();
         let data = self.proposal(id, &identity, op);
+        self.clients.pending.entry(id).and_modify(|pending| pending.entry.clone_from(&data));
         let Some(process) = &mut self.sites[site].process else { return };
         match (op, data) {
             (_, Some(data)) => process.send(Event::Propose(vec![Proposal { id, data }])),
@@ -267,6 +271,7 @@ impl World {
                     self.next_turn(&pending);
                 }
             }
+            Output::Lost(id) => self.repeat(site, id),
             Output::ReadReady(id) => {
                 self.note_round_read(site, id);
                 self.read(site, id);
@@ -274,6 +279,16 @@ impl World {
             Output::Answer(id, answer) => self.handle_answer(site, id, &answer),
             Output::WatchResponse(response) => self.handle_watch_response(site, response),
             Output::Send(_) | Output::SendSnapshot(..) | Output::Removed => {}
+        }
+    }
+
+    /// Proposes again what a leader has lost, if its client still waits.
+    fn repeat(&mut self, site: usize, id: u64) {
+        let entry = self.clients.pending.get(&id).and_then(|pending| pending.entry.clone());
+        if let (Some(data), Some(process)) = (entry, &mut self.sites[site].process) {
+            process.send(Event::Propose(vec![Proposal { id, data }]));
+            self.count_fault("repeated proposal");
+            self.schedule(site);
         }
     }
 

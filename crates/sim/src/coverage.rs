@@ -12,7 +12,11 @@ use crate::{healing, mistakes};
 pub const SEEDS_MANY: u64 = 300;
 
 /// Events other than faults that are counted, and must happen.
-const OTHERS: [&str; 15] = [
+const OTHERS: [&str; 19] = [
+    "starved process",
+    "slow leader",
+    "outranked leader",
+    "repeated proposal",
     "lost message",
     "doubled message",
     "blocked message",

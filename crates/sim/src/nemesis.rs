@@ -25,7 +25,7 @@ pub enum Fault {
     CrashAll,
     /// The process ends soon after each start, several times in a row.
     CrashLoop,
-    /// The process is suspended for a while.
+    /// The process is suspended for a while, and may get little processor time afterwards.
     Pause,
     /// One of the process's threads is suspended for a while.
     Stall,
@@ -230,6 +230,10 @@ impl World {
                 let is_any = self.rng.chance(500_000);
                 let site = if is_any { site } else { self.leader().unwrap_or(site) };
                 self.sites[site].paused_until = self.now + self.rng.between(time / 2, time);
+                if self.rng.chance(200_000) {
+                    self.sites[site].starved_until = self.now + self.rng.between(5, 25) * SECOND;
+                    self.count_fault("starved process");
+                }
             }
             Fault::Stall if runs => {
                 let stage = *self.rng.pick(&STAGES);
@@ -544,6 +548,7 @@ impl World {
         for site in 0..self.sites.len() {
             self.mend_disk(site);
             self.sites[site].paused_until = self.now;
+            self.sites[site].starved_until = self.now;
             self.sites[site].stalled = None;
             let delay = self.rng.below(500 * MS);
             self.after(delay, Action::Boot(site));

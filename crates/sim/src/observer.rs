@@ -78,6 +78,14 @@ pub struct Observer {
     pub installs: u64,
     /// How often a leader whose disk had stalled handed leadership over.
     pub gave_way: u64,
+    /// How often a slow leader did.
+    pub slow_leaders: u64,
+    /// How often a leader handed over to a member with a higher priority.
+    pub outranked_leaders: u64,
+    /// How many proposals were reported as lost.
+    pub lost: u64,
+    /// The ids of the clients' requests among the noted entries.
+    requests: BTreeSet<u64>,
     /// How many states were compared.
     pub states_compared: u64,
     /// All violations found so far.
@@ -147,6 +155,21 @@ impl Observer {
                 "{id:x} considers {leader:x} the leader of term {term}, others {known:x}"
             ));
         }
+    }
+
+    /// Checks that proposals which a member reports as lost are not committed.
+    pub fn on_lost(&mut self, ids: &[u64]) {
+        self.lost += ids.len() as u64;
+        if let Some(id) = ids.iter().find(|id| self.requests.contains(id)) {
+            self.violation(format!("request {id:x} is committed, but was reported as lost"));
+        }
+    }
+
+    /// Counts a transfer of leadership by the reason in the leader's log. Members log nothing else here.
+    pub fn on_transfer(&mut self, line: &str) {
+        self.gave_way += u64::from(line.contains("has stalled"));
+        self.slow_leaders += u64::from(line.contains("slow leader"));
+        self.outranked_leaders += u64::from(line.contains("leader priority"));
     }
 
     /// Notes that a member is told to install a snapshot.
@@ -351,6 +374,11 @@ impl Observer {
 
     fn note_request(&mut self, entry: &Entry) {
         let Ok(request) = InternalRequestRef::decode(&entry.data) else { return };
+        // A client's id has nothing in the bits of the core, and names one call.
+        let is_of_client = request.id >> 48 != 0 && (request.id >> 44) & 0xf == 0;
+        if is_of_client && !self.requests.insert(request.id) {
+            self.violation(format!("request {:x} is committed twice", request.id));
+        }
         if let (Some(op), Some((_, users))) = (request.op, self.users.last_key_value()) {
             let mut changed = Users::clone(users);
             if changed.change((request.username, request.auth_revision), op).is_ok()

@@ -197,6 +197,8 @@ impl Plan {
                 snapshot_count: if is_forgetful { 10 } else { *rng.pick(&[10, 50, 200, 10_000]) },
                 catchup_entries: if is_forgetful { 0 } else { *rng.pick(&[0, 5, 100, 5_000]) },
                 log_bytes: (own.below(6) == 5).then(|| *own.pick(&[200, 2_000, 20_000])),
+                has_priorities: own.chance(200_000),
+                hands_over_when_slow: true,
                 inflight_messages: *rng.pick(&[512, 512, 64, 4]),
                 // Otherwise large values would fill thousands of segments.
                 segment_bytes: (*rng.pick(&[2 << 10, 16 << 10, 256 << 10])).max(16 * value_bytes),
@@ -227,6 +229,7 @@ impl Plan {
         (plan.clients, plan.watchers) = (1, 1);
         (plan.faults_for, plan.work_for) = (SECOND, SECOND);
         plan.has_users = false;
+        plan.settings.has_priorities = false;
         plan.rest_for = 3600 * SECOND;
         plan.net = Net {
             loss: 0,

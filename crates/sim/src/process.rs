@@ -58,6 +58,8 @@ pub enum Output {
     Reply(Reply),
     /// A proposal that was refused.
     Refused(u64, api::Error),
+    /// A proposal that a former leader has lost.
+    Lost(u64),
     /// The id of a read that may now be served.
     ReadReady(u64),
     /// The answer to a command.
@@ -139,6 +141,8 @@ pub struct Process {
     pub replica: Replica,
     /// The apply stage, which has the member's state.
     pub applier: Applier,
+    /// Whether the consensus stage is going to be woken for a check of its pace.
+    pub is_pace_scheduled: bool,
     /// With self-healing: snapshots for other members, which the monitor has not taken yet.
     pub held_snapshots: Option<Vec<Message>>,
     /// With self-healing: the terms that it has applied.
@@ -209,7 +213,7 @@ impl Process {
         observer: &mut Observer,
     ) -> Result<(), Death> {
         match stage {
-            Stage::Consensus => self.run_consensus(batch, out, observer),
+            Stage::Consensus => self.run_consensus(batch, now, out, observer),
             Stage::Disk => self.run_disk(batch),
             Stage::Apply => self.run_apply(batch, now, out, observer),
             Stage::Commit => self.run_commit(batch),

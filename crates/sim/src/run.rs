@@ -21,6 +21,11 @@ const PROGRESS_WITHIN: u64 = 40 * SECOND;
 /// How long they may take to agree after the clients have stopped, too.
 const QUIET_WITHIN: u64 = 60 * SECOND;
 
+/// How long the leader gets little processor time afterwards, in runs whose clients go on for longer.
+const STARVED_FOR: u64 = 15 * SECOND;
+/// How long the member with the highest priority may take to lead in the end. It may have to rest first.
+const PLACED_WITHIN: u64 = 2400 * SECOND;
+
 /// The results of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
@@ -124,6 +129,9 @@ pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
         ("blocked message", world.net.swallowed),
         ("installed snapshot", world.observer.installs),
         ("stalled leader", world.observer.gave_way),
+        ("slow leader", world.observer.slow_leaders),
+        ("outranked leader", world.observer.outranked_leaders),
+        ("lost proposal", world.observer.lost),
         ("resumed watch", world.watchers.resumed),
         ("revoked lease", world.observer.revoked.len() as u64),
         ("message without room", world.net.refused),
@@ -173,6 +181,10 @@ impl World {
                             || world.clients.served.get(site).is_some_and(|at| *at > healed))
                 })
         });
+        // Among other faults a leader seldom lasts long enough to find itself slow.
+        if let Some(leader) = self.leader().filter(|_| self.plan.work_for > STARVED_FOR) {
+            self.sites[leader].starved_until = self.now + STARVED_FOR;
+        }
         self.run_until(self.now + self.plan.work_for);
         self.clients.is_working = false;
         let stopped = self.now;
@@ -232,6 +244,14 @@ impl World {
             processes.map(|process| process.leadership).collect()
         };
         self.is_resting = true;
+        if self.plan.settings.has_priorities {
+            let what = "let the highest priority lead";
+            self.step_until(self.now + PLACED_WITHIN, what, |world| {
+                world.is_placed() && world.is_quiet()
+            });
+            // The others may not have heard of the last transfer yet.
+            self.run_until(self.now + 2 * SECOND);
+        }
         let before = terms(self);
         self.run_until(self.now + self.plan.rest_for);
         if self.observer.violations.is_empty() && (terms(self) != before || !self.is_quiet()) {
@@ -240,6 +260,15 @@ impl World {
                 .violation(format!("the members do not stay idle: {before:x?}, then {state}"));
         }
         self.is_resting = false;
+    }
+
+    /// Whether the leader has the highest priority of all voters.
+    fn is_placed(&self) -> bool {
+        let priority = |site: usize| {
+            self.plan.settings.priority_of(self.sites[site].identity.metadata.node_id)
+        };
+        let voters = self.members().into_iter().filter(|site| self.is_voter(*site));
+        self.leader().is_some_and(|leader| Some(priority(leader)) >= voters.map(priority).max())
     }
 
     /// Goes on until a condition holds, which must happen before `end`.

@@ -34,6 +34,8 @@ pub enum Action {
     Run(usize, u64, Stage),
     /// A timer of a member's process is due: site, life, timer.
     Timer(usize, u64, Timer),
+    /// The consensus stage of a leader checks its pace: site, life.
+    CheckPace(usize, u64),
     /// A message arrives: sender, receiver, message.
     Deliver(usize, usize, Box<Message>),
     /// The transfer of a snapshot ends, unless it was broken off before.
@@ -236,6 +238,7 @@ impl World {
         match action {
             Action::Run(site, life, stage) => self.run_stage(site, life, stage),
             Action::Timer(site, life, timer) => self.timer(site, life, timer),
+            Action::CheckPace(site, life) => self.check_pace(site, life),
             Action::Deliver(from, to, message) => self.deliver(from, to, message),
             Action::Streamed(number) => self.finish_snapshot(number),
             Action::Disarm => self.disarm_until_quiet(),

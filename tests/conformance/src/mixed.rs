@@ -2,7 +2,7 @@
 //!
 //! A cluster is founded by both kinds, and each kind leads. Members are added, moved and removed
 //! through each. A member that lags far behind gets a snapshot from the other kind, and the leader
-//! of each kind is killed. Another cluster moves from etcd to ours and back, one member at a time on
+//! of each kind is killed; etcd's is also frozen. Another cluster moves from etcd to ours and back, one member at a time on
 //! its directory, while writers run, and one moves from 3.5.1 to ours. After every step all members
 //! must have the same hash. If the data of a member is changed, a leader of the other kind must
 //! detect it. Users that are made through either kind must have the same permissions with both.
@@ -193,6 +193,7 @@ impl Cluster<'_> {
         self.come_and_go(ours, kinds[etcd])?;
         self.catch_up(etcd, ours)?;
         self.catch_up(ours, etcd)?;
+        self.freeze_leader(etcd, ours)?;
         self.lose_leader(etcd)?;
         self.lose_leader(ours)
     }
@@ -475,6 +476,24 @@ impl Cluster<'_> {
         let mut verify = self.program("writer");
         verify.args(["verify", "-endpoint", &self.endpoint(number), "-record", record]);
         finish(&mut verify).map(drop)
+    }
+
+    /// Freezes the leader while one of our followers passes a write to it. The write must succeed, and must not be applied
+    /// again when the leader wakes up and finds it.
+    fn freeze_leader(&mut self, leader: usize, through: usize) -> Result<(), String> {
+        let title = format!("leader of {} frozen", self.nodes[leader].kind.name());
+        self.lead(leader)?;
+        let server = self.take(leader)?;
+        server.signal("-STOP")?;
+        let written = self.etcdctl(through, &["put", "frozen", "v", "--command-timeout=10s"]);
+        server.signal("-CONT")?;
+        self.nodes[leader].server = Some(server);
+        self.case(&format!("{title}: a write through ours succeeds"), written.map(drop));
+        self.eventually("write", |this| this.etcdctl(leader, &["put", "k", "v"]))?;
+        let fields = self.etcdctl(leader, &["get", "frozen", "--write-out=fields"])?;
+        let result = if fields.contains("\"Version\" : 1\n") { Ok(()) } else { Err(fields) };
+        self.case(&format!("{title}: the write is applied once"), result);
+        self.agree(&title)
     }
 
     /// Kills the leader: the others must go on, and it must come back.

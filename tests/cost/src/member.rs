@@ -116,6 +116,9 @@ impl Machine {
         let boot = Boot::New(vec![raft::Peer { id, context: member.to_json().into() }]);
         let options = replica::Options {
             id,
+            tick: Duration::from_millis(100),
+            leader_priority: 0,
+            hands_over_when_slow: true,
             election_ticks: 10,
             pre_vote: true,
             change_ticks: 70,

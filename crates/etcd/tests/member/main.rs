@@ -15,6 +15,7 @@ mod healing;
 mod healing_mistakes;
 mod healing_status;
 mod large_hosts;
+mod leaders;
 mod live_settings;
 mod memory_lock;
 mod metrics;

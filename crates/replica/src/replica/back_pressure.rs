@@ -12,7 +12,9 @@ pub(super) const FORWARDED: u64 = 0;
 impl Replica {
     /// Whether raft should get a peer's message. If not, the message is dropped, or its proposals are now held.
     pub(super) fn admit_message(&mut self, message: &mut Message, out: &mut Vec<Effect>) -> bool {
-        let leads = self.leads();
+        // Raft must judge the proposals that were meant for the leader of another term.
+        let term = self.node.basic_status().hard_state.term;
+        let leads = self.leads() && [0, term].contains(&message.term);
         let Some(backlog) = &mut self.backlog else { return true };
         let entries = &mut message.entries;
         match message.msg_type {
@@ -42,17 +44,22 @@ impl Replica {
     pub(super) fn propose_within_backlog(&mut self, out: &mut Vec<Effect>) {
         let leads = self.leads();
         let Some(backlog) = &mut self.backlog else { return };
+        if !leads {
+            // Their sender may propose them again, so they must not reach the next leader from here.
+            self.held.retain(|proposal| {
+                if proposal.id == FORWARDED {
+                    backlog.release(proposal.data.len());
+                }
+                proposal.id != FORWARDED
+            });
+        }
         let fits = |proposal: &&Proposal| !leads || backlog.admit(proposal.data.len(), u64::MAX);
         let count = self.held.iter().take_while(fits).count();
         backlog.end_turn();
         if count < self.held.len() {
             self.warn_of_backlog("holds proposals back", out);
         }
-        self.propose_held(count);
-    }
-
-    fn leads(&self) -> bool {
-        self.node.basic_status().soft_state.lead == self.options.id
+        self.propose_held(count, out);
     }
 
     fn warn_of_backlog(&mut self, action: &str, out: &mut Vec<Effect>) {

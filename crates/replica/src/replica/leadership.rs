@@ -14,6 +14,10 @@ pub(super) struct Leadership {
 }
 
 impl Replica {
+    pub(super) fn leads(&self) -> bool {
+        self.node.basic_status().soft_state.lead == self.options.id
+    }
+
     /// Whether the disk has not finished a write for an election timeout. Such a member should not
     /// lead.
     pub(super) fn is_stalled(&self) -> bool {
@@ -152,7 +156,10 @@ impl Replica {
         }
         self.reads.reissue();
         let is_leader = leader == self.options.id;
-        if !is_leader {
+        if is_leader {
+            self.begin_tenure();
+        } else {
+            self.placement.end_tenure();
             // Only a leader tracks the snapshots that it sends.
             self.snapshots_in_flight = 0;
         }

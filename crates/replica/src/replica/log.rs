@@ -60,6 +60,9 @@ impl Replica {
         {
             panic!("raft took a snapshot that the log is ahead of: {err}");
         }
+        if snapshot.is_some() {
+            self.forwarded.clear();
+        }
         self.node.storage_mut().append(&message.entries);
         if let Some(backlog) = &mut self.backlog {
             if let Some(snapshot) = &snapshot {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use known_bugs::known_bug;
-use raft::{Entry, Storage};
+use raft::{Entry, Message, MessageType, Storage};
 
 use super::Replica;
 use crate::message::{ConfProposal, Effect, Proposal};
@@ -116,18 +116,23 @@ impl Replica {
         refuse(proposals.into_iter().map(|proposal| proposal.id).collect(), refusal, out);
     }
 
-    /// Passes the oldest waiting proposals to raft in one message. Raft accepts all or none; in the latter
-    /// case they are tried again.
-    pub(super) fn propose_held(&mut self, count: usize) {
+    /// Passes the oldest waiting proposals to the leader. If that is this member, raft accepts all or none; in the latter case
+    /// they are tried again.
+    pub(super) fn propose_held(&mut self, count: usize, out: &mut Vec<Effect>) {
         if count == 0 || self.leadership.leader.is_none() {
             return;
         }
-        let entries = self
-            .held
-            .range(..count)
-            .map(|proposal| Entry { data: proposal.data.clone(), ..Entry::default() })
-            .collect();
-        if self.node.propose_entries(entries).is_err() {
+        // An event since the last flush may have changed the term, so only raft knows its leader.
+        let status = self.node.basic_status();
+        if status.soft_state.lead == raft::NONE {
+            return;
+        } else if status.soft_state.lead != status.id {
+            self.forward(count, status.soft_state.lead, status.hard_state.term, out);
+        } else if self
+            .node
+            .propose_entries(self.held.range(..count).map(entry_of).collect())
+            .is_err()
+        {
             return;
         }
         match &mut self.backlog {
@@ -135,6 +140,33 @@ impl Replica {
             Some(backlog) => self.held.drain(..count).for_each(|it| backlog.release(it.data.len())),
         }
     }
+
+    /// Sends the oldest waiting proposals to the leader of `term`. Those whose loss can be found out count only in that term.
+    // DIFF(etcd): there they count in any term, so a write that a lost leader has swallowed can only time out.
+    fn forward(&mut self, count: usize, leader: u64, term: u64, out: &mut Vec<Effect>) {
+        let mut followed = Vec::with_capacity(count);
+        let mut others = Vec::new();
+        for proposal in self.held.range(..count) {
+            let is_followed = self.forwarded.add(proposal.id, &proposal.data, term);
+            if is_followed { &mut followed } else { &mut others }.push(entry_of(proposal));
+        }
+        for (term, entries) in [(term, followed), (0, others)] {
+            if !entries.is_empty() {
+                out.push(Effect::Send(Message {
+                    msg_type: MessageType::Prop,
+                    from: self.options.id,
+                    to: leader,
+                    term,
+                    entries,
+                    ..Message::default()
+                }));
+            }
+        }
+    }
+}
+
+fn entry_of(proposal: &Proposal) -> Entry {
+    Entry { data: proposal.data.clone(), ..Entry::default() }
 }
 
 pub(super) fn refuse(ids: Vec<u64>, error: api::Error, out: &mut Vec<Effect>) {

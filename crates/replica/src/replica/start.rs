@@ -1,6 +1,7 @@
 //! Starts a replica: its options, and the state that it continues from.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use raft::{
     ConfState, Config, Entry, EntryId, EntryType, HardState, MemoryStorage, RawNode, Snapshot,
@@ -9,7 +10,9 @@ use raft::{
 use super::Replica;
 use super::leadership::Leadership;
 use super::log::AppendAck;
+use super::placement::Placement;
 use crate::backlog::Backlog;
+use crate::forwarded::Forwarded;
 use crate::reads::Reads;
 use crate::writes::Writes;
 
@@ -30,8 +33,14 @@ const UNCOMMITTED_BYTES_MAX: u64 = 1 << 30;
 pub struct Options {
     /// The member's id.
     pub id: u64,
+    /// The interval of [`Event::Tick`](crate::Event::Tick).
+    pub tick: Duration,
     /// The number of ticks in an election timeout.
     pub election_ticks: u32,
+    /// A leader hands over to a voter with a higher priority than its own.
+    pub leader_priority: u64,
+    /// Whether a leader that is much slower than a follower hands over; see [`Replica::check_pace`].
+    pub hands_over_when_slow: bool,
     /// Whether to find out with a pre-vote if an election can be won before starting it.
     pub pre_vote: bool,
     /// The number of entries before a snapshot that are kept in memory for slow followers.
@@ -160,6 +169,7 @@ impl Replica {
                 options.election_ticks / 2,
                 options.change_ticks,
             ),
+            forwarded: Forwarded::new(options.change_ticks),
             writes: Writes::default(),
             backlog,
             options,
@@ -175,6 +185,7 @@ impl Replica {
             snapshots_begun_at: 0,
             keep_log_until: 0,
             leadership: Leadership::default(),
+            placement: Placement::default(),
             committed: 0,
             candidacy: None,
             is_stopping: false,

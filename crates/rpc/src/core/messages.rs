@@ -21,6 +21,7 @@ impl EventLoop {
         match message {
             CoreMessage::Replies(replies) => self.on_replies(replies),
             CoreMessage::Refused(ids, error) => self.on_refused(&ids, error),
+            CoreMessage::Lost(ids) => self.on_lost(&ids),
             CoreMessage::ReadReady { id, result } => self.on_read_index(id, result),
             CoreMessage::Watch(responses) => {
                 for responses in responses.chunk_by(|a, b| a.stream == b.stream) {
@@ -100,6 +101,19 @@ impl EventLoop {
             let call = proposal.call;
             service::cluster::on_failed(&self.core, &call, error);
             self.complete(call.key, Err(error.into()), Some(KeptMessage::Entry(proposal.data)));
+        }
+    }
+
+    /// Proposes again what a former leader has lost, for the calls that still wait. A client that has given up may have
+    /// written something newer since.
+    fn on_lost(&mut self, ids: &[u64]) {
+        for &id in ids {
+            match self.core.pending.proposals.call_of(id) {
+                Some(call) if self.is_open(call.key) && !call.is_late(self.core.now) => {
+                    self.core.pending.proposals.repeat(id, &self.core.link);
+                }
+                _ => self.on_refused(&[id], Error::ContextDeadlineExceeded),
+            }
         }
     }
 

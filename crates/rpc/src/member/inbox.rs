@@ -12,6 +12,8 @@ pub enum CoreMessage {
     Replies(Vec<apply::Reply>),
     /// Proposals that did not enter the log, and why.
     Refused(Vec<u64>, api::Error),
+    /// Proposals that a former leader has lost. They have had no effect, and may be proposed again.
+    Lost(Vec<u64>),
     /// The result of a linearizable read index that this core has asked for.
     ReadReady {
         /// The id in [`replica::Event::Read`].

@@ -155,6 +155,30 @@ async fn a_write_waits_for_a_leader_as_long_as_its_client() {
     assert_eq!((found.count, member.machine.asked().0), (1, 1));
 }
 
+#[tokio::test]
+async fn a_write_that_a_leader_has_lost_is_repeated_only_while_its_client_waits() {
+    let member = start_waiting(1, Duration::from_secs(3600));
+    member.machine.lose(4);
+    let client = Client::connect(member.address).await;
+    assert_ne!(client.call_with(PUT, &SOON, frame(&put("late"))).await.code, 0);
+    let mut cancelled = client.open(PUT, &[]).await;
+    cancelled.send_bytes(frame(&put("given up")), true);
+    let mut waiting = client.open(PUT, &[]).await;
+    waiting.send_bytes(frame(&put("k")), true);
+    // The member answers this after it has read what the client has sent before.
+    let catch_up = async || assert_eq!(client.call(RANGE, &get(true)).await.code, 0);
+    catch_up().await;
+    cancelled.reset();
+    catch_up().await;
+    member.machine.resume();
+    waiting.next::<pb::PutResponse>().await.expect("done");
+    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+    let found: pb::RangeResponse = client.call(RANGE, &all).await.ok();
+    assert_eq!((found.count, found.kvs[0].version), (1, 1));
+    assert_eq!(sum(&member, "etcd_server_proposals_failed_total"), 2.0);
+    assert_eq!(sum(&member, "etcd_server_proposals_pending"), 0.0);
+}
+
 /// Makes three writes and two changes of the members, whose client gives up in each possible way.
 async fn give_up(client: &Client) {
     let remove = pb::MemberRemoveRequest { id: 5 };

@@ -60,6 +60,8 @@ struct Inner {
     /// Whether work that applied entries have left for later is not done.
     is_idle: bool,
     refusal: Option<Error>,
+    /// How many of the next proposals a leader loses.
+    losses: usize,
     /// The number of requests that consensus has received, whatever their result.
     proposed: usize,
     reads: usize,
@@ -323,6 +325,7 @@ impl Machine {
             is_paused: false,
             is_idle: false,
             refusal: None,
+            losses: 0,
             proposed: 0,
             reads: 0,
             batches: Vec::new(),
@@ -360,6 +363,11 @@ impl Machine {
         self.lock().refusal = error;
     }
 
+    /// Makes consensus report so many of the next proposals as lost.
+    pub(crate) fn lose(&self, proposals: usize) {
+        self.lock().losses = proposals;
+    }
+
     /// The number of proposals, and of read indexes, that consensus was asked for.
     pub(crate) fn asked(&self) -> (usize, usize) {
         let inner = self.lock();
@@ -384,9 +392,14 @@ impl Machine {
                 .unwrap_or_else(PoisonError::into_inner);
             let refusal = inner.refusal;
             match (event, refusal) {
-                (Event::Propose(proposals), None) => {
+                (Event::Propose(mut proposals), None) => {
                     inner.proposed += proposals.len();
                     inner.batches.push(proposals.len());
+                    if inner.losses > 0 {
+                        let lost = proposals.drain(..inner.losses.min(proposals.len()));
+                        inner.losses -= lost.len();
+                        inbox.push(CoreMessage::Lost(lost.map(|proposal| proposal.id).collect()));
+                    }
                     inner.propose(proposals, inbox);
                 }
                 (Event::Propose(proposals), Some(error)) => {

@@ -55,13 +55,17 @@ pub(crate) fn login(config: &Config) -> Result<Login, StartError> {
 /// The options of the replica, which runs raft.
 pub(crate) fn replica(
     config: &Config,
+    extra: &ExtraSettings,
     resources: Resources,
     member_id: u64,
     clock: OsClock,
 ) -> replica::Options {
     replica::Options {
         id: member_id,
+        tick: Duration::from_millis(config.heartbeat_ms),
         election_ticks: config.election_ticks() as u32,
+        leader_priority: extra.leader_priority(),
+        hands_over_when_slow: extra.slow_leader_transfer(),
         pre_vote: config.pre_vote,
         change_ticks: (config.request_timeout().as_millis() as u64 / config.heartbeat_ms) as u32,
         catchup_entries: config.snapshot_catchup_entries,

@@ -43,7 +43,7 @@ pub(crate) fn restore<D: Disk>(
     loaded: Loaded<D>,
     start: &Start,
 ) -> Result<Restored<D>, StartError> {
-    let Shared { config, resources, clock, .. } = *shared;
+    let Shared { config, extra, resources, clock, .. } = *shared;
     let Loaded { member_id, cluster, storage, boot, peers, forced, .. } = loaded;
     let Storage { backend, committer, log, snapshotter, wal_dir, db } = storage;
     if config.self_heal && !matches!(start, Start::Damaged(_) | Start::Forced) {
@@ -73,7 +73,8 @@ pub(crate) fn restore<D: Disk>(
     }
     info!("current-rev" = reader.current_revision(), "kvstore restored");
     announce::quota(config);
-    let replica = match Replica::new(options::replica(config, resources, member_id, clock), boot) {
+    let options = options::replica(config, extra, resources, member_id, clock);
+    let replica = match Replica::new(options, boot) {
         Ok(replica) => replica,
         Err(source) => return Err(StartError::Boot { wal_dir, db, source }),
     };

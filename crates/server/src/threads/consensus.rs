@@ -27,7 +27,7 @@ use crate::peers::Peers;
 use crate::shared::Shared;
 use crate::shared::applied_index::{self, AppliedIndex};
 use crate::shared::failpoint::reach;
-use crate::shared::inboxes::deliver;
+use crate::shared::inboxes::{deliver, deliver_all};
 use crate::shared::queues::CONSENSUS_BATCH_MAX;
 use crate::shared::spawn::start_thread;
 
@@ -108,7 +108,8 @@ impl<C: Clock> ConsensusThread<C> {
         self.dispatch(&mut effects, &mut observer);
         let mut batch = VecDeque::new();
         loop {
-            let wait = next_tick.saturating_sub(self.clock.monotonic());
+            let due = self.replica.pace_due().map_or(next_tick, |due| due.min(next_tick));
+            let wait = due.saturating_sub(self.clock.monotonic());
             if self.receive(wait, &mut batch).is_err() {
                 return;
             }
@@ -135,6 +136,7 @@ impl<C: Clock> ConsensusThread<C> {
                     self.advance(&mut effects);
                 }
             }
+            self.replica.check_pace(now, &mut effects);
             self.replica.flush(&mut effects);
             self.dispatch(&mut effects, &mut observer);
             if stop_at.is_some_and(|at| now >= at || !self.replica.is_handing_over()) {
@@ -281,6 +283,11 @@ impl<C: Clock> ConsensusThread<C> {
                         core => self.deliver(core, CoreMessage::Refused(vec![id], refusal)),
                     }
                 }
+            }
+            // The member's own requests have no inbox. Their proposers repeat them anyway.
+            Effect::Lost(ids) => {
+                let by_core = ids.into_iter().map(|id| (rpc::core_of(id), id));
+                deliver_all(&self.inboxes, by_core, CoreMessage::Lost);
             }
             Effect::LeaderChanged { term, leader, is_leader } => {
                 self.on_leader_changed(term, leader, is_leader)

@@ -35,6 +35,10 @@ pub struct Settings {
     pub tick: Duration,
     /// Whether pre-vote is on.
     pub pre_vote: bool,
+    /// Whether members have different priorities; see [`Settings::priority_of`].
+    pub has_priorities: bool,
+    /// Whether a slow leader hands over. The consensus stage must then run at [`Replica::pace_due`].
+    pub hands_over_when_slow: bool,
     /// Entries between snapshots.
     pub snapshot_count: u64,
     /// Entries that stay in the log before a snapshot, for followers that lag.
@@ -59,6 +63,14 @@ pub struct Settings {
     pub watch_outstanding: usize,
     /// The most bytes that the database may have.
     pub quota: Option<u64>,
+}
+
+impl Settings {
+    /// The leader priority of the member with this id.
+    #[must_use]
+    pub fn priority_of(&self, id: u64) -> u64 {
+        if self.has_priorities { id % 3 } else { 0 }
+    }
 }
 
 /// What a process does with the log that it finds.
@@ -165,7 +177,10 @@ impl Process {
         .map_err(disk_error)?;
         let options = replica::Options {
             id: identity.metadata.node_id,
+            tick: settings.tick,
             election_ticks: settings.election_ticks,
+            leader_priority: settings.priority_of(identity.metadata.node_id),
+            hands_over_when_slow: settings.hands_over_when_slow,
             pre_vote: settings.pre_vote,
             change_ticks: 70,
             catchup_entries: settings.catchup_entries,
@@ -183,6 +198,7 @@ impl Process {
             replica,
             told: applier.applied_index(),
             applier,
+            is_pace_scheduled: false,
             held_snapshots: None,
             history: None,
             log: LogWriter { log, snapshotter },

@@ -1,5 +1,7 @@
 //! The consensus stage, which runs `replica::Replica` and carries out its effects.
 
+use std::time::Duration;
+
 use apply::Input;
 use replica::Effect;
 
@@ -20,6 +22,7 @@ impl Process {
     pub(super) fn run_consensus(
         &mut self,
         batch: usize,
+        now: Duration,
         out: &mut Vec<Output>,
         observer: &mut Observer,
     ) -> Result<(), Death> {
@@ -27,6 +30,7 @@ impl Process {
         for event in self.events.drain(..batch.min(self.events.len())) {
             self.replica.handle(event, &mut effects);
         }
+        self.replica.check_pace(now, &mut effects);
         self.replica.flush(&mut effects);
         effects.into_iter().try_for_each(|effect| self.perform(effect, out, observer))
     }
@@ -65,6 +69,10 @@ impl Process {
             Effect::Refused(ids, error) => {
                 out.extend(ids.into_iter().map(|id| Output::Refused(id, error)));
             }
+            Effect::Lost(ids) => {
+                observer.on_lost(&ids);
+                out.extend(ids.into_iter().map(Output::Lost));
+            }
             Effect::LeaderChanged { term, leader, .. } => {
                 self.leadership = Leadership { term, leader };
                 observer.on_role(self.id, term, leader);
@@ -72,9 +80,7 @@ impl Process {
             }
             Effect::Fatal(err) => return Err(Death::Fatal(err.to_string())),
             Effect::ReadDelayed(_) => {}
-            // Raft itself logs nothing here, so each line is a leader that gives way because its
-            // disk has stalled.
-            Effect::Log(lines) => observer.gave_way += lines.len() as u64,
+            Effect::Log(lines) => lines.iter().for_each(|line| observer.on_transfer(&line.text)),
         }
         Ok(())
     }

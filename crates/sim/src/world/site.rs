@@ -20,6 +20,8 @@ pub struct Site {
     pub life: u64,
     /// The process is suspended until this time.
     pub paused_until: u64,
+    /// The process runs only a tenth of the time until then.
+    pub starved_until: u64,
     /// The stage that is suspended, and until when.
     pub stalled: Option<(Stage, u64)>,
     /// Whether the power fails at the next error of its disk.
@@ -64,6 +66,7 @@ impl Site {
             process: None,
             life: 0,
             paused_until: 0,
+            starved_until: 0,
             stalled: None,
             loses_power_on_disk_error: false,
             is_killed_on_disk_error: false,

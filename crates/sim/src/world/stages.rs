@@ -9,12 +9,18 @@ use crate::process::{Death, Output, STAGES, Stage, guarded};
 /// The most time that a slow disk takes for one turn: longer than an election.
 const STALL_MAX: u64 = 4 * SECOND;
 
+/// A starved process runs for the first tenth of each period of this length.
+const STARVED_PERIOD: u64 = 200 * MS;
+
 impl World {
     /// How long a member's process is still suspended; `None` if this life is over.
     pub(super) fn wait_of(&self, site: usize, life: u64) -> Option<u64> {
         let site = &self.sites[site];
+        let phase = self.now % STARVED_PERIOD;
+        let is_starved = self.now < site.starved_until && phase >= STARVED_PERIOD / 10;
+        let starved = if is_starved { STARVED_PERIOD - phase } else { 0 };
         (site.life == life && site.process.is_some())
-            .then(|| site.paused_until.saturating_sub(self.now))
+            .then(|| site.paused_until.saturating_sub(self.now).max(starved))
     }
 
     /// Like [`World::wait_of`], for one stage of the process.
@@ -59,6 +65,31 @@ impl World {
         let Some(process) = &mut self.sites[site].process else { return };
         let result = guarded(|| process.run(stage, batch, now, &mut out, &mut self.observer));
         self.after_step(site, out, result);
+    }
+
+    pub(super) fn check_pace(&mut self, site: usize, life: u64) {
+        let Some(wait) = self.wait_of_stage(site, life, Stage::Consensus) else { return };
+        if wait > 0 {
+            return self.after(wait, Action::CheckPace(site, life));
+        }
+        let now = self.clock(site);
+        let mut out = Vec::new();
+        let Some(process) = &mut self.sites[site].process else { return };
+        process.is_pace_scheduled = false;
+        let result =
+            guarded(|| process.run(Stage::Consensus, 0, now, &mut out, &mut self.observer));
+        self.after_step(site, out, result);
+    }
+
+    /// Wakes the consensus stage when its next check of the pace is due.
+    fn schedule_pace(&mut self, site: usize) {
+        let Some(process) = &mut self.sites[site].process else { return };
+        let Some(due) = process.replica.pace_due() else { return };
+        if !std::mem::replace(&mut process.is_pace_scheduled, true) {
+            // A millisecond later, so that a slow clock has reached the time, too.
+            let delay = due.saturating_sub(self.clock(site)).as_nanos() as u64 + MS;
+            self.after(delay, Action::CheckPace(site, self.sites[site].life));
+        }
     }
 
     pub(super) fn timer(&mut self, site: usize, life: u64, timer: Timer) {
@@ -142,6 +173,7 @@ impl World {
 
     /// Schedules each stage that has something to do.
     pub fn schedule(&mut self, site: usize) {
+        self.schedule_pace(site);
         for stage in STAGES {
             let place = &mut self.sites[site];
             let has_work = place.process.as_ref().is_some_and(|process| process.has_work(stage));

@@ -196,6 +196,20 @@ impl Proposals {
         self.waiting.remove(&id)
     }
 
+    /// The call that waits for the reply to this proposal.
+    pub(crate) fn call_of(&self, id: u64) -> Option<CallInfo> {
+        self.waiting.get(&id).map(|proposed| proposed.call)
+    }
+
+    /// Proposes once more what consensus has reported as lost. The call keeps its deadline.
+    pub(crate) fn repeat(&mut self, id: u64, link: &Link) {
+        if let Some(data) = self.entry(id) {
+            // The hand-over counts it again.
+            link.metrics.server_proposals_pending.dec();
+            self.batch.push(replica::Proposal { id, data });
+        }
+    }
+
     /// Shares the log entry of a proposal whose call waits.
     pub(super) fn entry(&self, id: u64) -> Option<Bytes> {
         self.waiting.get(&id).map(|proposed| proposed.data.clone())

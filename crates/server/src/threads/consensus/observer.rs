@@ -70,6 +70,11 @@ impl Observer {
             Effect::LeaderChanged { term, leader, .. } => {
                 self.on_leader_changed(*term, *leader, now)
             }
+            Effect::Lost(ids) => info!(
+                "local-member-id" = hex(self.state.member_id),
+                proposals = ids.len(),
+                "the previous leader has lost proposals; sending again those whose clients still wait"
+            ),
             Effect::ReadDelayed(delay) => self.on_read_delayed(*delay),
             _ => {}
         }

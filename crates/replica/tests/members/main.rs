@@ -1,5 +1,10 @@
 //! The behavior of a follower and of a leader, tested with hand-made messages.
 
+mod forwarding;
+mod placement;
+
+use std::time::Duration;
+
 use bytes::Bytes;
 use raft::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryId, EntryType, HardState, Message,
@@ -12,6 +17,9 @@ use replica::{
 fn options(id: u64, seed: u64) -> Options {
     Options {
         id,
+        tick: Duration::from_millis(100),
+        leader_priority: 0,
+        hands_over_when_slow: true,
         election_ticks: 10,
         pre_vote: false,
         change_ticks: 70,
@@ -25,6 +33,10 @@ fn options(id: u64, seed: u64) -> Options {
 
 /// A member of a cluster of three, with one committed and applied entry of term 1.
 fn member(id: u64, seed: u64) -> Replica {
+    member_with(options(id, seed))
+}
+
+fn member_with(options: Options) -> Replica {
     let entry = Entry { term: 1, index: 1, ..Entry::default() };
     let boot = Boot::Restart {
         hard_state: HardState { term: 1, vote: 0, commit: 1 },
@@ -33,7 +45,7 @@ fn member(id: u64, seed: u64) -> Replica {
         conf_state: ConfState::from_voters(vec![1, 2, 3]),
         applied: 1,
     };
-    Replica::new(options(id, seed), boot).expect("a member")
+    Replica::new(options, boot).expect("a member")
 }
 
 fn step(replica: &mut Replica, event: Event) -> Vec<Effect> {

@@ -1,0 +1,171 @@
+//! Measures whether a leader is much slower than its followers.
+//!
+//! A write waits for the leader twice: until its process runs, and until its disk has stored the entry. The first shows in
+//! checks that come late. For the second, the leader takes some entries as probes, and times when each voter has stored them.
+//! A follower's time includes the network, and the leader's own pauses. So a cluster that is slow as a whole keeps its leader.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Checks and probes in a tick, while there are writes.
+const CHECKS_PER_TICK: u32 = 4;
+/// A leader is not slow if it delays a write by less than a tick divided by this.
+const HARMLESS_PARTS: u32 = 5;
+/// A slow leader delays a write at least this many times as long as a follower takes to store it.
+const SLOWER: u32 = 4;
+/// A round with fewer probes proves nothing.
+const PROBES_MIN: usize = 3;
+/// The number of election timeouts for which a leader must be slow in every round.
+const PATIENCE: u32 = 5;
+
+/// The measurements of one leader in one term.
+#[derive(Debug)]
+pub(crate) struct Pace {
+    id: u64,
+    tick: Duration,
+    election_timeout: Duration,
+    /// The time of the last check, and the last index of the log then.
+    checked: Option<(Duration, u64)>,
+    round: Option<Round>,
+    /// For how long all rounds have found the leader slow.
+    slow_for: Duration,
+}
+
+/// The finding that a leader has been slow for long enough to hand over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Slowness {
+    /// How long a write waits for the leader.
+    pub(crate) own: Duration,
+    /// The fastest follower.
+    pub(crate) follower: u64,
+    /// How long that one takes to store an entry.
+    pub(crate) theirs: Duration,
+}
+
+/// The measurements of about one election timeout. A round begins with a write, so an idle leader needs no checks.
+#[derive(Debug)]
+struct Round {
+    begun: Duration,
+    /// When the next check is due.
+    due: Duration,
+    /// The sum of the squares of the times by which checks were late, in square microseconds.
+    pauses: u128,
+    probe: Option<Probe>,
+    /// When the last probe has begun.
+    probed: Duration,
+    /// For each voter, how long it took to store the entries of the probes.
+    delays: BTreeMap<u64, Vec<Duration>>,
+}
+
+/// An entry whose way is timed.
+#[derive(Debug)]
+struct Probe {
+    index: u64,
+    /// The voters that have stored it.
+    stored: Vec<u64>,
+}
+
+impl Pace {
+    pub(crate) fn new(id: u64, tick: Duration, election_ticks: u32) -> Self {
+        let election_timeout = tick * election_ticks;
+        Self { id, tick, election_timeout, checked: None, round: None, slow_for: Duration::ZERO }
+    }
+
+    /// When [`Pace::check`] must be called at the latest.
+    pub(crate) fn due(&self) -> Option<Duration> {
+        self.round.as_ref().map(|round| round.due)
+    }
+
+    /// Takes the state before a flush. `last_index` is the end of the log, and `voters` gives each voter's id and the last index
+    /// that it has stored.
+    pub(crate) fn check(
+        &mut self,
+        now: Duration,
+        last_index: u64,
+        voters: impl FnOnce() -> Vec<(u64, u64)>,
+    ) -> Option<Slowness> {
+        let interval = self.tick / CHECKS_PER_TICK;
+        // New entries were sent off by the flush that followed the last check.
+        let (sent, index_before) = self.checked.replace((now, last_index))?;
+        if last_index > index_before {
+            let round = self.round.get_or_insert_with(|| Round::new(sent, sent + interval));
+            if round.probe.is_none() && (round.delays.is_empty() || sent >= round.probed + interval)
+            {
+                round.probe = Some(Probe { index: last_index, stored: Vec::new() });
+                round.probed = sent;
+            }
+        }
+        let round = self.round.as_mut()?;
+        if let Some(late) = now.checked_sub(round.due) {
+            round.pauses += late.as_micros().pow(2);
+            round.due = now + interval;
+        }
+        if round.probe.is_some() {
+            round.follow_probe(now, &voters(), self.id, self.tick);
+        }
+        if round.probe.is_some() || now < round.begun + self.election_timeout {
+            return None;
+        }
+        if round.probes() < PROBES_MIN && now < round.probed + self.election_timeout {
+            return None;
+        }
+        let round = self.round.take()?;
+        let span = now - round.begun;
+        let slowness =
+            round.slowness(self.id, span).filter(|it| it.own >= self.tick / HARMLESS_PARTS);
+        self.slow_for = match slowness {
+            // One long pause is not enough.
+            Some(_) => self.slow_for + span.min(2 * self.election_timeout),
+            None => Duration::ZERO,
+        };
+        slowness.filter(|_| self.slow_for >= PATIENCE * self.election_timeout)
+    }
+}
+
+impl Round {
+    fn new(begun: Duration, due: Duration) -> Self {
+        Self { begun, due, pauses: 0, probe: None, probed: begun, delays: BTreeMap::new() }
+    }
+
+    fn probes(&self) -> usize {
+        self.delays.values().map(Vec::len).max().unwrap_or(0)
+    }
+
+    /// Notes who has stored the probe's entry. Once the leader has, it waits for followers only until `limit`.
+    fn follow_probe(&mut self, now: Duration, voters: &[(u64, u64)], leader: u64, limit: Duration) {
+        let Some(probe) = &mut self.probe else { return };
+        let delay = now - self.probed;
+        let is_over = delay >= limit && probe.stored.contains(&leader);
+        for &(id, stored) in voters {
+            if (stored >= probe.index || is_over) && !probe.stored.contains(&id) {
+                probe.stored.push(id);
+                // A follower that has not answered must never look faster than the leader.
+                let delay = if stored >= probe.index { delay } else { Duration::MAX };
+                self.delays.entry(id).or_default().push(delay);
+            }
+        }
+        if voters.iter().all(|(id, _)| probe.stored.contains(id)) {
+            self.probe = None;
+        }
+    }
+
+    /// Compares the leader with its fastest follower.
+    fn slowness(self, leader: u64, span: Duration) -> Option<Slowness> {
+        let enough = self.delays.into_iter().filter(|(_, delays)| delays.len() >= PROBES_MIN);
+        let mut medians: BTreeMap<u64, Duration> =
+            enough.map(|(id, delays)| (id, median(delays))).collect();
+        // A write meets a pause with the probability pause / span, and then waits for half of it.
+        let paused = self.pauses / (2 * span.as_micros().max(1));
+        let own = medians.remove(&leader)?.saturating_add(Duration::from_micros(paused as u64));
+        let (follower, theirs) = medians.into_iter().min_by_key(|(_, delay)| *delay)?;
+        (own / SLOWER >= theirs).then_some(Slowness { own, follower, theirs })
+    }
+}
+
+fn median(mut delays: Vec<Duration>) -> Duration {
+    delays.sort_unstable();
+    delays[delays.len() / 2]
+}
+
+#[cfg(test)]
+mod tests;

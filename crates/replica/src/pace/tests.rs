@@ -1,0 +1,87 @@
+use super::*;
+
+const NEVER: u64 = 1_000_000;
+
+/// A cluster in which member 1 leads and one client writes. Times are in milliseconds.
+#[derive(Clone, Copy, Debug)]
+struct Scene {
+    /// How long each member takes to store an entry, as the leader sees it.
+    delays: [u64; 3],
+    /// The leader runs for the first so many milliseconds of a period of so many.
+    runs: (u64, u64),
+    /// The client's pause between two writes.
+    think: u64,
+}
+
+const HEALTHY: Scene = Scene { delays: [2, 3, 4], runs: (1, 1), think: 1 };
+
+/// After how many whole seconds the leader wants to hand over, and to whom. `scene_at` gives the scene for each millisecond.
+fn handover(scene_at: impl Fn(u64) -> Scene) -> Option<(u64, u64)> {
+    let mut pace = Pace::new(1, Duration::from_millis(100), 10);
+    // For each entry, when each member has stored it.
+    let mut log: Vec<[u64; 3]> = Vec::new();
+    for now in 0..30_000 {
+        let Scene { delays, runs, think } = scene_at(now);
+        if now % runs.1 >= runs.0 {
+            continue;
+        }
+        let stored = |member: usize| log.partition_point(|times| times[member] <= now) as u64;
+        let voters = || (0..3).map(|member| (member as u64 + 1, stored(member))).collect();
+        if let Some(slowness) = pace.check(Duration::from_millis(now), log.len() as u64, voters) {
+            return Some((now / 1000, slowness.follower));
+        }
+        if log.last().is_none_or(|times| times[0] + think <= now) {
+            log.push(delays.map(|delay| now + delay));
+        }
+    }
+    None
+}
+
+#[test]
+fn a_slow_leader_hands_over_to_the_fastest_follower_within_ten_seconds() {
+    for (scene, follower) in [
+        (Scene { delays: [30, 5, 3], ..HEALTHY }, 3),
+        (Scene { delays: [600, 5, NEVER], ..HEALTHY }, 2),
+        (Scene { runs: (10, 100), ..HEALTHY }, 2),
+        (Scene { runs: (20, 200), ..HEALTHY }, 2),
+        (Scene { runs: (100, 1000), ..HEALTHY }, 2),
+        (Scene { runs: (20, 200), think: 100, ..HEALTHY }, 2),
+    ] {
+        let (after, to) = handover(|_| scene).unwrap_or_else(|| panic!("it stays: {scene:?}"));
+        assert!((5..10).contains(&after) && to == follower, "{after} s, to {to}: {scene:?}");
+    }
+}
+
+#[test]
+fn a_leader_stays_unless_a_follower_is_much_faster_and_the_delay_matters() {
+    for scene in [
+        HEALTHY,
+        Scene { delays: [15, 1, 1], ..HEALTHY },
+        Scene { delays: [200, 200, 200], ..HEALTHY },
+        Scene { delays: [200, 60, NEVER], ..HEALTHY },
+        Scene { delays: [600, NEVER, NEVER], ..HEALTHY },
+        Scene { delays: [2, 150, 150], runs: (20, 200), ..HEALTHY },
+        Scene { delays: [200, 1, 1], think: 5000, ..HEALTHY },
+    ] {
+        assert_eq!(handover(|_| scene), None, "{scene:?}");
+    }
+}
+
+#[test]
+fn a_leader_stays_through_short_troubles() {
+    for trouble in [Scene { delays: [200, 1, 1], ..HEALTHY }, Scene { runs: (0, 1), ..HEALTHY }] {
+        assert_eq!(handover(|now| if now % 6000 < 3000 { HEALTHY } else { trouble }), None);
+    }
+}
+
+#[test]
+fn an_idle_leader_needs_no_checks() {
+    let mut pace = Pace::new(1, Duration::from_millis(100), 10);
+    let mut due_at = |millis, index| {
+        pace.check(Duration::from_millis(millis), index, || vec![(1, index), (2, index)]);
+        pace.due().map(|due| due.as_millis())
+    };
+    assert_eq!([due_at(0, 5), due_at(100, 5)], [None, None]);
+    assert_eq!([due_at(101, 6), due_at(125, 6)], [Some(125), Some(150)]);
+    assert_eq!(due_at(1100, 6), None);
+}

@@ -1,0 +1,223 @@
+//! Moves the leadership of a working cluster: away from a slow leader, and to the voter with the highest priority.
+//!
+//! A follower tells its priority in each answer to a heartbeat, in a field that raft does not read there. Times are counted in
+//! rounds of one election timeout. A transfer holds up writes, so each attempt makes the next one wait longer.
+// DIFF(etcd): there a leader stays until it fails, stops, or is told to hand over.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft::{Level, LogLine, Message, MessageType, Storage};
+
+use super::Replica;
+use crate::message::Effect;
+use crate::pace::{Pace, Slowness};
+
+/// The number of rounds for which a follower with a higher priority must be fit before it gets the leadership.
+const FIT_ROUNDS: u32 = 10;
+/// The number of rounds for which a member keeps a leadership that was handed to it, whatever the priorities.
+const HANDED_ROUNDS: u32 = 300;
+/// The number of rounds for which a member rests after it has first found itself slow.
+const REST_ROUNDS: u32 = 60;
+/// How often a wait is doubled at most.
+const DOUBLINGS_MAX: u32 = 5;
+/// A member does not ask for the leadership while more committed entries than this wait for apply. It refuses writes then.
+const UNAPPLIED_MAX: u64 = 5000;
+
+/// What a member knows about who should lead.
+#[derive(Debug, Default)]
+pub(super) struct Placement {
+    /// Ticks since the round has begun.
+    ticks: u32,
+    /// For so many rounds this member neither claims its priority, nor hands over for being slow.
+    rest: u32,
+    /// How often it has rested.
+    rests: u32,
+    /// The last leader that has told this member to take over, and its term.
+    handed_by: Option<(u64, u64)>,
+    /// Set while this member leads other voters.
+    tenure: Option<Tenure>,
+}
+
+/// What a leader has learned in its term.
+#[derive(Debug, Default)]
+struct Tenure {
+    /// The other voters.
+    followers: BTreeMap<u64, Follower>,
+    /// The commit index when the round began. A fit follower has it at the end of the round.
+    committed: u64,
+    /// For so many rounds priorities cause no transfer.
+    wait: u32,
+    /// The member that has handed over to this one, while that is the reason for `wait`.
+    predecessor: Option<u64>,
+    /// How many transfers by priority it has tried.
+    attempts: u32,
+    pace: Option<Pace>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Follower {
+    /// The lowest priority that it has told in this round; `None` if it has been silent.
+    priority: Option<u64>,
+    /// For how many rounds in a row it has had a higher priority than the leader, and has kept up with the log.
+    fit_rounds: u32,
+}
+
+impl Placement {
+    /// Notes what a peer's message says about placement. `term` is this member's.
+    pub(super) fn hear(&mut self, message: &Message, term: u64) {
+        if message.term != term {
+            return;
+        }
+        if message.msg_type == MessageType::TimeoutNow {
+            self.handed_by = Some((message.from, term));
+        } else if let Some(tenure) = &mut self.tenure
+            && let Some(follower) = tenure.followers.get_mut(&message.from)
+        {
+            let told = message.reject_hint;
+            follower.priority = Some(follower.priority.map_or(told, |lowest| lowest.min(told)));
+        }
+    }
+
+    /// Notes that a member cannot be reached. If it has handed over in order to restart, it may have the leadership back.
+    pub(super) fn miss(&mut self, id: u64) {
+        let Some(tenure) = &mut self.tenure else { return };
+        if let Some(follower) = tenure.followers.get_mut(&id) {
+            follower.fit_rounds = 0;
+        }
+        if tenure.predecessor.take_if(|predecessor| *predecessor == id).is_some() {
+            tenure.wait = 0;
+        }
+    }
+
+    /// Forgets what this member has learned as the leader.
+    pub(super) fn end_tenure(&mut self) {
+        self.tenure = None;
+    }
+}
+
+impl Replica {
+    /// When [`Replica::check_pace`] must be called, even if there is no event.
+    #[must_use]
+    pub fn pace_due(&self) -> Option<Duration> {
+        self.placement.tenure.as_ref()?.pace.as_ref()?.due()
+    }
+
+    /// Lets a leader measure whether it is much slower than its followers, and hand over if so. Call it before each
+    /// [`Replica::flush`], with the time of a monotonic clock.
+    pub fn check_pace(&mut self, now: Duration, out: &mut Vec<Effect>) {
+        let Some(Tenure { pace: Some(pace), .. }) = &mut self.placement.tenure else { return };
+        let last_index = self.node.storage().last_index();
+        let Some(slowness) = pace.check(now, last_index, || voters(&self.node)) else { return };
+        if self.placement.rest > 0 || !self.may_transfer() {
+            return;
+        }
+        self.placement.rest = REST_ROUNDS << self.placement.rests.min(DOUBLINGS_MAX);
+        self.placement.rests += 1;
+        let Slowness { own, follower, theirs } = slowness;
+        let text = format!(
+            "{:x} is a slow leader: writes wait {} ms for its disk or its processor, and {} ms for {follower:x}. Transferring leadership to {follower:x}",
+            self.options.id,
+            own.as_millis(),
+            theirs.as_millis()
+        );
+        out.push(Effect::Log(vec![LogLine { level: Level::Warning, text }]));
+        self.node.transfer_leader(follower);
+    }
+
+    /// The priority that this member tells its leader: its own while it is fit to lead, otherwise the lowest.
+    pub(super) fn claimed_priority(&self) -> u64 {
+        let is_behind = self.committed.saturating_sub(self.applied) > UNAPPLIED_MAX;
+        let is_unfit =
+            self.placement.rest > 0 || self.is_stopping || self.is_stalled() || is_behind;
+        if is_unfit { 0 } else { self.options.leader_priority }
+    }
+
+    /// At the end of each round, a leader judges its followers, and hands over if one should lead instead.
+    pub(super) fn tick_placement(&mut self, out: &mut Vec<Effect>) {
+        self.placement.ticks += 1;
+        if self.placement.ticks < self.options.election_ticks {
+            return;
+        }
+        self.placement.ticks = 0;
+        self.placement.rest = self.placement.rest.saturating_sub(1);
+        let mut followers = voters(&self.node);
+        followers.retain(|(id, _)| *id != self.options.id);
+        if !self.leads() || followers.is_empty() {
+            return self.placement.end_tenure();
+        }
+        let mut tenure = self.placement.tenure.take().unwrap_or_else(|| self.new_tenure());
+        let own = self.options.leader_priority;
+        let favorite = tenure.end_round(&followers, own, self.committed);
+        if let Some((priority, id)) = favorite.filter(|_| tenure.wait == 0 && self.may_transfer()) {
+            tenure.wait = (2 * FIT_ROUNDS) << tenure.attempts.min(DOUBLINGS_MAX);
+            tenure.attempts += 1;
+            let text = format!(
+                "{:x} has leader priority {own}, and {id:x} has {priority}. Transferring leadership to {id:x}",
+                self.options.id
+            );
+            out.push(Effect::Log(vec![LogLine { level: Level::Info, text }]));
+            self.node.transfer_leader(id);
+        }
+        self.placement.tenure = Some(tenure);
+    }
+
+    /// Begins to follow the other voters, if this member has just become their leader.
+    pub(super) fn begin_tenure(&mut self) {
+        self.placement.tenure = (voters(&self.node).len() > 1).then(|| self.new_tenure());
+    }
+
+    fn new_tenure(&self) -> Tenure {
+        let options = &self.options;
+        let term = self.node.basic_status().hard_state.term;
+        let handed_by = self.placement.handed_by.filter(|(_, before)| before + 1 == term);
+        let pace = || Pace::new(options.id, options.tick, options.election_ticks);
+        Tenure {
+            wait: if handed_by.is_some() { HANDED_ROUNDS } else { 0 },
+            predecessor: handed_by.map(|(id, _)| id),
+            pace: options.hands_over_when_slow.then(pace),
+            ..Tenure::default()
+        }
+    }
+
+    fn may_transfer(&self) -> bool {
+        self.leads() && !self.is_stopping && self.node.basic_status().lead_transferee == 0
+    }
+}
+
+impl Tenure {
+    /// Takes each follower's id and last stored index. Returns the priority and id of the one that should lead, if it is fit.
+    fn end_round(
+        &mut self,
+        followers: &[(u64, u64)],
+        own: u64,
+        committed: u64,
+    ) -> Option<(u64, u64)> {
+        let before = std::mem::take(&mut self.followers);
+        let mut best = None;
+        for &(id, stored) in followers {
+            let Follower { priority, fit_rounds } = before.get(&id).copied().unwrap_or_default();
+            let priority = priority.filter(|priority| *priority > own && stored >= self.committed);
+            let fit_rounds = priority.map_or(0, |_| fit_rounds.saturating_add(1));
+            self.followers.insert(id, Follower { priority: None, fit_rounds });
+            best = best.max(priority.map(|priority| (priority, fit_rounds, id)));
+        }
+        self.committed = committed;
+        self.wait = self.wait.saturating_sub(1);
+        self.predecessor = self.predecessor.filter(|_| self.wait > 0);
+        // The best one is waited for, so that the leadership moves only once.
+        let (priority, fit_rounds, id) = best?;
+        (fit_rounds >= FIT_ROUNDS).then_some((priority, id))
+    }
+}
+
+/// Each voter's id, and on a leader the last index that it has stored.
+fn voters(node: &raft::RawNode<raft::MemoryStorage>) -> Vec<(u64, u64)> {
+    let mut voters = Vec::new();
+    node.with_progress(|id, progress| {
+        if !progress.is_learner {
+            voters.push((id, progress.match_index));
+        }
+    });
+    voters
+}
