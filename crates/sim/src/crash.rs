@@ -163,7 +163,7 @@ impl Case {
         let log = log.map(|log| log.unwrap_or_else(|why| panic!("{why}")));
         let identity = scene.seats[TARGET].identity.clone();
         let observer = std::mem::take(&mut scene.observer);
-        let reference = Reference { identity, target, settings, observer, log };
+        let reference = Reference { identity, target, settings, observer, recoveries: 0, log };
         Played { reference, lives: scene.lives }
     }
 
@@ -301,6 +301,7 @@ fn resumed(reference: &Reference, mut scene: Scene, promise: &Promise) -> (Refer
         target: *target,
         settings: settings.clone(),
         observer: std::mem::take(&mut scene.observer),
+        recoveries: reference.recoveries + 1,
         log: log.clone(),
     };
     (reference, promise)

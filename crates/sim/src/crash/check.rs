@@ -25,6 +25,8 @@ pub struct Reference {
     pub settings: Settings,
     /// The committed entries, and the state after each of them.
     pub observer: Observer,
+    /// How often the member has come back from a power failure before.
+    pub recoveries: u64,
     /// The leader's log, unless the member is alone.
     pub log: Option<LeaderLog>,
 }
@@ -106,7 +108,8 @@ impl Reference {
         if record {
             disk.record();
         }
-        let mut scene = Scene::resumed(identity, disk.clone(), settings, observer, seed);
+        let mut scene =
+            Scene::resumed(identity, disk.clone(), settings, observer, self.recoveries, seed);
         let died = |death: Death| format!("the member exits: {death:?}");
         scene.boot(TARGET).map_err(|death| format!("the member can't start: {death:?}"))?;
         let process = scene.seats[TARGET].process.as_deref().expect("started");

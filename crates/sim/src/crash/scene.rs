@@ -149,13 +149,14 @@ impl Scene {
         }
     }
 
-    /// A single member that starts with a used disk.
+    /// A single member that starts with a used disk, after so many earlier starts of this kind.
     #[must_use]
     pub fn resumed(
         identity: Identity,
         disk: MemDisk,
         settings: Settings,
         observer: Observer,
+        recoveries: u64,
         seed: u64,
     ) -> Self {
         Self {
@@ -171,7 +172,7 @@ impl Scene {
             mail: VecDeque::new(),
             waiting: BTreeSet::new(),
             // Numbers that earlier processes have not used.
-            requests: 1 << 20,
+            requests: (1 + recoveries) << 20,
             boots: seed | 1 << 40,
             users: Users::default(),
         }
