@@ -165,6 +165,7 @@ impl Replica {
     }
 }
 
+#[inline]
 fn entry_of(proposal: &Proposal) -> Entry {
     Entry { data: proposal.data.clone(), ..Entry::default() }
 }
