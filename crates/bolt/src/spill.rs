@@ -31,6 +31,13 @@ pub(crate) struct Spill<'a> {
     pub(crate) written: Vec<(u64, Range<usize>)>,
 }
 
+/// What makes a node too small.
+#[derive(Clone, Copy)]
+struct Threshold {
+    bytes: usize,
+    page_size: usize,
+}
+
 /// Merges the nodes under `root` that have lost rows and become too small: at most half of what a split leaves on a
 /// page, as in bbolt.
 pub(crate) fn rebalance(
@@ -39,7 +46,8 @@ pub(crate) fn rebalance(
     freed: &mut BTreeMap<u64, u64>,
     fill_percent: f64,
 ) -> Result<(), Error> {
-    let threshold = fill_bytes(pages.meta.page_size as usize, fill_percent) / 2;
+    let page_size = pages.meta.page_size as usize;
+    let threshold = Threshold { bytes: fill_bytes(page_size, fill_percent) / 2, page_size };
     rebalance_children(root, pages, freed, threshold)?;
     while !root.is_leaf() && root.len() <= 1 && root.unbalanced {
         let page = root.page;
@@ -61,7 +69,7 @@ fn rebalance_children(
     node: &mut Node,
     pages: &Pages,
     freed: &mut BTreeMap<u64, u64>,
-    threshold: usize,
+    threshold: Threshold,
 ) -> Result<(), Error> {
     let Rows::Branch(rows) = &mut node.rows else { return Ok(()) };
     let mut has_small = false;
@@ -84,8 +92,8 @@ fn rebalance_children(
                     node.remove_child(index);
                 }
                 Some(_) if node.len() > 1 => {
-                    merge(node, index.saturating_sub(1), pages, freed)?;
-                    index = index.max(1);
+                    let is_merged = merge(node, index.saturating_sub(1), pages, freed)?;
+                    index = if is_merged { index.max(1) } else { index + 1 };
                 }
                 _ => index += 1,
             }
@@ -94,29 +102,40 @@ fn rebalance_children(
     Ok(())
 }
 
-/// Whether the node has lost rows and should be merged with a neighbour.
-fn is_small(node: &Node, threshold: usize) -> bool {
-    let rows_min = if node.is_leaf() { 1 } else { 2 };
-    node.unbalanced && (node.len() <= rows_min || node.size() <= threshold)
+/// Whether the node has lost rows and should be merged with a neighbour. Unlike in bbolt, a row that is longer than a page
+/// may stay alone: a merge would write it and the neighbour again, and save one page at most.
+fn is_small(node: &Node, threshold: Threshold) -> bool {
+    let has_few_rows = || match node.is_leaf() {
+        true => node.len() <= 1 && node.size() <= threshold.page_size,
+        false => node.len() <= 2,
+    };
+    node.unbalanced && (has_few_rows() || node.size() <= threshold.bytes)
 }
 
-/// Moves the rows of the child `index + 1` of a branch to the child `index`.
+/// Moves the rows of the child `index + 1` of a branch to the child `index`. Returns false if it leaves them apart, because one
+/// is a leaf of several pages in which the other would not save any.
 fn merge(
     node: &mut Node,
     index: usize,
     pages: &Pages,
     freed: &mut BTreeMap<u64, u64>,
-) -> Result<(), Error> {
-    let left_is_leaf = node.child_mut(pages, index)?.is_leaf();
+) -> Result<bool, Error> {
+    let left = node.child_mut(pages, index)?;
+    let (left_is_leaf, left_size) = (left.is_leaf(), left.size());
     let right = node.child_mut(pages, index + 1)?;
     if right.is_leaf() != left_is_leaf {
         let page = right.page.map_or(0, |(id, _)| id);
         return Err(pages.damaged(page, "a branch and a leaf side by side"));
     }
+    let count = |bytes: usize| bytes.div_ceil(pages.meta.page_size as usize);
+    let apart = count(left_size) + count(right.size());
+    if left_is_leaf && apart > 2 && count(left_size + right.size() - PAGE_HEADER_BYTES) >= apart {
+        return Ok(false);
+    }
     let right = *node.remove_child(index + 1).expect("loaded above");
     free_page(right.page, freed);
     node.child_mut(pages, index)?.append(right);
-    Ok(())
+    Ok(true)
 }
 
 pub(crate) fn free_page(page: Option<(u64, u64)>, freed: &mut BTreeMap<u64, u64>) {
@@ -239,11 +258,38 @@ fn fill_bytes(page_size: usize, fill_percent: f64) -> usize {
     (page_size as f64 * fill_percent.clamp(0.1, 1.0)) as usize
 }
 
-/// Distributes a node's rows over pages as bbolt does: from the left, each page is filled up to
+/// Distributes the rows of a leaf of which some are longer than a page. Rows share a page only if that saves space, because
+/// the removal of one means writing the others again.
+// DIFF(etcd): bbolt puts two to four rows on each page, however long they are.
+fn split_long(node: &Node, page_size: usize, threshold: usize) -> Vec<Range<usize>> {
+    let pages = |rows_bytes: usize| (PAGE_HEADER_BYTES + rows_bytes).div_ceil(page_size);
+    let mut parts = Vec::new();
+    let (mut start, mut size) = (0, node.row_size(0));
+    for at in 1..node.len() {
+        let row = node.row_size(at);
+        let shares = match (at - start < SPLIT_ROWS_MIN, pages(size + row)) {
+            (true, together) => together < pages(size) + pages(row),
+            (false, 1) => PAGE_HEADER_BYTES + size + row <= threshold,
+            (false, together) => together == pages(size).max(pages(row)),
+        };
+        if !shares {
+            parts.push(start..at);
+            (start, size) = (at, 0);
+        }
+        size += row;
+    }
+    parts.push(start..node.len());
+    parts
+}
+
+/// Distributes a node's rows over pages. Unless they are long, it does so as bbolt does: from the left, each page is filled up to
 /// `fill_percent` and has at least two rows.
 fn split(node: &Node, page_size: usize, fill_percent: f64) -> Vec<Range<usize>> {
     let threshold = fill_bytes(page_size, fill_percent);
     let len = node.len();
+    if node.is_leaf() && (0..len).any(|at| node.row_size(at) > page_size) {
+        return split_long(node, page_size, threshold);
+    }
     let mut start = 0;
     let mut left = node.size();
     let mut parts = Vec::new();
