@@ -92,6 +92,12 @@ impl<'a, F: File> Decoder<'a, F> {
         }
     }
 
+    /// Continues in the first segment where an earlier decoder had this [`Decoder::offset`] and [`Decoder::crc`], after an entry.
+    pub(crate) fn resume(&mut self, offset: u64, crc: u32) {
+        (self.offset, self.crc) = (offset, crc);
+        (self.is_chained, self.is_head_read) = (true, true);
+    }
+
     /// The checksum of everything read.
     pub(crate) fn crc(&self) -> u32 {
         self.crc

@@ -1,7 +1,7 @@
 //! etcd's write-ahead log, which has segments of records with checksums, and its `.snap` files.
 //!
 //! A [`Wal`] creates, opens and writes a log, [`Replay`] is what a log held, and [`snap::Snapshotter`] reads and writes
-//! snapshots. The disk thread owns them; [`purge`] and [`valid_snapshots`] may run elsewhere. A failed write or sync is
+//! snapshots. The disk thread owns them; [`purge`], [`valid_snapshots`] and a [`Lookup`] may run elsewhere. A failed write or sync is
 //! never retried, and damaged records are never guessed at. The tests run on `platform::MemDisk`, with crashes and flipped
 //! bits. Tools that inspect a damaged log use [`read_until_damage`] and [`scan`].
 //!
@@ -24,6 +24,7 @@
 
 mod decoder;
 mod error;
+mod lookup;
 mod names;
 mod proto;
 mod record;
@@ -33,6 +34,7 @@ pub mod snap;
 mod writer;
 
 pub use error::{Error, Reason};
+pub use lookup::{Bookmark, Excerpt, Lookup};
 pub use names::exists;
 pub use record::{Metadata, SnapshotRecord};
 pub use replay::{Replay, open_for_read, read_until_damage, valid_snapshots};

@@ -4,5 +4,6 @@ mod bits;
 mod crash;
 mod format;
 mod log;
+mod lookup;
 mod snap;
 mod support;

@@ -1,0 +1,115 @@
+//! Reads entries from the segments of a log while that is being written.
+//!
+//! A log can have several records for one index, because a new leader may replace entries. A lookup therefore names the term,
+//! too: in raft, all entries with the same index and term are equal.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use platform::{Disk, File as _, Open};
+use raft::{Entry, EntryId};
+
+use crate::decoder::{Decoder, Next, Source};
+use crate::error::IoContext;
+use crate::names::{self, SegmentName};
+use crate::record::RecordType;
+use crate::{Error, Reason};
+
+/// A request for consecutive entries of one term, all of which have been written.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Lookup {
+    /// The first entry.
+    pub first: EntryId,
+    /// The index of the last entry.
+    pub last_index: u64,
+    /// The lookup ends early when it has entries that take this much memory.
+    pub bytes_max: usize,
+    /// Where an earlier lookup has ended. Without it, a segment is searched from its beginning.
+    pub bookmark: Option<Bookmark>,
+}
+
+/// The place in a log after the record of an entry.
+#[derive(Clone, Copy, Debug)]
+pub struct Bookmark {
+    index: u64,
+    segment: SegmentName,
+    offset: u64,
+    crc: u32,
+}
+
+/// What a [`Lookup`] has found.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Excerpt {
+    /// The entries from the first one on; empty if the log does not have that one.
+    pub entries: Vec<Entry>,
+    /// The place after the last of them.
+    pub bookmark: Option<Bookmark>,
+    bytes: usize,
+}
+
+impl Lookup {
+    /// A lookup without a bookmark.
+    #[must_use]
+    pub fn new(first: EntryId, last_index: u64, bytes_max: usize) -> Self {
+        Self { first, last_index, bytes_max, bookmark: None }
+    }
+
+    /// Reads the entries from the log in `dir`. It takes no locks.
+    ///
+    /// # Errors
+    /// If the segment with the first entry has been removed or is damaged, or the disk fails.
+    pub fn read<D: Disk>(&self, disk: &D, dir: &Path) -> Result<Excerpt, Error> {
+        // The writer shortens a segment when it is full, so a read that has begun before that can fail once.
+        self.try_read(disk, dir).or_else(|_| self.try_read(disk, dir))
+    }
+
+    fn try_read<D: Disk>(&self, disk: &D, dir: &Path) -> Result<Excerpt, Error> {
+        let names = names::segments_from(disk, dir, self.first.index)?;
+        let bookmark = self.bookmark.filter(|bookmark| bookmark.index < self.first.index);
+        let marked = bookmark.and_then(|it| names.iter().position(|name| *name == it.segment));
+        let mut excerpt = Excerpt::default();
+        for &name in names.iter().skip(marked.unwrap_or(0)) {
+            let path = dir.join(name.to_string());
+            let file = disk.open(&path, Open::Read).context("open", &path)?;
+            let len = file.len().context("stat", &path)?;
+            let mut decoder = Decoder::new(dir, vec![Source { name, file: &file, len }]);
+            if let Some(bookmark) = bookmark.filter(|it| it.segment == name && it.offset <= len) {
+                decoder.resume(bookmark.offset, bookmark.crc);
+            }
+            if self.search(name, &mut decoder, &mut excerpt)? {
+                break;
+            }
+        }
+        Ok(excerpt)
+    }
+
+    /// Adds the wanted entries of one segment. Returns whether the excerpt is complete.
+    fn search<F: platform::File>(
+        &self,
+        segment: SegmentName,
+        decoder: &mut Decoder<'_, F>,
+        excerpt: &mut Excerpt,
+    ) -> Result<bool, Error> {
+        while let Next::Record(kind, data) = decoder.next()? {
+            if kind != RecordType::Entry {
+                continue;
+            }
+            let entry = Entry::decode(Bytes::copy_from_slice(data))
+                .map_err(|_| decoder.error(Reason::Malformed("raftpb.Entry")))?;
+            let index = self.first.index.saturating_add(excerpt.entries.len() as u64);
+            if entry.id() != (EntryId { index, ..self.first }) {
+                continue;
+            }
+            excerpt.bytes += size_of::<Entry>() + entry.data.len();
+            excerpt.entries.push(entry);
+            let (offset, crc) = (decoder.offset(), decoder.crc());
+            excerpt.bookmark = Some(Bookmark { index, segment, offset, crc });
+            if index >= self.last_index || excerpt.bytes >= self.bytes_max {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
