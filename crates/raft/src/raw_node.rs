@@ -305,6 +305,11 @@ impl<S: Storage> RawNode<S> {
         });
     }
 
+    /// Tells a leader that its storage has loaded the entries that follower `id` needs; see [`Storage::is_loaded`].
+    pub fn resume_appends(&mut self, id: u64) {
+        self.raft.resume_appends(id);
+    }
+
     fn report(&mut self, msg_type: MessageType, from: u64, reject: bool) {
         // these messages cannot fail
         let _ = self.step_own(Message { msg_type, from, reject, ..Message::default() });

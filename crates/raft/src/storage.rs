@@ -51,6 +51,13 @@ pub trait Storage {
 
     /// Returns the newest snapshot, or the error `SnapshotTemporarilyUnavailable`.
     fn snapshot(&self) -> Result<Snapshot, StorageError>;
+
+    /// Whether [`Storage::entries`] can return the entry at `index` now. A storage may keep applied entries only on a slow
+    /// medium. A leader sends no entries to a follower that needs such an entry. The application sees that in the follower's
+    /// [`Progress`](crate::tracker::Progress), loads the entry, and calls [`RawNode::resume_appends`](crate::RawNode::resume_appends).
+    fn is_loaded(&self, _index: u64) -> bool {
+        true
+    }
 }
 
 /// Returns the longest prefix of `entries` that fits into `max_size` encoded bytes, but at least one entry.

@@ -228,7 +228,8 @@ impl<S: Storage> Raft<S> {
         // While the window is full, only empty appends are sent. Eventually one arrives, and the response frees the
         // window even if all messages in it were lost.
         let throttled = progress.state == ProgressState::Replicate && progress.inflights.is_full();
-        let entries = if throttled {
+        let is_loaded = self.log.storage.is_loaded(progress.next_index);
+        let entries = if throttled || !is_loaded {
             Vec::new()
         } else {
             match self.log.entries(progress.next_index, self.config.max_size_per_msg) {
@@ -241,6 +242,8 @@ impl<S: Storage> Raft<S> {
         }
         let commit = self.log.committed;
         progress.sent_entries(entries.len(), EntrySizes::of(&entries).payload);
+        // One empty append is enough to find out whether the entries are worth loading.
+        progress.msg_app_flow_paused |= !is_loaded;
         progress.sent_commit(commit);
         self.send(Message {
             msg_type: MessageType::App,
@@ -252,6 +255,15 @@ impl<S: Storage> Raft<S> {
             ..Message::default()
         });
         true
+    }
+
+    /// Sends `to` the entries that the storage has just loaded.
+    pub(crate) fn resume_appends(&mut self, to: u64) {
+        let is_follower = self.is_leader() && to != self.config.id;
+        if let Some(progress) = self.trk.progress.get_mut(to).filter(|_| is_follower) {
+            progress.msg_app_flow_paused = progress.inflights.is_full();
+            while self.maybe_send_append(to, false) {}
+        }
     }
 
     fn maybe_send_snapshot(&mut self, to: u64) -> bool {

@@ -4,6 +4,7 @@ use super::Raft;
 use crate::config::{NONE, ReadOnlyOption};
 use crate::error::Error;
 use crate::pb::{Message, MessageType};
+use crate::quorum::VoteResult;
 use crate::read_only::ReadState;
 use crate::storage::Storage;
 
@@ -43,6 +44,7 @@ impl<S: Storage> Raft<S> {
             return self.answer_read(m, commit);
         }
         match self.read_only.option {
+            ReadOnlyOption::Safe if self.is_confirmed_by_sender(&m) => self.answer_read(m, commit),
             ReadOnlyOption::Safe => {
                 self.read_only.add_request(commit, m);
                 let accepted = self.read_only.accepted();
@@ -51,6 +53,14 @@ impl<S: Storage> Raft<S> {
             }
             ReadOnlyOption::LeaseBased => self.answer_read(m, commit),
         }
+    }
+
+    /// Whether the sender of a request and this leader are a quorum. A request that carries the leader's term proves the same
+    /// as the answer to a heartbeat: its sender was still in that term after the read had begun.
+    // DIFF(etcd): there a request has no term, and each one causes a round of heartbeats.
+    fn is_confirmed_by_sender(&self, m: &Message) -> bool {
+        let is_witness = |id| Some(id == self.config.id || id == m.from);
+        m.term == self.term && self.trk.config.voters.vote_result(is_witness) == VoteResult::Won
     }
 
     pub(super) fn answer_read(&mut self, m: Message, index: u64) {
