@@ -466,7 +466,15 @@ impl<D: Disk> Monitor<D> {
         let status = raft::SnapshotStatus::Failure;
         let mut events: Vec<_> =
             snapshots.map(|it| Event::SnapshotSent { to: it.to, status }).collect();
-        if matches!(verdict, Verdict::Outvoted | Verdict::Damaged) && !events.is_empty() {
+        // A receiver that lags cannot prove that it has this member's history. So damage can look like divergence until another
+        // leader has sent the snapshot.
+        let is_suspect = match verdict {
+            Verdict::Diverged => {
+                !self.is_right && !audit.has_majority(claim, Relation::Differs, cluster)
+            }
+            verdict => matches!(verdict, Verdict::Outvoted | Verdict::Damaged),
+        };
+        if is_suspect && !events.is_empty() {
             events
                 .extend(audit.sources(claim, cluster).first().copied().map(Event::TransferLeader));
         }
