@@ -20,6 +20,7 @@ use crate::commit::Commits;
 use crate::compactor::Compactor;
 use crate::entries::Observer;
 use crate::message::{Compacted, Input, Output, SnapshotView};
+use crate::scans::Scans;
 use crate::{AutoCompaction, DefragNeed, DefragRatio, DefragState, Stats};
 
 pub use restore::RestoreError;
@@ -33,9 +34,11 @@ pub struct Options {
     pub settings: Settings,
     /// The number of applied entries between two snapshots.
     pub snapshot_count: u64,
-    /// A snapshot is also due after this many bytes of entries, because the entries after the last snapshot are kept in
-    /// memory, and a restart reads them all. DIFF(etcd): etcd only counts the entries, and 10,000 of them can have 15 GB.
+    /// A snapshot is also due after this many bytes of entries, because a restart reads all entries after the last snapshot
+    /// into memory. DIFF(etcd): etcd only counts the entries, and 10,000 of them can have 15 GB.
     pub snapshot_bytes: usize,
+    /// Whether the long ranges of transactions are left to the owner, in [`Output::unfinished`].
+    pub defers_long_ranges: bool,
     /// The shortest TTL that is granted to a lease, in seconds.
     pub lease_ttl_min: i64,
     /// The time that is added to all leases after a change of leader.
@@ -93,6 +96,7 @@ impl Default for Options {
             settings: Settings::default(),
             snapshot_count: 10_000,
             snapshot_bytes: 128 << 20,
+            defers_long_ranges: false,
             lease_ttl_min: 2,
             election_timeout: Duration::from_secs(1),
             lease_checkpoint: false,
@@ -120,6 +124,8 @@ pub struct Applier {
     pub(crate) stats: Stats,
     /// That of the request that is being applied.
     pub(crate) side_effect: Option<Box<crate::SideEffect>>,
+    /// Its ranges that have been put off.
+    pub(crate) scans: Option<Box<Scans>>,
     compactor: Compactor,
     auto_defrag: AutoDefrag,
     pub(crate) conf_state: raft::ConfState,

@@ -240,7 +240,7 @@ impl Commits {
         for waiting in self.compacted.extract_if(.., is_durable) {
             let revision = view().revision;
             let result = Ok(Outcome::Compact { revision });
-            out.replies.push(Reply { id: waiting.token, result, side_effect: None });
+            out.replies.push(Reply::new(waiting.token, result));
         }
         let durable_index = self.durable_index;
         if self.snapshot.as_ref().is_some_and(|s| s.metadata.index <= durable_index) {

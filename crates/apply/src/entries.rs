@@ -9,7 +9,7 @@ use raft::{Entry, EntryType};
 
 use crate::execute::{Applied, Undecodable};
 use crate::message::{Output, Skipped};
-use crate::{Applier, Outcome, Reply, legacy};
+use crate::{Applier, Outcome, Reply, UnfinishedReply, legacy};
 
 /// Called for each applied entry, with the result of its request. It is meant for measurements and cannot change anything.
 pub type Observer<'a> = dyn FnMut(&Entry, Option<&Result<Outcome, api::Error>>) + 'a;
@@ -88,7 +88,13 @@ impl Applier {
                 if let Some(result) = result
                     && self.is_local(id)
                 {
-                    out.replies.push(Reply { id, result, side_effect });
+                    let reply = Reply { side_effect, ..Reply::new(id, result) };
+                    match self.scans.take() {
+                        None => out.replies.push(reply),
+                        Some(scans) => {
+                            out.unfinished.push(UnfinishedReply { reply, scans: *scans })
+                        }
+                    }
                 }
             }
             // DIFF(etcd): there, such an entry stops every member, and stops it again at each
@@ -152,7 +158,7 @@ impl Applier {
         if self.is_local(change.id) {
             let revision = self.store.revision();
             let result = result.map(|()| Outcome::Done { revision }).map_err(membership_error);
-            out.replies.push(Reply { id: change.id, result, side_effect: None });
+            out.replies.push(Reply::new(change.id, result));
         }
     }
 }

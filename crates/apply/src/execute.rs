@@ -16,6 +16,7 @@ use prost::Message;
 
 use crate::message::{Alarm, Output};
 use crate::quota;
+use crate::scans::Scans;
 use crate::stats::Operations;
 use crate::txn::{self, Writing};
 use crate::{Applier, Outcome, SideEffect, TxnOutcome, kv};
@@ -292,11 +293,22 @@ impl Applier {
             return Err(err);
         }
         self.stats.count(&plan.operations(is_local));
-        let (succeeded, responses) =
-            txn::execute(&mut txn, &mut self.lessor, &plan.steps, compact_revision, is_local);
+        let mut ranges = Vec::new();
+        let scans = (is_local && self.options.defers_long_ranges).then_some(&mut ranges);
+        let (succeeded, responses) = txn::execute(
+            &mut txn,
+            &mut self.lessor,
+            &plan.steps,
+            compact_revision,
+            is_local,
+            scans,
+        );
         let revision = txn.revision();
         if let Some(batch) = txn.finish() {
             self.publish(batch, out);
+        }
+        if fits && !ranges.is_empty() {
+            self.scans = Some(Box::new(Scans { store: self.store.reader().pin(), ranges }));
         }
         let outcome = Outcome::Txn(TxnOutcome { revision, succeeded, responses });
         if fits { Ok(outcome) } else { Err(self.over_quota(outcome, out)) }

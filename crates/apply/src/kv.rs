@@ -53,14 +53,12 @@ pub(crate) fn delete_range(
         Ok(deleted) => deleted,
         Err(err) => panic!("deleting a range: {err}"),
     };
-    for (key, lease) in &deleted.keys {
-        if *lease != 0 {
-            lessor.detach(*lease, key);
-        }
+    for (key, lease) in &deleted.leased {
+        lessor.detach(*lease, key);
     }
     DeleteOutcome {
         revision: txn.revision(),
-        deleted: deleted.keys.len() as i64,
+        deleted: deleted.count as i64,
         prev_kvs: deleted.prev_kvs,
     }
 }

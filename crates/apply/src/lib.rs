@@ -26,6 +26,7 @@ mod message;
 mod permissions;
 pub mod quota;
 mod response;
+mod scans;
 mod stats;
 mod tables;
 mod txn;
@@ -41,6 +42,7 @@ pub use message::{
     PutOutcome, RangeOutcome, Reply, SideEffect, Skipped, SnapshotView, TxnOutcome,
 };
 pub use response::{delete_response, put_response, response_size, txn_response};
+pub use scans::UnfinishedReply;
 pub use stats::{OPS, Stats};
 pub use tables::TablesHash;
-pub use txn::{evaluate_read_only, is_read_only, is_serializable};
+pub use txn::{evaluate_read_only, is_read_only, is_serializable, is_short};

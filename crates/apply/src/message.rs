@@ -154,6 +154,8 @@ pub struct Compacted {
 pub struct Output {
     /// Answers to proposals that this member made.
     pub replies: Vec<Reply>,
+    /// More of them, whose long ranges are still to be read; see [`Options::defers_long_ranges`](crate::Options::defers_long_ranges).
+    pub unfinished: Vec<crate::UnfinishedReply>,
     /// Changes of keys for the watch hub, in order of revision.
     pub events: Vec<Arc<mvcc::EventBatch>>,
     /// Answers to [`Command`]s, by token.
@@ -219,6 +221,16 @@ pub struct Reply {
     pub result: Result<Outcome, api::Error>,
     /// What the request has changed that `result` does not show.
     pub side_effect: Option<Box<SideEffect>>,
+    /// How long the request took to apply, if that was long. The applier's owner sets it, since it has the clock.
+    pub took: std::time::Duration,
+}
+
+impl Reply {
+    /// A reply that has only a result.
+    #[must_use]
+    pub fn new(id: u64, result: Result<Outcome, api::Error>) -> Self {
+        Self { id, result, side_effect: None, took: std::time::Duration::ZERO }
+    }
 }
 
 /// A change that the client of a request is not told of. The access log records it.

@@ -8,11 +8,12 @@ use api::key_value::KeyValueRef;
 use api::request::{PutRequestRef, RangeRequestRef};
 use api::txn::{CommittedOp, CommittedTxn, TXN_DEPTH_MAX};
 use lease::Lessor;
-use mvcc::{KeyMeta, RangeArgs, RangeResult, Reader, Row, WriteTxn};
+use mvcc::{KeyMeta, Pinned, RangeArgs, RangeResult, Reader, Row, WriteTxn};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 
 use crate::kv;
+use crate::scans::Scan;
 use crate::stats::{Operations, needs_prev};
 use crate::{OpOutcome, PutOutcome, RangeOutcome, TxnOutcome};
 
@@ -61,18 +62,19 @@ impl View for Writing<'_, '_> {
 }
 
 /// The store at one revision.
-struct Pinned<'a> {
-    reader: &'a Reader,
-    revision: i64,
+pub(crate) struct PinnedView<'a> {
+    pub(crate) store: &'a Pinned,
+    /// Is called after every few keys.
+    pub(crate) pause: &'a dyn Fn(),
 }
 
-impl View for Pinned<'_> {
+impl View for PinnedView<'_> {
     fn revision(&self) -> i64 {
-        self.revision
+        self.store.revision()
     }
 
     fn compact_revision(&self) -> i64 {
-        self.reader.compact_revision()
+        self.store.compact_revision()
     }
 
     fn range(
@@ -80,15 +82,13 @@ impl View for Pinned<'_> {
         args: &RangeArgs<'_>,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<RangeResult, mvcc::Error> {
-        let revision = if args.revision > 0 { args.revision } else { self.revision };
-        self.reader.range(&RangeArgs { revision, ..*args }, sink)
+        self.store.range(args, self.pause, sink)
     }
 
     fn meta(&self, key: &[u8]) -> Result<Option<KeyMeta>, mvcc::Error> {
         let mut meta = None;
-        let args =
-            RangeArgs { key, revision: self.revision, keys_only: true, ..Default::default() };
-        self.reader.range(&args, |raw| {
+        let args = RangeArgs { key, keys_only: true, ..Default::default() };
+        self.range(&args, &mut |raw| {
             let row = KeyValueRef::decode(&raw).expect("the store returns validly encoded rows");
             meta = Some(KeyMeta {
                 create_revision: row.create_revision,
@@ -100,16 +100,16 @@ impl View for Pinned<'_> {
     }
 }
 
-/// Runs a read-only transaction at one revision, concurrently with writes.
+/// Runs a read-only transaction at one revision, concurrently with writes. Calls `pause` after every few keys.
 ///
 /// # Errors
-/// If one of its ranges is refused. [`api::Error::Compacted`] also if a compaction overtakes the
-/// transaction's own revision; then the caller may try again.
+/// If one of its ranges is refused.
 pub fn evaluate_read_only(
     reader: &Reader,
     request: &pb::TxnRequest,
+    pause: &dyn Fn(),
 ) -> Result<TxnOutcome, api::Error> {
-    let view = Pinned { reader, revision: reader.current_revision() };
+    let view = PinnedView { store: &reader.pin(), pause };
     let succeeded = request.compare.iter().all(|compare| holds(&view, compare));
     if reader.is_retired() {
         // A compare that could not read its key has not failed.
@@ -125,7 +125,20 @@ pub fn evaluate_read_only(
     ranges().try_for_each(|range| check_range(&view, &range))?;
     let responses = ranges().map(|range| range_outcome(&view, &range).map(OpOutcome::Range));
     let responses = responses.collect::<Result<_, _>>()?;
-    Ok(TxnOutcome { revision: view.revision, succeeded, responses })
+    Ok(TxnOutcome { revision: view.revision(), succeeded, responses })
+}
+
+/// Whether a read-only transaction takes so little time that other requests may wait for it; see [`Reader::is_short`].
+#[must_use]
+pub fn is_short(reader: &Reader, request: &pb::TxnRequest) -> bool {
+    let ranges =
+        request.success.iter().chain(&request.failure).filter_map(|op| match &op.request {
+            Some(Request::RequestRange(range)) => {
+                Some(kv::range_args(&RangeRequestRef::from(range)))
+            }
+            _ => None,
+        });
+    request.compare.iter().map(compare_args).chain(ranges).all(|args| reader.is_short(&args))
 }
 
 /// Runs a range operation and collects its rows.
@@ -214,8 +227,8 @@ pub(crate) fn plan<'a, V: View>(view: &V, txns: &'a [CommittedTxn<'a>]) -> Plan<
 /// was never written. A compare whose range cannot be read does not hold.
 fn holds<V: View>(view: &V, compare: &pb::Compare) -> bool {
     let target = CompareTarget::try_from(compare.target);
-    let needs_row = matches!(target, Ok(CompareTarget::Value | CompareTarget::Lease));
-    if compare.range_end.is_empty() && !needs_row {
+    let args = compare_args(compare);
+    if args.range_end.is_empty() && args.keys_only {
         let Ok(meta) = view.meta(&compare.key) else {
             return false;
         };
@@ -223,8 +236,6 @@ fn holds<V: View>(view: &V, compare: &pb::Compare) -> bool {
     }
     let mut all = true;
     let mut any = false;
-    let args =
-        RangeArgs { key: &compare.key, range_end: &compare.range_end, ..RangeArgs::default() };
     let read = view.range(&args, &mut |raw| {
         any = true;
         let row = KeyValueRef::decode(&raw).expect("the store returns validly encoded rows");
@@ -236,6 +247,18 @@ fn holds<V: View>(view: &V, compare: &pb::Compare) -> bool {
         // A compare of values never holds for a missing key, not even with the empty value.
         Ok(_) if target == Ok(CompareTarget::Value) => false,
         Ok(_) => holds_for(compare, &KeyValueRef::default()),
+    }
+}
+
+/// What a compare reads. The index has all but values and leases.
+fn compare_args(compare: &pb::Compare) -> RangeArgs<'_> {
+    let target = CompareTarget::try_from(compare.target);
+    let keys_only = !matches!(target, Ok(CompareTarget::Value | CompareTarget::Lease));
+    RangeArgs {
+        key: &compare.key,
+        range_end: &compare.range_end,
+        keys_only,
+        ..RangeArgs::default()
     }
 }
 
@@ -330,16 +353,20 @@ fn check_put<V: View>(
 /// Responses that are nested deeper than [`TXN_DEPTH_MAX`] are left out, so that the result can be
 /// processed recursively. No client misses them: this member refuses deeper transactions from its
 /// own clients, and other members answer theirs.
+///
+/// With `scans`, long ranges are added to it and get empty responses.
 pub(crate) fn execute(
     txn: &mut WriteTxn<'_>,
     lessor: &mut Lessor,
     steps: &[Step<'_>],
     compact_revision: i64,
     is_local: bool,
+    mut scans: Option<&mut Vec<Scan>>,
 ) -> (bool, Vec<OpOutcome>) {
+    let before = txn.revision();
     let mut open: Vec<(bool, Vec<OpOutcome>)> = Vec::new();
     let mut outermost = (true, Vec::new());
-    for step in steps {
+    for (at, step) in steps.iter().enumerate() {
         let outcome = match step {
             Step::Begin(succeeded) => {
                 open.push((*succeeded, Vec::new()));
@@ -356,7 +383,19 @@ pub(crate) fn execute(
                 }
                 OpOutcome::Txn { succeeded, responses }
             }
-            Step::Op(op) => execute_op(txn, lessor, op, compact_revision, is_local),
+            Step::Op(op) => {
+                let mut reads = is_local;
+                if let (CommittedOp::Range(range), Some(scans)) = (op, &mut scans)
+                    && open.len() < TXN_DEPTH_MAX
+                    && !txn.is_short(&kv::range_args(range))
+                {
+                    let path = open.iter().map(|(_, responses)| responses.len()).collect();
+                    let scan = Scan::new(range, steps.split_at(at), (before, txn.revision()), path);
+                    reads = scan.is_none();
+                    scans.extend(scan);
+                }
+                execute_op(txn, lessor, op, compact_revision, reads)
+            }
         };
         if let Some((_, responses)) = open.last_mut() {
             responses.push(outcome);
@@ -370,14 +409,14 @@ fn execute_op(
     lessor: &mut Lessor,
     op: &CommittedOp<'_>,
     compact_revision: i64,
-    is_local: bool,
+    reads: bool,
 ) -> OpOutcome {
     match op {
-        CommittedOp::Range(range) if is_local => {
+        CommittedOp::Range(range) if reads => {
             let view = Writing { txn, compact_revision };
             OpOutcome::Range(range_outcome(&view, range).expect("the range was checked"))
         }
-        // Only the member that answers the client needs the rows.
+        // Only the member that answers the client needs the rows, and it may read them later.
         CommittedOp::Range(_) => {
             OpOutcome::Range(RangeOutcome { revision: txn.revision(), ..RangeOutcome::default() })
         }

@@ -410,3 +410,29 @@ fn the_reply_to_a_write_over_the_quota_says_what_it_has_changed() {
     assert_eq!(reply.result, Err(api::Error::NoSpace));
     assert_eq!(reply.side_effect.as_deref(), Some(&apply::SideEffect::OverQuota(put)));
 }
+
+#[test]
+fn a_name_is_proposed_again_to_each_new_leader_until_the_cluster_has_it() {
+    let mut member = Member::new();
+    let own = cluster::Member {
+        id: 1,
+        peer_urls: vec!["http://a:1".to_owned()],
+        name: "before".to_owned(),
+        ..Default::default()
+    };
+    let change =
+        raft::ConfChange { node_id: 1, context: own.to_json().into(), ..Default::default() };
+    member.entry(EntryType::ConfChange, change.encode_to_vec());
+    let follow = |member: &mut Member, term| {
+        let mut out = Output::default();
+        member.applier.handle(Input::LeaderChanged { term, leader: 2 }, Duration::ZERO, &mut out);
+        member.applier.tick(Duration::ZERO, &mut out);
+        member.applier.tick(Duration::ZERO, &mut out);
+        out.proposals
+    };
+    assert_eq!(follow(&mut member, 2).len(), 1);
+    let mut repeated = follow(&mut member, 3);
+    assert_eq!(repeated.len(), 1);
+    member.entry(EntryType::Normal, repeated.remove(0));
+    assert_eq!(follow(&mut member, 4).len(), 0);
+}

@@ -122,7 +122,7 @@ impl State {
         let request = Some(pb::request_op::Request::RequestRange(txn_text::range(words)));
         let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
         let reader: Reader = self.applier.reader();
-        match apply::evaluate_read_only(&reader, &txn) {
+        match apply::evaluate_read_only(&reader, &txn, &|| {}) {
             Ok(outcome) => op_text(&outcome.responses[0]) + "\n",
             Err(err) => format!("error: {err}\n"),
         }

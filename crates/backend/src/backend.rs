@@ -15,6 +15,10 @@ use crate::{Batch, Bucket, Committed, Committer, Error, Reader};
 /// beside the removed ones have this many bytes.
 pub const REWRITTEN_BYTES_MAX: usize = 4 << 20;
 
+/// A batch with values of this many bytes is full, however few its rows. A commit copies them twice.
+/// DIFF(etcd): etcd only counts the rows.
+pub const BATCH_BYTES_MAX: usize = 4 << 20;
+
 /// The options of a backend. [`Options::default`] has etcd's values.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -63,6 +67,9 @@ pub struct Backend {
     options: Options,
     /// Writes in the open batch.
     pending: usize,
+    /// The bytes of their values, and of those in the frozen batch.
+    pending_bytes: usize,
+    frozen_bytes: usize,
     /// Whether the open batch removes revisions, as a compaction does.
     removes_revisions: bool,
     /// The bytes of the rows that the commit must write again, because they share pages with removed ones.
@@ -84,6 +91,7 @@ pub struct Backend {
 pub struct Writer<'a> {
     layers: RwLockWriteGuard<'a, Layers>,
     pending: &'a mut usize,
+    pending_bytes: &'a mut usize,
     removes_revisions: &'a mut bool,
 }
 
@@ -119,6 +127,8 @@ impl Backend {
             reader: Reader::of_file(file),
             options,
             pending: missing,
+            pending_bytes: 0,
+            frozen_bytes: 0,
             removes_revisions: false,
             rewritten_bytes: 0,
             pending_since: None,
@@ -145,6 +155,7 @@ impl Backend {
         Writer {
             layers: self.reader.layers_mut(),
             pending: &mut self.pending,
+            pending_bytes: &mut self.pending_bytes,
             removes_revisions: &mut self.removes_revisions,
         }
     }
@@ -185,6 +196,12 @@ impl Backend {
         self.pending
     }
 
+    /// The bytes of the values that are in memory because the file does not have them yet.
+    #[must_use]
+    pub fn unwritten_bytes(&self) -> usize {
+        self.pending_bytes + self.frozen_bytes
+    }
+
     /// Whether the open batch is full, already removes revisions, and waits for a commit. A compaction must then pause, or
     /// its deletions would pile up in memory.
     #[must_use]
@@ -213,6 +230,7 @@ impl Backend {
         let since = *self.pending_since.get_or_insert(now);
         self.removes_revisions
             || self.pending >= self.options.batch_limit
+            || self.pending_bytes >= BATCH_BYTES_MAX
             || now.saturating_sub(since) >= self.options.batch_interval
     }
 
@@ -242,6 +260,7 @@ impl Backend {
         drop(layers);
         (self.pending, self.pending_since, self.removes_revisions) = (0, None, false);
         self.rewritten_bytes = 0;
+        self.frozen_bytes = std::mem::take(&mut self.pending_bytes);
         self.batches += 1;
         self.in_flight = Some(self.batches);
         Some(Batch { id: self.batches, rows })
@@ -256,6 +275,7 @@ impl Backend {
             Some(id) => {
                 assert_eq!(self.in_flight, Some(id), "batches are committed as they were frozen");
                 self.in_flight = None;
+                self.frozen_bytes = 0;
                 layers.frozen.take()
             }
             None => None,
@@ -291,7 +311,13 @@ impl Writer<'_> {
     /// Sets a row.
     pub fn put(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
         *self.pending += 1;
+        *self.pending_bytes += value.len();
         self.layers.open.rows_mut(bucket).set(key, Some(value));
+    }
+
+    /// Makes room for this many rows, and for those that may follow until the batch is frozen.
+    pub fn reserve(&mut self, bucket: Bucket, rows: usize) {
+        self.layers.open.rows_mut(bucket).reserve(rows + rows / 8);
     }
 
     /// Removes a row. A row that does not exist is not an error.

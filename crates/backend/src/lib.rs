@@ -26,7 +26,8 @@ mod overlay;
 mod reader;
 
 pub use backend::{
-    Backend, CONSISTENT_INDEX_KEY, ConsistentIndex, Options, REWRITTEN_BYTES_MAX, TERM_KEY, Writer,
+    BATCH_BYTES_MAX, Backend, CONSISTENT_INDEX_KEY, ConsistentIndex, Options, REWRITTEN_BYTES_MAX,
+    TERM_KEY, Writer,
 };
 pub use bucket::Bucket;
 pub use committer::{Batch, CommitStep, Committed, Committer, DefragProgress};

@@ -123,6 +123,10 @@ impl Rows {
         self.run.len() + self.rest.len()
     }
 
+    pub(crate) fn reserve(&mut self, rows: usize) {
+        self.run.reserve(rows);
+    }
+
     pub(crate) fn set(&mut self, key: &[u8], value: Option<Bytes>) {
         let position = match self.run.last() {
             None => Err(0),

@@ -57,11 +57,17 @@ impl Point {
         self.name
     }
 
+    /// Whether [`Point::reach`] may do anything.
+    #[must_use]
+    pub fn is_set(&self) -> bool {
+        self.is_set.load(Ordering::Acquire)
+    }
+
     /// Performs the terms of the point: sleeps, prints, starts a debugger or ends the process, or returns the value
     /// with which the caller must fail. Returns `None` if the point is not set. While one thread sleeps here, other
     /// threads that reach the point wait for it, as in gofail.
     pub fn reach(&self) -> Option<Value> {
-        if !self.is_set.load(Ordering::Acquire) {
+        if !self.is_set() {
             return None;
         }
         let terms = self.terms.lock().clone()?;

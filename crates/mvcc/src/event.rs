@@ -40,8 +40,8 @@ impl Event {
 pub struct EventBatch {
     /// The main revision that all these events share.
     pub revision: i64,
-    /// The events; never empty.
-    pub events: Arc<[Event]>,
+    /// The events; never empty. They stay in their vector, because a deletion can have millions.
+    pub events: Arc<Vec<Event>>,
     /// Whether every event of a key that existed before has its `prev_kv`.
     pub with_prev: bool,
 }

@@ -252,24 +252,30 @@ impl Index {
         count
     }
 
-    /// Deletes the existing keys of `span`, in chunks like [`Index::walk`]. `delete` gets the key
-    /// and its last state, and returns the revision of the delete.
+    /// Deletes the existing keys of `span`, in chunks like [`Index::walk`], at `rev` and the sub revisions after it. `deleted`
+    /// gets each key, its last state, and the revision of its deletion.
     pub(crate) fn delete(
         &mut self,
         span: &Span<'_>,
         cursor: &mut Cursor,
+        mut rev: Rev,
         keys_max: usize,
-        mut delete: impl FnMut(&[u8], Found) -> Rev,
+        mut deleted: impl FnMut(&[u8], Found, Rev),
     ) {
-        for (key, range) in cursor.take(&self.tree, span, keys_max) {
-            self.tree.change(&key, |leaf, tally| {
+        let mut key = Vec::new();
+        for (first, range) in cursor.take(&self.tree, span, keys_max) {
+            self.tree.change(&first, |leaf, tally| {
+                leaf.prefix().clone_into(&mut key);
+                let shared = key.len();
                 for at in range {
-                    let Some(found) = self.histories.get(leaf.history(at), i64::MAX) else {
+                    let (suffix, history) = leaf.record(at);
+                    let Some(found) = self.histories.delete(history, rev, &mut self.packed) else {
                         continue;
                     };
-                    let rev = delete(&leaf.key(at), found);
-                    let change = Change::new(rev, Mark::Tombstone);
-                    self.histories.push(leaf.history(at), change, &mut self.packed);
+                    key.truncate(shared);
+                    key.extend_from_slice(suffix);
+                    deleted(&key, found, rev);
+                    rev.sub += 1;
                     leaf.set_history(at, &self.packed);
                     *tally = Tally { live: tally.live - 1, since: rev.main };
                 }

@@ -27,7 +27,7 @@ pub use compact::CompactionProgress;
 pub use event::{Event, EventBatch, EventKind};
 pub use hash::KvHash;
 pub use range::{RangeArgs, RangeChunk, RangeResult, SortOrder, SortTarget};
-pub use reader::Reader;
+pub use reader::{Pinned, Reader};
 pub use rev::Rev;
 pub use store::{FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY, Store};
 pub use txn::{DeleteRange, KeyMeta, Put, WriteTxn};

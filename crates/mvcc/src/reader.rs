@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use backend::Row;
 use bytes::Bytes;
 
-use crate::shared::Shared;
+use crate::shared::{OwnedReadGuard, Shared};
 use crate::view::View;
 use crate::{Error, KvHash, RangeArgs, RangeChunk, RangeResult, hash};
 
@@ -160,12 +160,60 @@ impl Reader {
 
     /// The view of a read that holds a `ReadGuard`.
     pub(crate) fn view(&self) -> View<'_> {
-        let mut current = self.shared.current();
-        // If a compaction has passed the revision just loaded, load it again: a read at the current
-        // revision must not fail as compacted.
-        while self.shared.compact() > current {
-            current = self.shared.current();
-        }
-        View { shared: &self.shared, backend: &self.backend, current, is_over: None }
+        // In this order, the current revision is not below the compact one, so a read at it does not fail as compacted.
+        let compact = self.shared.compact();
+        let current = self.shared.current();
+        View { shared: &self.shared, backend: &self.backend, current, compact, is_over: None }
+    }
+
+    /// Keeps the revisions that can be read now readable, for a series of reads or for later ones.
+    #[must_use]
+    pub fn pin(&self) -> Pinned {
+        let guard = OwnedReadGuard::new(&self.shared);
+        let View { current, compact, .. } = self.view();
+        Pinned { reader: self.clone(), revision: current, compact_revision: compact, _guard: guard }
+    }
+}
+
+/// The store as of one moment. A later compaction removes nothing until this is dropped.
+#[derive(Debug)]
+pub struct Pinned {
+    reader: Reader,
+    revision: i64,
+    compact_revision: i64,
+    _guard: OwnedReadGuard,
+}
+
+impl Pinned {
+    /// The current revision at that moment.
+    #[must_use]
+    pub fn revision(&self) -> i64 {
+        self.revision
+    }
+
+    /// The compact revision at that moment.
+    #[must_use]
+    pub fn compact_revision(&self) -> i64 {
+        self.compact_revision
+    }
+
+    /// Like [`Reader::range`] at that moment. Calls `pause` after every few keys, while it holds no lock.
+    ///
+    /// # Errors
+    /// As [`Reader::range`].
+    pub fn range(
+        &self,
+        args: &RangeArgs<'_>,
+        pause: &dyn Fn(),
+        mut sink: impl FnMut(Row<'_>),
+    ) -> Result<RangeResult, Error> {
+        let is_over = || {
+            pause();
+            false
+        };
+        let (current, compact) = (self.revision, self.compact_revision);
+        self.reader.read(|view| {
+            View { current, compact, is_over: Some(&is_over), ..view }.range(args, &mut sink)
+        })
     }
 }

@@ -1,5 +1,6 @@
 //! State shared by the writer and the readers.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
@@ -36,6 +37,13 @@ pub(crate) struct Shared {
 #[derive(Debug)]
 pub(crate) struct ReadGuard<'a> {
     reads: &'a AtomicU64,
+}
+
+/// A [`ReadGuard`] that can move to another thread.
+#[derive(Debug)]
+pub(crate) struct OwnedReadGuard {
+    shared: Arc<Shared>,
+    parity: usize,
 }
 
 /// Waits, without blocking, for all reads that may have seen the old compact revision.
@@ -85,10 +93,14 @@ impl Shared {
     /// Begins a read: everything readable at the compact revision loaded after this call stays
     /// until the guard is dropped.
     pub(crate) fn enter(&self) -> ReadGuard<'_> {
-        let parity = self.epoch.load(Ordering::SeqCst) & 1;
-        let reads = if parity == 0 { &self.reads[0] } else { &self.reads[1] };
-        reads.fetch_add(1, Ordering::SeqCst);
-        ReadGuard { reads }
+        ReadGuard { reads: &self.reads[self.count_read()] }
+    }
+
+    /// Counts a read that begins. Returns the position of its counter in `reads`.
+    fn count_read(&self) -> usize {
+        let parity = usize::from(self.epoch.load(Ordering::SeqCst) & 1 == 1);
+        self.reads[parity].fetch_add(1, Ordering::SeqCst);
+        parity
     }
 
     fn reads_at(&self, epoch: u64) -> u64 {
@@ -99,6 +111,18 @@ impl Shared {
 impl Drop for ReadGuard<'_> {
     fn drop(&mut self) {
         self.reads.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+impl OwnedReadGuard {
+    pub(crate) fn new(shared: &Arc<Shared>) -> Self {
+        Self { parity: shared.count_read(), shared: Arc::clone(shared) }
+    }
+}
+
+impl Drop for OwnedReadGuard {
+    fn drop(&mut self) {
+        self.shared.reads[self.parity].fetch_sub(1, Ordering::SeqCst);
     }
 }
 

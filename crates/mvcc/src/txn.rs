@@ -1,6 +1,6 @@
 //! Write transactions.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use api::key_value::KeyValueRef;
 use api::wire::Encode;
@@ -36,10 +36,23 @@ pub struct Put {
 /// The keys that a delete removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteRange {
-    /// The deleted keys with their leases (0 for none), in key order.
-    pub keys: Vec<(Bytes, i64)>,
+    /// The number of deleted keys.
+    pub count: usize,
+    /// Those that had a lease, with that lease, in key order.
+    pub leased: Vec<(Bytes, i64)>,
     /// The deleted rows in key order, if requested.
     pub prev_kvs: Vec<Bytes>,
+}
+
+/// A key that has been deleted in the index, and has no row for that yet.
+struct Deletion {
+    rev: Rev,
+    /// Its last state.
+    found: Found,
+    /// Where the key and the `KeyValue` of its event are in the buffer of their chunk.
+    key: Range<usize>,
+    kv: Range<usize>,
+    prev_kv: Option<Bytes>,
 }
 
 /// The metadata of a key that the index holds, without the row.
@@ -117,20 +130,24 @@ impl<'a> WriteTxn<'a> {
             return Ok(deleted);
         };
         let mut cursor = Cursor::default();
+        let mut changes = Vec::new();
         while !cursor.is_done() {
-            let first = self.next_rev();
-            let mut changes: Vec<(Rev, Found, Event)> = Vec::new();
+            // The events and the rows of a chunk share one buffer.
+            let mut encoded = Vec::new();
             let mut index = self.reader.shared.index.write();
-            index.delete(&span, &mut cursor, WALK_KEYS, |key, found| {
-                let rev = Rev { sub: first.sub + position(changes.len()), ..first };
-                let kv = KeyValueRef::deleted(key, rev.main).encode_to_vec().into();
-                let event = Event { kind: EventKind::Delete, kv, prev_kv: None };
-                changes.push((rev, found, event));
-                rev
+            index.delete(&span, &mut cursor, self.next_rev(), WALK_KEYS, |key, found, rev| {
+                let start = encoded.len();
+                KeyValueRef::deleted(key, rev.main).encode(&mut encoded);
+                let row_end = start + KeyValueRef::tombstone(key).encoded_len();
+                let (key, kv) = (row_end - key.len()..row_end, start..encoded.len());
+                changes.push(Deletion { rev, found, key, kv, prev_kv: None });
             });
             drop(index);
+            if deleted.count == 0 && !cursor.is_done() {
+                self.reserve(changes.len(), &span, cursor.clone());
+            }
             self.fetch_prev(&mut changes, prev_kv)?;
-            self.write_deletes(changes, prev_kv, &mut deleted)?;
+            self.write_deletes(&mut changes, &encoded.into(), prev_kv, &mut deleted)?;
         }
         Ok(deleted)
     }
@@ -145,6 +162,12 @@ impl<'a> WriteTxn<'a> {
         mut sink: impl FnMut(Row<'_>),
     ) -> Result<RangeResult, Error> {
         self.view().range(args, &mut sink)
+    }
+
+    /// See [`Reader::is_short`].
+    #[must_use]
+    pub fn is_short(&self, args: &RangeArgs<'_>) -> bool {
+        self.view().is_short(args)
     }
 
     /// Reads one row, including the changes of this transaction.
@@ -188,47 +211,60 @@ impl<'a> WriteTxn<'a> {
             shared: &self.reader.shared,
             backend: &self.reader.backend,
             current: self.revision(),
+            compact: self.reader.compact_revision(),
             is_over: None,
         }
     }
 
+    /// Makes room for the deletion of `done` keys, and of the rest of `span`. Growing step by step would take as long as
+    /// the deletion itself.
+    fn reserve(&mut self, done: usize, span: &Span<'_>, mut rest: Cursor) {
+        let keys =
+            done + self.reader.shared.index.read().count(span, &mut rest, i64::MAX, usize::MAX);
+        self.events.reserve(keys);
+        self.backend.write().reserve(Bucket::Key, keys);
+    }
+
     /// Reads the previous rows that the caller or a watcher wants, and those that have a lease.
-    fn fetch_prev(&self, changes: &mut [(Rev, Found, Event)], prev_kv: bool) -> Result<(), Error> {
+    fn fetch_prev(&self, changes: &mut [Deletion], prev_kv: bool) -> Result<(), Error> {
         let all = prev_kv || self.want_prev;
-        let mut wanted: Vec<_> =
-            changes.iter_mut().filter(|(_, found, _)| all || found.leased).collect();
+        let mut wanted: Vec<_> = changes.iter_mut().filter(|it| all || it.found.leased).collect();
         let keys: Vec<_> =
-            wanted.iter().map(|(_, found, _)| (Bucket::Key, found.modified.to_key())).collect();
+            wanted.iter().map(|it| (Bucket::Key, it.found.modified.to_key())).collect();
         if keys.is_empty() {
             return Ok(());
         }
         self.reader.backend.get_many(&keys, |position, row| {
-            wanted[position].2.prev_kv = row.map(|row| row.to_owned());
+            wanted[position].prev_kv = row.map(|row| row.to_owned());
             ControlFlow::Continue(())
         })?;
-        let found = wanted.iter().all(|(_, _, event)| event.prev_kv.is_some());
+        let found = wanted.iter().all(|it| it.prev_kv.is_some());
         assert!(found, "a key of the index has no row in the backend");
         Ok(())
     }
 
+    /// Turns `changes` into rows and events.
     fn write_deletes(
         &mut self,
-        changes: Vec<(Rev, Found, Event)>,
-        prev_kv: bool,
+        changes: &mut Vec<Deletion>,
+        encoded: &Bytes,
+        wants_prev_kvs: bool,
         deleted: &mut DeleteRange,
     ) -> Result<(), Error> {
         let mut writer = self.backend.write();
-        for (rev, found, event) in changes {
-            let key_bytes = KeyValueRef::tombstone(event.key()).encoded_len();
-            // The key is the first field of the message, after its tag and length.
-            let key = event.kv.slice(key_bytes - event.key().len()..key_bytes);
-            // The stored tombstone is the event's `KeyValue` without the revision.
-            writer.put(Bucket::Key, &rev.to_tombstone_key(), event.kv.slice(..key_bytes));
-            deleted.keys.push((key, lease_of(Some(&found), event.prev_kv.as_ref())?));
-            if prev_kv {
-                deleted.prev_kvs.extend(event.prev_kv.clone());
+        deleted.count += changes.len();
+        for Deletion { rev, found, key, kv, prev_kv } in changes.drain(..) {
+            // The stored tombstone is the event's `KeyValue` without the revision, which follows the key.
+            writer.put(Bucket::Key, &rev.to_tombstone_key(), encoded.slice(kv.start..key.end));
+            if found.leased {
+                deleted
+                    .leased
+                    .push((encoded.slice(key), lease_of(Some(&found), prev_kv.as_ref())?));
             }
-            self.events.push(event);
+            if wants_prev_kvs {
+                deleted.prev_kvs.extend(prev_kv.clone());
+            }
+            self.events.push(Event { kind: EventKind::Delete, kv: encoded.slice(kv), prev_kv });
         }
         Ok(())
     }

@@ -26,6 +26,8 @@ pub(crate) struct View<'a> {
     pub(crate) backend: &'a backend::Reader,
     /// The current revision.
     pub(crate) current: i64,
+    /// The lowest revision that can be read. It was loaded after the read had begun, so no compaction removes that revision.
+    pub(crate) compact: i64,
     /// Tells whether the rest of a range is no longer wanted. It is never called while a lock is held.
     pub(crate) is_over: Option<&'a dyn Fn() -> bool>,
 }
@@ -47,7 +49,7 @@ impl Item {
 impl View<'_> {
     /// The revision to read at, and the keys; `None` if the range is empty.
     fn resolve<'a>(&self, args: &RangeArgs<'a>) -> Result<(i64, Option<Span<'a>>), Error> {
-        let at = args.revision_at(self.current, self.shared.compact())?;
+        let at = args.revision_at(self.current, self.compact)?;
         Ok((at, Span::new(args.key, args.range_end)))
     }
 
@@ -184,9 +186,7 @@ impl View<'_> {
             drop(index);
             rows.send(args, self.backend, sink)?;
         }
-        if !cursor.is_done() {
-            result.count += self.count(span, cursor, at);
-        }
+        result.count += self.count(span, cursor, at);
         Ok(())
     }
 

@@ -142,7 +142,8 @@ pub struct Response {
 
 impl Response {
     /// The size of its events in bytes, without previous rows that are not sent.
-    fn bytes(&self) -> usize {
+    #[must_use]
+    pub fn bytes(&self) -> usize {
         let Kind::Events { events, prev_kv, .. } = &self.kind else { return 0 };
         let prev =
             |event: &Event| event.prev_kv.as_ref().filter(|_| *prev_kv).map_or(0, Bytes::len);
@@ -170,7 +171,7 @@ pub enum Kind {
     Events {
         /// All events of one or several revisions for this watcher, in order. Watchers with the
         /// same events share the slice.
-        events: Arc<[Event]>,
+        events: Arc<Vec<Event>>,
         /// Whether to send [`Event::prev_kv`], which may be present only because another watcher
         /// wants it.
         prev_kv: bool,

@@ -1,4 +1,4 @@
-//! Bounds the entries that a member with a memory limit keeps beyond its last snapshot.
+//! Bounds the entries that a member keeps beyond its last snapshot.
 //!
 //! These entries wait for the log's file, for apply, or for the database's file. While they have too many bytes, a leader
 //! holds proposals back and a follower drops appends, which its leader sends again. So writes go no faster than the disk.

@@ -1,6 +1,6 @@
 //! One member of a cluster without sockets or threads, on top of raft: [`Event`]s go in, [`Effect`]s come out.
 //!
-//! In the server the consensus thread owns the [`Replica`]; the simulator calls it directly. The replica reads no
+//! In the server the consensus task owns the [`Replica`]; the simulator calls it directly. The replica reads no
 //! clock, touches no disk and applies no entries: its owner carries out the effects.
 //!
 //! ```text
@@ -10,10 +10,12 @@
 //! Effects must be carried out in order: one may begin once those before it were handed over.
 //! Messages that must wait for a write are among the `responses` of its [`Persist`].
 
+mod applying;
 mod backlog;
 pub mod boot;
 mod forwarded;
 pub mod heal;
+mod log_cache;
 mod log_writer;
 mod message;
 mod pace;
@@ -25,4 +27,5 @@ pub use log_writer::LogWriter;
 pub use message::{ConfProposal, Effect, Event, LogStep, Persist, Proposal, ReadDelay};
 pub use replica::{
     Boot, BootError, HELD_PROPOSALS_MAX, INFLIGHT_MESSAGES_MAX, Options, Promoter, Replica,
+    UNAPPLIED_MAX,
 };

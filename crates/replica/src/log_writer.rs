@@ -48,16 +48,14 @@ impl<D: Disk> LogWriter<D> {
         }
     }
 
-    /// Saves a snapshot that this member has made itself.
+    /// Saves a snapshot that this member has made itself; see [`Effect::SaveSnapshot`](crate::Effect::SaveSnapshot).
     ///
     /// # Errors
     /// As [`LogWriter::append`].
-    pub fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), wal::Error> {
+    pub fn save_snapshot(&mut self, snapshot: &Snapshot, keep_from: u64) -> Result<(), wal::Error> {
         self.record(snapshot)?;
-        // Release everything that a restart from this snapshot does not need.
-        let index = snapshot.metadata.index;
-        self.log.release(index);
-        self.snapshotter.release_dbs(index).map(drop)
+        self.log.release(keep_from);
+        self.snapshotter.release_dbs(snapshot.metadata.index).map(drop)
     }
 
     /// Saves the file before its record, because a record without a file could not be opened.

@@ -1,4 +1,4 @@
-//! The inputs and outputs of the consensus thread.
+//! The inputs and outputs of consensus.
 
 use bytes::Bytes;
 use known_bugs::known_bug;
@@ -73,6 +73,15 @@ pub enum Event {
         /// compacted.
         snapshot: Option<raft::Snapshot>,
     },
+    /// The result of an [`Effect::ReadLog`].
+    LogRead {
+        /// The follower for which the entries were read.
+        follower: u64,
+        /// The index of the first entry that was asked for.
+        index: u64,
+        /// What was found; empty if the lookup has failed.
+        excerpt: Box<wal::Excerpt>,
+    },
     /// A message from another member.
     Peer(raft::Message),
     /// A message to this member could not be sent.
@@ -131,9 +140,20 @@ pub enum Effect {
         /// Whether this member is the leader.
         is_leader: bool,
     },
-    /// Save this snapshot as a `.snap` file, then record it in the log, then release older
-    /// segments.
-    SaveSnapshot(raft::Snapshot),
+    /// Save a snapshot as a `.snap` file, then record it in the log, then release older segments.
+    SaveSnapshot {
+        /// The snapshot.
+        snapshot: raft::Snapshot,
+        /// The segments with the entries from this index on must stay. It is at most that of the snapshot.
+        keep_from: u64,
+    },
+    /// Read entries from the log's files, without holding up writes. [`Event::LogRead`] must follow.
+    ReadLog {
+        /// The follower that needs them.
+        follower: u64,
+        /// The entries.
+        lookup: wal::Lookup,
+    },
     /// Linearizable reads are waiting for the leader; to be logged and counted in the metrics.
     ReadDelayed(ReadDelay),
     /// Raft's own messages for the log.

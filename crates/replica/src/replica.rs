@@ -1,6 +1,7 @@
 //! The owner of raft: turns raft's requests into effects, and events into raft's inputs.
 
 mod back_pressure;
+mod catch_up;
 mod leadership;
 mod log;
 mod placement;
@@ -14,19 +15,21 @@ use std::ops::Range;
 use bytes::Bytes;
 use known_bugs::known_bug;
 use raft::{
-    LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, MemoryStorage, Message, MessageType, RawNode,
-    Snapshot, Storage,
+    Entry, LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, Message, MessageType, RawNode, Snapshot,
+    Storage,
 };
 
+use crate::applying::Applying;
 use crate::backlog::Backlog;
 use crate::forwarded::Forwarded;
+use crate::log_cache::LogCache;
 use crate::message::{Effect, Event, Proposal};
 use crate::reads::Reads;
 use crate::writes::Writes;
 
 use back_pressure::FORWARDED;
 use leadership::Leadership;
-use log::AppendAck;
+use log::{AppendAck, LeaderAck};
 use placement::Placement;
 use proposals::refuse;
 
@@ -34,10 +37,14 @@ pub use promoter::Promoter;
 pub use proposals::HELD_PROPOSALS_MAX;
 pub use start::{Boot, BootError, INFLIGHT_MESSAGES_MAX, Options};
 
+/// While more committed entries than this wait for apply, a member takes no further writes, as in etcd. It does not ask for the
+/// leadership then.
+pub const UNAPPLIED_MAX: u64 = 5000;
+
 /// One member of a cluster.
 #[derive(Debug)]
 pub struct Replica {
-    node: RawNode<MemoryStorage>,
+    node: RawNode<LogCache>,
     options: Options,
     /// Proposals that raft has not accepted yet, because there is no leader, too much is
     /// uncommitted, or the backlog is full.
@@ -48,12 +55,13 @@ pub struct Replica {
     forwarded: Forwarded,
     reads: Reads,
     writes: Writes,
-    /// Set under a memory limit.
+    /// Set with [`Options::log_bytes`].
     backlog: Option<Backlog>,
-    /// Acknowledgements for raft, with the index that must be applied first. Invariant: ascending.
-    applying: VecDeque<(u64, Message)>,
+    applying: Applying,
     /// The disk's last acknowledgement.
     acknowledged: AppendAck,
+    /// The last acknowledgement of entries for a leader.
+    leader_ack: LeaderAck,
     applied: u64,
     /// Index of the last configuration change that was committed before the start. Until it is applied, raft refuses an
     /// election and logs a warning.
@@ -65,6 +73,8 @@ pub struct Replica {
     snapshots_in_flight: usize,
     /// The last index of the log when the first of them was begun.
     snapshots_begun_at: u64,
+    /// [`LogCache::committed_bytes`] at that time.
+    snapshots_begun_bytes: u64,
     /// The log is not compacted by snapshots before this index, because a receiver is still catching up.
     keep_log_until: u64,
     leadership: Leadership,
@@ -93,7 +103,7 @@ impl Replica {
     /// next other event.
     #[must_use]
     pub fn awaits_applied(&self) -> bool {
-        let handed_over = self.applying.back().map_or(self.applied, |(index, _)| *index);
+        let handed_over = self.applying.last_index().unwrap_or(self.applied);
         self.reads.are_confirmed()
             || handed_over < self.committed
             || !self.held.is_empty()
@@ -157,6 +167,9 @@ impl Replica {
             Event::Applied { index, conf_changes, snapshot } => {
                 self.handle_applied(index, &conf_changes, snapshot, out);
             }
+            Event::LogRead { follower, index, excerpt } => {
+                self.handle_log_read(follower, index, *excerpt);
+            }
             Event::Peer(mut message) => {
                 if self.backlog.is_some() && !self.admit_message(&mut message, out) {
                     return;
@@ -186,6 +199,7 @@ impl Replica {
 
     fn handle_tick(&mut self, out: &mut Vec<Effect>) {
         self.writes.tick();
+        self.applying.tick();
         self.forwarded.tick();
         if let Some(backlog) = &mut self.backlog {
             backlog.tick();
@@ -209,13 +223,14 @@ impl Replica {
 
     /// Returns the effects of all events since the last call.
     pub fn flush(&mut self, out: &mut Vec<Effect>) {
-        match self.backlog {
+        match &mut self.backlog {
             None if self.held.is_empty() => {}
             None => self.propose_held(self.held.len(), out),
+            Some(backlog) if self.held.is_empty() => backlog.end_turn(),
             Some(_) => self.propose_within_backlog(out),
         }
         self.propose_held_changes();
-        self.issue_reads();
+        self.issue_reads(out);
         while self.node.has_ready() {
             let ready = self.node.ready();
             for state in ready.read_states {
@@ -228,6 +243,9 @@ impl Replica {
                 self.route(message, out);
             }
             self.update_leadership(out);
+        }
+        if self.node.storage().has_evicted() {
+            self.read_for_followers(out);
         }
         if self.reads.are_confirmed() {
             let ready = self.reads.take_ready(self.applied);
@@ -242,13 +260,25 @@ impl Replica {
     }
 
     /// Requests one read index for all reads that have arrived since the last request.
-    fn issue_reads(&mut self) {
+    fn issue_reads(&mut self, out: &mut Vec<Effect>) {
         if self.leadership.leader.is_none() {
             return;
         }
-        if let Some(context) = self.reads.issue() {
-            self.node.read_index(Bytes::copy_from_slice(&context));
+        let Some(context) = self.reads.issue() else { return };
+        let data = Bytes::copy_from_slice(&context);
+        let status = self.node.basic_status();
+        if [raft::NONE, status.id].contains(&status.soft_state.lead) {
+            return self.node.read_index(data);
         }
+        // With the term, the request counts as this member's confirmation of the leader. Among three voters that is a quorum.
+        out.push(Effect::Send(Message {
+            msg_type: MessageType::ReadIndex,
+            from: status.id,
+            to: status.soft_state.lead,
+            term: status.hard_state.term,
+            entries: vec![Entry { data, ..Entry::default() }],
+            ..Message::default()
+        }));
     }
 
     fn route(&mut self, message: Message, out: &mut Vec<Effect>) {
@@ -256,24 +286,20 @@ impl Replica {
             LOCAL_APPEND_THREAD => self.persist(message, out),
             LOCAL_APPLY_THREAD => {
                 let last = message.entries.last().expect("an apply message has entries").index;
-                assert!(
-                    self.applying.back().is_none_or(|&(index, _)| index < last),
-                    "entries are handed to apply in order"
-                );
-                for response in message.responses {
-                    self.applying.push_back((last, response));
-                }
+                self.applying.begin(last, message.responses);
                 if !self.forwarded.is_empty() {
                     let lost = self.forwarded.settle(&message.entries);
                     if !lost.is_empty() {
                         out.push(Effect::Lost(lost));
                     }
                 }
+                self.node.storage_mut().commit(&message.entries);
                 out.push(Effect::Apply(message.entries));
             }
             _ if message.msg_type == MessageType::Snap => {
                 if self.snapshots_in_flight == 0 {
                     self.snapshots_begun_at = self.node.storage().last_index();
+                    self.snapshots_begun_bytes = self.node.storage().committed_bytes();
                 }
                 self.snapshots_in_flight += 1;
                 out.push(Effect::SendSnapshot(message));
@@ -303,14 +329,12 @@ impl Replica {
             }
         }
         self.applied = index;
-        while self.applying.front().is_some_and(|&(last, _)| last <= index) {
-            let (_, response) = self.applying.pop_front().expect("checked above");
+        while let Some(response) = self.applying.finish(index) {
             let _ = self.node.step_local(response);
         }
-        if let Some(snapshot) = snapshot
-            && self.cut_log(&snapshot)
-        {
-            out.push(Effect::SaveSnapshot(snapshot));
+        self.node.storage_mut().evict(index);
+        if let Some(snapshot) = snapshot {
+            self.cut_log(snapshot, out);
         }
         self.campaign_alone();
     }

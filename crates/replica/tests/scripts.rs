@@ -34,6 +34,7 @@ fn options() -> Options {
         pre_vote: true,
         change_ticks: 70,
         catchup_entries: 2,
+        cache_bytes: 1 << 20,
         log_bytes: None,
         inflight_messages_max: INFLIGHT_MESSAGES_MAX,
         seed: 7,
@@ -171,7 +172,8 @@ impl Member {
             Effect::LeaderChanged { term, leader, is_leader } => {
                 let _ = write!(text, "role term={term} leader={leader} is_leader={is_leader}");
             }
-            Effect::SaveSnapshot(snapshot) => {
+            Effect::ReadLog { lookup, .. } => panic!("no script has long entries: {lookup:?}"),
+            Effect::SaveSnapshot { snapshot, .. } => {
                 let _ = write!(text, "save snapshot {}", snapshot.metadata.index);
             }
             Effect::SendSnapshot(message) => {

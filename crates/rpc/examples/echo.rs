@@ -9,7 +9,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::mpsc::sync_channel;
 use std::task::Poll;
 
 use apply::{Outcome, PutOutcome, Reply};
@@ -39,7 +39,7 @@ fn main() {
     state.term.store(2, Ordering::Relaxed);
     *state.cluster_version.write() = Some("3.7.0".to_owned());
     let inbox = Arc::new(Inbox::new());
-    let (consensus, events) = sync_channel(QUEUE_MAX);
+    let (consensus, mut events) = tokio::sync::mpsc::channel(QUEUE_MAX);
     // Nothing reads from these queues.
     let (apply, _commands) = sync_channel(QUEUE_MAX);
     let (watch, _watches) = sync_channel(QUEUE_MAX);
@@ -70,22 +70,30 @@ fn main() {
     let ids = RequestIds::new(1, 0, OsClock::new().unix_time());
     let core = Core::new(link, ids, Arc::clone(&inbox));
     if hands_over {
-        std::thread::spawn(move || events.iter().for_each(|event| reply(event, &inbox)));
+        std::thread::spawn(move || {
+            std::iter::from_fn(|| events.blocking_recv()).for_each(|event| reply(event, &inbox))
+        });
         core.run().expect("a runtime");
     } else {
-        run_with_replies(core, &events, &inbox).expect("a runtime");
+        run_with_replies(core, &mut events, &inbox).expect("a runtime");
     }
 }
 
 /// Runs the core, and answers the requests of each turn after it.
-fn run_with_replies(core: Core, events: &Receiver<Event>, inbox: &Inbox) -> std::io::Result<()> {
+fn run_with_replies(
+    core: Core,
+    events: &mut tokio::sync::mpsc::Receiver<Event>,
+    inbox: &Inbox,
+) -> std::io::Result<()> {
     let mut core = pin!(core.serve());
     let turns = poll_fn(|cx| {
         loop {
             if core.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(());
             }
-            let asked = events.try_iter().map(|event| reply(event, inbox)).count();
+            let asked = std::iter::from_fn(|| events.try_recv().ok())
+                .map(|event| reply(event, inbox))
+                .count();
             if asked == 0 {
                 return Poll::Pending;
             }
@@ -103,7 +111,7 @@ fn reply(event: Event, inbox: &Inbox) {
         Event::Propose(proposals) => {
             let put = |id| {
                 let outcome = PutOutcome { revision: 1, prev_kv: None };
-                Reply { id, result: Ok(Outcome::Put(outcome)), side_effect: None }
+                Reply::new(id, Ok(Outcome::Put(outcome)))
             };
             let replies = proposals.into_iter().map(|it| put(it.id)).collect();
             inbox.push(CoreMessage::Replies(replies));

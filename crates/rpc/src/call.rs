@@ -2,10 +2,13 @@
 
 pub(crate) mod users;
 
+use std::hash::BuildHasher as _;
+
 use api::service::{Kind, Rpc};
 use api::{Code, Status};
 use grpc::server::Head;
 use http2::StreamId;
+use rustc_hash::FxBuildHasher;
 use tokio::time::Instant;
 
 use crate::Limits;
@@ -28,6 +31,22 @@ pub(crate) struct CallKey {
     pub(crate) stream: StreamId,
 }
 
+/// Whose share of the member a call uses. The numbers are hashes; two clients with the same one would only share their turns.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Flow {
+    /// Stands for the user, or without one for the client's certificate and host.
+    pub(crate) client: u32,
+    /// Tells the connections of that client apart.
+    pub(crate) connection: u32,
+}
+
+impl Flow {
+    /// The number for the name of a client or of a connection.
+    pub(crate) fn number(name: &[u8]) -> u32 {
+        FxBuildHasher.hash_one(name) as u32
+    }
+}
+
 /// A call as a handler sees it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CallInfo {
@@ -42,10 +61,17 @@ pub(crate) struct CallInfo {
     pub(crate) is_congested: bool,
     /// The credentials with which the call is made.
     pub(crate) credentials: CredentialsId,
+    pub(crate) flow: Flow,
 }
 
 impl CallInfo {
-    pub(crate) fn new(key: CallKey, head: &Head, credentials: CredentialsId, now: Instant) -> Self {
+    pub(crate) fn new(
+        key: CallKey,
+        head: &Head,
+        credentials: CredentialsId,
+        flow: Flow,
+        now: Instant,
+    ) -> Self {
         Self {
             key,
             rpc: head.rpc,
@@ -54,6 +80,7 @@ impl CallInfo {
             requires_leader: head.requires_leader,
             is_congested: false,
             credentials,
+            flow,
         }
     }
 

@@ -34,7 +34,7 @@ pub struct Limits {
     /// even share waits gets no further responses, and is disconnected if it reads nothing for
     /// [`Limits::stall_timeout`].
     pub unwritten_bytes_max: usize,
-    /// The most bytes of large changes that wait for their outcome. Further ones are refused.
+    /// The most bytes of changes that wait for their turn or their outcome. Further ones are refused.
     pub proposal_bytes_max: usize,
     /// How long a client may read none of its responses when memory for them is short.
     pub stall_timeout: Duration,
@@ -66,7 +66,7 @@ pub struct Limits {
     pub enable_reflection: bool,
     /// Feature gate `StopGRPCServiceOnDefrag`: health is `NOT_SERVING` during a defragmentation.
     pub stop_grpc_service_on_defrag: bool,
-    /// Feature gate `PriorityRequest`: `LeaseRevoke` is accepted with twice the backlog at which others are refused.
+    /// Feature gate `PriorityRequest`: `LeaseRevoke` does not wait with other writes under overload.
     pub priority_request: bool,
     /// How long a core that shuts down waits for open calls.
     pub drain_timeout: Duration,
@@ -105,7 +105,7 @@ impl Default for Limits {
             calls_max: 1_000_000,
             incomplete_bytes_max: 512 << 20,
             unwritten_bytes_max: 512 << 20,
-            proposal_bytes_max: usize::MAX,
+            proposal_bytes_max: 256 << 20,
             stall_timeout: Duration::from_secs(10),
             warning_unary_request_duration: table::WARNING_UNARY_REQUEST_DURATION.default_value(),
             warning_apply_duration: table::WARNING_APPLY_DURATION.default_value(),

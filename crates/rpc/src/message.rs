@@ -32,6 +32,8 @@ pub(crate) struct Frame {
     pub(crate) took: Duration,
     /// The revision, if this is the response to a put. The access log need not decode the header for it.
     pub(crate) put_revision: Option<i64>,
+    /// The outcome of a transaction that a worker thread has run. The core writes its response.
+    pub(crate) txn: Option<Box<apply::TxnOutcome>>,
 }
 
 /// The result of a range.

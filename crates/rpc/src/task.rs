@@ -79,7 +79,7 @@ pub(crate) enum TaskMessage {
 #[derive(Debug)]
 pub(crate) struct WorkerResult {
     pub(crate) call: CallInfo,
-    /// The request if it is a Range, for the log; empty for other calls.
+    /// The request if it is a Range or a Txn, for the log; empty for other calls.
     pub(crate) request: Bytes,
     pub(crate) took: Duration,
     /// The frame holds the response.

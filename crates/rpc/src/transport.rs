@@ -12,6 +12,7 @@ use tls::{Acceptor, Refused};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
+use crate::call::Flow;
 use crate::{ConnectionPermit, Socket};
 
 /// The client of a connection, for logs and hot spots. The texts are made once for each connection.
@@ -20,6 +21,7 @@ pub(crate) struct Remote {
     texts: Arc<RemoteTexts>,
     /// Inline, because following a pointer to it would be a cache miss for each request that the hot spots sample.
     name: SmallVec<[u8; 40]>,
+    flow: Flow,
 }
 
 #[derive(Debug)]
@@ -38,13 +40,22 @@ impl Remote {
         let name = common_name.map_or(host.clone(), |name| format!("{name}@{host}"));
         // Go writes an unnamed Unix socket like this.
         let address = address.map_or("@".to_owned(), |address| address.to_string());
+        let flow = Flow {
+            client: Flow::number(name.as_bytes()),
+            connection: Flow::number(address.as_bytes()),
+        };
         let texts = RemoteTexts { address, host, common_name: common_name.map(str::to_owned) };
-        Self { texts: Arc::new(texts), name: SmallVec::from_slice(name.as_bytes()) }
+        Self { texts: Arc::new(texts), name: SmallVec::from_slice(name.as_bytes()), flow }
     }
 
     /// How the hot spots name the client if it has no user: `host`, or `certificate@host`.
     pub(crate) fn name(&self) -> &[u8] {
         &self.name
+    }
+
+    /// The flow of its calls if they have no user.
+    pub(crate) fn flow(&self) -> Flow {
+        self.flow
     }
 
     /// The address with its port.

@@ -241,9 +241,12 @@ impl Member {
             memory_lock,
             &reclaimer,
         )?;
-        let (to_disk, disk) = threads::disk::start(&shared, log_disk, writer, wal_dir, &reclaimer)?;
+        let (to_disk, disk) =
+            threads::disk::start(&shared, log_disk, writer, wal_dir.clone(), &reclaimer)?;
+        let (to_scans, scans) = threads::scans::start(&shared)?;
         let outputs = Outputs {
             commit: to_commit,
+            scans: to_scans,
             watch: to_watch.clone(),
             peers: peers.clone(),
             monitor: monitor_queue(),
@@ -251,8 +254,9 @@ impl Member {
         let apply = threads::apply::start(&shared, inputs, applier, publisher, outputs)?;
         // A dry run holds no snapshot back.
         let snapshots = monitor_queue().filter(|_| config.self_heal);
-        let consensus =
-            threads::consensus::start(&shared, events, replica, to_disk, &peers, snapshots)?;
+        let consensus = threads::consensus::start(
+            &shared, events, replica, to_disk, wal_dir, &peers, snapshots,
+        )?;
         let front_door = threads::front_door::start(
             &shared,
             to_watch,
@@ -265,8 +269,7 @@ impl Member {
         let client_addresses = ports.client_addresses();
         let acceptors = ports.start(&shared, security, &peers.transport, ready, became_ready)?;
 
-        let Shared { state, consensus: to_consensus, apply: to_apply, inboxes, metrics, .. } =
-            shared;
+        let Shared { state, apply: to_apply, inboxes, metrics, .. } = shared;
         let reconfigurer = Reconfigurer {
             config: config.clone(),
             extra: extra.clone(),
@@ -282,12 +285,12 @@ impl Member {
         let threads = Threads {
             inboxes,
             front_door,
-            to_consensus,
             consensus,
             disk,
             to_apply,
             apply,
             commit,
+            scans,
             watch,
             transport,
             monitor,

@@ -39,8 +39,8 @@ pub(crate) struct Shared<'a> {
     pub(crate) notices: Notices,
     /// Set with self-healing, also in a dry run.
     pub(crate) self_heal: Option<Arc<HealRecord>>,
-    /// The queue of the consensus thread.
-    pub(crate) consensus: SyncSender<Event>,
+    /// The queue of consensus.
+    pub(crate) consensus: tokio::sync::mpsc::Sender<Event>,
     /// The queue of the apply thread.
     pub(crate) apply: SyncSender<apply::Input>,
     /// The queues of the front-door threads.
@@ -53,7 +53,7 @@ pub(crate) struct Shared<'a> {
 }
 
 impl<'a> Shared<'a> {
-    /// Also returns the receiving ends of the queues of the consensus thread and the apply thread. These queues exist
+    /// Also returns the receiving ends of the queues of consensus and the apply thread. These queues exist
     /// before any thread does, because the other threads send to them.
     pub(crate) fn new(
         config: &'a Config,
@@ -63,8 +63,8 @@ impl<'a> Shared<'a> {
         state: State,
         notices: Notices,
         self_heal: Option<Arc<HealRecord>>,
-    ) -> (Self, Receiver<Event>, Receiver<apply::Input>) {
-        let (consensus, events) = mpsc::sync_channel(CONSENSUS_EVENTS_MAX);
+    ) -> (Self, tokio::sync::mpsc::Receiver<Event>, Receiver<apply::Input>) {
+        let (consensus, events) = tokio::sync::mpsc::channel(CONSENSUS_EVENTS_MAX);
         let (apply, inputs) = mpsc::sync_channel(APPLY_INPUTS_MAX);
         let cores = 0..config.front_door_threads;
         let shared = Self {

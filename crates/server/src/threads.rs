@@ -1,6 +1,6 @@
 //! The threads of a member. Each has a module with a function `start`, and [`Threads`] stops them in order.
 //!
-//! The acceptors are in [`crate::ports`], and the thread `self-heal` is in [`crate::heal`].
+//! In a cluster, consensus is a task on the thread `peers`. The acceptors are in [`crate::ports`], and the thread `self-heal` is in [`crate::heal`].
 
 pub(crate) mod access_log;
 pub(crate) mod apply;
@@ -12,6 +12,7 @@ pub(crate) mod front_door;
 pub(crate) mod peers;
 pub(crate) mod publisher;
 pub(crate) mod reclaim;
+pub(crate) mod scans;
 pub(crate) mod trace_export;
 pub(crate) mod watch;
 
@@ -19,12 +20,12 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::thread::JoinHandle;
 
-use replica::Event;
 use rpc::{CoreMessage, Inbox};
 use transport::Transport;
 
 use self::access_log::AccessLogWriter;
 use self::certificate_check::CertificateCheck;
+use self::consensus::ConsensusHandle;
 use self::trace_export::Exporter;
 use crate::heal::monitor::MonitorHandle;
 use crate::shared::spawn::join;
@@ -34,12 +35,12 @@ use crate::shared::spawn::join;
 pub(crate) struct Threads {
     pub(crate) inboxes: Arc<[Arc<Inbox>]>,
     pub(crate) front_door: Vec<JoinHandle<()>>,
-    pub(crate) to_consensus: SyncSender<Event>,
-    pub(crate) consensus: JoinHandle<()>,
+    pub(crate) consensus: ConsensusHandle,
     pub(crate) disk: JoinHandle<()>,
     pub(crate) to_apply: SyncSender<::apply::Input>,
     pub(crate) apply: JoinHandle<()>,
     pub(crate) commit: JoinHandle<()>,
+    pub(crate) scans: JoinHandle<()>,
     pub(crate) watch: JoinHandle<()>,
     pub(crate) transport: Arc<Transport>,
     pub(crate) monitor: Option<MonitorHandle>,
@@ -61,12 +62,11 @@ impl Threads {
             inbox.push(CoreMessage::Shutdown);
         }
         self.front_door.into_iter().for_each(join);
-        let _ = self.to_consensus.send(Event::Stop);
-        drop(self.to_consensus);
-        [self.consensus, self.disk].into_iter().for_each(join);
+        self.consensus.stop();
+        join(self.disk);
         let _ = self.to_apply.send(::apply::Input::Stop);
         drop(self.to_apply);
-        [self.apply, self.commit, self.watch].into_iter().for_each(join);
+        [self.apply, self.commit, self.scans, self.watch].into_iter().for_each(join);
         drop(self.transport);
         if let Some(exporter) = self.exporter {
             exporter.stop();

@@ -12,7 +12,7 @@ use crate::{healing, mistakes};
 pub const SEEDS_MANY: u64 = 300;
 
 /// Events other than faults that are counted, and must happen.
-const OTHERS: [&str; 19] = [
+const OTHERS: [&str; 20] = [
     "starved process",
     "slow leader",
     "outranked leader",
@@ -21,6 +21,7 @@ const OTHERS: [&str; 19] = [
     "doubled message",
     "blocked message",
     "installed snapshot",
+    "log read from files",
     "snapshot cut off",
     "resumed watch",
     "revoked lease",

@@ -84,6 +84,8 @@ pub struct Observer {
     pub outranked_leaders: u64,
     /// How many proposals were reported as lost.
     pub lost: u64,
+    /// How often a leader has read entries from its files for a follower.
+    pub log_reads: u64,
     /// The ids of the clients' requests among the noted entries.
     requests: BTreeSet<u64>,
     /// How many states were compared.

@@ -198,6 +198,7 @@ impl Plan {
                 catchup_entries: if is_forgetful { 0 } else { *rng.pick(&[0, 5, 100, 5_000]) },
                 log_bytes: (own.below(6) == 5).then(|| *own.pick(&[200, 2_000, 20_000])),
                 has_priorities: own.chance(200_000),
+                cache_bytes: *own.pick(&[0, 1_000, 30_000, 4 << 20]),
                 hands_over_when_slow: true,
                 inflight_messages: *rng.pick(&[512, 512, 64, 4]),
                 // Otherwise large values would fill thousands of segments.

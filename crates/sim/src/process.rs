@@ -109,7 +109,10 @@ pub struct Leadership {
 #[derive(Debug)]
 enum DiskInput {
     Persist(Persist),
-    SaveSnapshot(raft::Snapshot),
+    /// With the index from which the segments stay.
+    SaveSnapshot(raft::Snapshot, u64),
+    /// With the follower. The server reads on another thread; here a read waits its turn.
+    ReadLog(u64, wal::Lookup),
 }
 
 #[derive(Debug)]

@@ -132,6 +132,7 @@ pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
         ("slow leader", world.observer.slow_leaders),
         ("outranked leader", world.observer.outranked_leaders),
         ("lost proposal", world.observer.lost),
+        ("log read from files", world.observer.log_reads),
         ("resumed watch", world.watchers.resumed),
         ("revoked lease", world.observer.revoked.len() as u64),
         ("message without room", world.net.refused),

@@ -22,6 +22,10 @@ impl Applier {
         out: &mut Output,
     ) {
         self.has_leader = leader != 0;
+        if self.published_at.is_some() && !self.is_name_known() {
+            // The former leader may have lost the proposal.
+            self.published_at = None;
+        }
         let leads = (leader == self.options.member_id).then_some(term);
         if leads == self.leads {
             return;
@@ -46,18 +50,20 @@ impl Applier {
         }
     }
 
+    /// Whether the cluster shows this member's name and client URLs, or does not have this member.
+    fn is_name_known(&self) -> bool {
+        let own = &self.options.attributes;
+        let member = self.cluster.member(self.options.member_id);
+        member.is_none_or(|member| member.name == own.name && member.client_urls == own.client_urls)
+    }
+
     /// Publishes this member's name and client URLs until the cluster shows them.
     pub(super) fn publish_name(&mut self, now: Duration, out: &mut Output) {
         if !self.has_leader || self.published_at.is_some_and(|at| now < at + PUBLISH_RETRY_INTERVAL)
         {
             return;
         }
-        let own = &self.options.attributes;
-        let is_known = self
-            .cluster
-            .member(self.options.member_id)
-            .is_none_or(|member| member.name == own.name && member.client_urls == own.client_urls);
-        if is_known && self.published_at.is_some() {
+        if self.is_name_known() && self.published_at.is_some() {
             return;
         }
         self.published_at = Some(now);

@@ -62,6 +62,7 @@ impl Applier {
             commits: Commits::new(index),
             stats: Stats::default(),
             side_effect: None,
+            scans: None,
             compactor: Compactor::new(options.settings.auto_compaction),
             auto_defrag: AutoDefrag::new(options.settings.auto_defrag_ratio),
             next_request_id: options.first_request_id,

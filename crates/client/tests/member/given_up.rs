@@ -211,7 +211,8 @@ fn a_queue_loses_nothing_and_keeps_its_order() {
         }
         let expected: Vec<String> = (0..COUNT).map(|number| number.to_string()).collect();
         let mut taken = [Vec::new(), Vec::new()];
-        for turns in (0..64).cycle() {
+        // Some calls are not dropped, so the test ends however many turns the member takes for an answer.
+        for turns in TURNS.into_iter().chain([usize::MAX]).cycle() {
             // No item is ever missing: each one is either in the cluster or was taken.
             let left = count(&client, "queue/").await + count(&client, "priorities/").await;
             assert_eq!(

@@ -295,6 +295,27 @@ fn a_lagging_member_gets_a_snapshot() {
     assert_eq!(cluster.agree(), 101);
 }
 
+/// The leader has only the last few megabytes of these entries in memory.
+#[test]
+fn a_lagging_member_gets_large_entries_from_the_files_of_the_log() {
+    let mut cluster = Cluster::start("files", 3, &[ONE_LEADER]);
+    let leader = cluster.leader();
+    let behind = cluster.follower();
+    drop(cluster.take(behind).kill());
+    let client = cluster.server(leader).client();
+    let value = |number: u8| vec![number; 1_000_000];
+    for number in 0..12 {
+        client.put(&[b'k', number], &value(number)).expect("a put");
+    }
+    cluster.run(behind, 3);
+    let client = cluster.server(behind).client();
+    for number in 0..12 {
+        assert!(client.get(&[b'k', number]).expect("a read").is_some_and(|it| it == value(number)));
+    }
+    let log = cluster.take(behind).kill().log();
+    assert!(!log.contains("applied snapshot"), "{log}");
+}
+
 #[test]
 fn force_new_cluster_restarts_one_member_alone() {
     let mut cluster = Cluster::start("alone", 3, &[]);

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use super::history::{Change, Compacted, Found, History, Origin};
+use super::history::{Change, Compacted, Found, History, Mark, Origin};
 use super::varint;
 use crate::Rev;
 
@@ -68,6 +68,24 @@ impl Histories {
         out: &mut Vec<u8>,
     ) -> Option<Found> {
         self.change(packed, out, |history| history.push(change))
+    }
+
+    /// Like [`Histories::push`] for a tombstone, if the key exists. A deletion can have millions of keys, so a history that stays
+    /// short is not unpacked.
+    pub(super) fn delete(&mut self, packed: &[u8], rev: Rev, out: &mut Vec<u8>) -> Option<Found> {
+        let found = self.get(packed, i64::MAX)?;
+        let tombstone = Change::new(rev, Mark::Tombstone);
+        let stays_short = match Packed::parse(packed) {
+            Packed::Short(_, changes) => changes.count() < CHANGES_MAX,
+            Packed::Long(_) => false,
+        };
+        if !stays_short {
+            return self.push(packed, tombstone, out);
+        }
+        assert!(found.modified < rev, "the revisions of a key ascend");
+        packed.clone_into(out);
+        tombstone.pack(found.modified.main, out);
+        Some(found)
     }
 
     /// Does [`History::compact`] to `packed`, and writes the result to `out`.

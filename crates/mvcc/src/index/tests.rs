@@ -83,10 +83,9 @@ impl Both {
         let mut expected = self.expected(span, i64::MAX).into_iter();
         let mut cursor = Cursor::default();
         while !cursor.is_done() {
-            self.index.delete(span, &mut cursor, 70, |key, found| {
+            self.index.delete(span, &mut cursor, rev, 70, |key, found, rev| {
                 assert_eq!(Some((key.to_vec(), found)), expected.next());
                 self.model.get_mut(key).expect("a key").push(Change::new(rev, Mark::Tombstone));
-                rev
             });
         }
         assert_eq!(expected.next(), None);

@@ -137,7 +137,7 @@ impl Hub {
         end: i64,
         out: &mut Vec<Response>,
     ) {
-        let mut slices: BTreeMap<Vec<usize>, Arc<[Event]>> = BTreeMap::new();
+        let mut slices: BTreeMap<Vec<usize>, Arc<Vec<Event>>> = BTreeMap::new();
         for (&watcher, own) in chosen.iter().zip(own) {
             let min_revision = self.watchers[watcher].min_revision;
             if min_revision >= end {
@@ -152,7 +152,7 @@ impl Hub {
             self.watchers[watcher].min_revision = end;
             if !own.is_empty() {
                 let slice = slices.entry(own).or_insert_with_key(|own| {
-                    own.iter().map(|number| events[*number].clone()).collect()
+                    Arc::new(own.iter().map(|number| events[*number].clone()).collect())
                 });
                 self.respond_events(watcher, self.revision, Arc::clone(slice), out);
             }

@@ -45,7 +45,7 @@ impl Hub {
         }
         hits.sort_unstable();
         // Watchers of the same keys get the same events, so they share one slice.
-        let mut slices: BTreeMap<Vec<usize>, Arc<[Event]>> = BTreeMap::new();
+        let mut slices: BTreeMap<Vec<usize>, Arc<Vec<Event>>> = BTreeMap::new();
         for own in hits.chunk_by(|a, b| a.0 == b.0) {
             if own.len() == batch.events.len() {
                 self.send_new(own[0].0, batch, &batch.events, out);
@@ -53,7 +53,7 @@ impl Hub {
             }
             let numbers: Vec<usize> = own.iter().map(|(_, number)| *number).collect();
             let events = slices.entry(numbers).or_insert_with_key(|numbers| {
-                numbers.iter().map(|number| batch.events[*number].clone()).collect()
+                Arc::new(numbers.iter().map(|number| batch.events[*number].clone()).collect())
             });
             self.send_new(own[0].0, batch, &Arc::clone(events), out);
         }
@@ -68,7 +68,7 @@ impl Hub {
         &mut self,
         key: WatcherKey,
         batch: &EventBatch,
-        events: &Arc<[Event]>,
+        events: &Arc<Vec<Event>>,
         out: &mut Vec<Response>,
     ) {
         let watcher = &mut self.watchers[key];
@@ -87,7 +87,9 @@ impl Hub {
             let events = if dropped == 0 {
                 Arc::clone(events)
             } else {
-                events.iter().filter(|event| !watcher.drops(event.kind)).cloned().collect()
+                Arc::new(
+                    events.iter().filter(|event| !watcher.drops(event.kind)).cloned().collect(),
+                )
             };
             self.respond_events(key, batch.revision, events, out);
         }
@@ -98,7 +100,7 @@ impl Hub {
         &mut self,
         key: WatcherKey,
         revision: i64,
-        events: Arc<[Event]>,
+        events: Arc<Vec<Event>>,
         out: &mut Vec<Response>,
     ) {
         let watcher = &mut self.watchers[key];

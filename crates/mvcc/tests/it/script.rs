@@ -313,8 +313,8 @@ fn operation(txn: &mut WriteTxn<'_>, words: &Words<'_>, said: &mut String) {
         "delete" => {
             let deleted = txn.delete_range(&first, &second, words.flag("prev"));
             let deleted = deleted.expect("the backend is well");
-            let _ = writeln!(said, "deleted {}", deleted.keys.len());
-            for (key, lease) in deleted.keys.iter().filter(|(_, lease)| *lease != 0) {
+            let _ = writeln!(said, "deleted {}", deleted.count);
+            for (key, lease) in &deleted.leased {
                 let _ = writeln!(said, "{} had lease {lease}", show_bytes(key));
             }
             for prev in &deleted.prev_kvs {

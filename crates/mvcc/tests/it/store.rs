@@ -173,7 +173,10 @@ impl Pair {
                     let gone = model.delete(rev, key, end);
                     let keys: Vec<_> =
                         gone.iter().map(|row| (row.key.clone().into(), row.lease)).collect();
-                    assert_eq!(deleted.keys, keys);
+                    assert_eq!(deleted.count, keys.len());
+                    let leased: Vec<_> =
+                        keys.into_iter().filter(|(_, lease)| *lease != 0).collect();
+                    assert_eq!(deleted.leased, leased);
                     let rows: Vec<_> = gone.iter().map(|row| row.kv().encode_to_vec()).collect();
                     assert_eq!(deleted.prev_kvs, rows);
                 }

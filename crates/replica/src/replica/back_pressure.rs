@@ -1,4 +1,4 @@
-//! Under a memory limit, lets entries into the log only while the [`Backlog`] has room.
+//! Lets entries into the log only while the [`Backlog`] has room, and while the leader applies them in time.
 
 use raft::{EntryType, Level, LogLine, Message, MessageType};
 
@@ -18,7 +18,10 @@ impl Replica {
         let Some(backlog) = &mut self.backlog else { return true };
         let entries = &mut message.entries;
         match message.msg_type {
-            MessageType::App if !entries.is_empty() => {
+            // An empty append passes if it commits something. Otherwise it is a probe, whose answer would bring more entries.
+            MessageType::App
+                if !entries.is_empty() || message.index.min(message.commit) <= self.committed =>
+            {
                 // Uncommitted entries leave the backlog only after further appends, so they must not stop those for good.
                 let counted = if self.writes.is_idle() { self.committed } else { u64::MAX };
                 let bytes = entries.iter().map(|entry| entry.data.len()).sum();
@@ -53,6 +56,10 @@ impl Replica {
                 proposal.id != FORWARDED
             });
         }
+        // Renewals of leases wait for the leader's apply, so the writes of other members must not bury it.
+        if leads && self.applying.is_overloaded() {
+            return backlog.end_turn();
+        }
         let fits = |proposal: &&Proposal| !leads || backlog.admit(proposal.data.len(), u64::MAX);
         let count = self.held.iter().take_while(fits).count();
         backlog.end_turn();
@@ -67,8 +74,8 @@ impl Replica {
             && self.backlog.as_mut().is_some_and(Backlog::take_warning)
         {
             let text = format!(
-                "{:x} {action} until earlier entries are in the database, to stay within its memory limit; \
-                 a higher limit or a faster disk allows more writes",
+                "{:x} {action} until earlier entries are in the database, to bound its memory; \
+                 a faster disk allows more writes, and so does more memory if that is limited",
                 self.options.id
             );
             out.push(Effect::Log(vec![LogLine { level: Level::Warning, text }]));

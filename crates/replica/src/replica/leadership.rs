@@ -98,13 +98,12 @@ impl Replica {
     /// On the leader: the best voter to lead next. It was active recently and has most of the log.
     #[must_use]
     pub fn successor(&self) -> Option<u64> {
-        let status = self.node.basic_status();
-        if status.soft_state.lead != status.id {
+        if !self.leads() {
             return None;
         }
         let mut best = None;
         self.node.with_progress(|id, progress| {
-            let able = id != status.id && !progress.is_learner && progress.recent_active;
+            let able = id != self.options.id && !progress.is_learner && progress.recent_active;
             let candidate = (progress.match_index, std::cmp::Reverse(id));
             if able && best.is_none_or(|best| candidate > best) {
                 best = Some(candidate);

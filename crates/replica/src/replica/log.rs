@@ -6,9 +6,9 @@ use raft::{EntryId, HardState, Message, MessageType, Snapshot, SnapshotStatus, S
 use super::Replica;
 use crate::message::{Effect, Persist};
 
-/// Under a memory limit, the entries before the last snapshot have at most this many times
-/// [`Options::log_bytes`](super::Options::log_bytes). A follower that needs more gets a snapshot, even if it has just got one.
-const KEPT: usize = 3;
+/// The log's files are kept for the receiver of a snapshot until entries of this many bytes have followed it. A receiver that
+/// needs more gets another snapshot.
+const RECEIVER_BYTES_MAX: u64 = 4 << 30;
 
 /// The disk's acknowledgement of an append.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,6 +17,13 @@ pub(super) struct AppendAck {
     pub(super) term: u64,
     /// The last entry of the log at that time.
     pub(super) last: EntryId,
+}
+
+/// A follower's acknowledgement of the entries up to an index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct LeaderAck {
+    term: u64,
+    index: u64,
 }
 
 impl Replica {
@@ -51,12 +58,12 @@ impl Replica {
         before != acknowledged
     }
 
-    pub(super) fn persist(&mut self, message: Message, out: &mut Vec<Effect>) {
+    pub(super) fn persist(&mut self, mut message: Message, out: &mut Vec<Effect>) {
         // The entries can be read from memory from now on. Raft counts them as durable only when
         // the responses are back.
         let snapshot = message.snapshot.map(|snapshot| *snapshot);
         if let Some(snapshot) = snapshot.clone()
-            && let Err(err) = self.node.storage_mut().apply_snapshot(snapshot)
+            && let Err(err) = self.node.storage_mut().replace(snapshot)
         {
             panic!("raft took a snapshot that the log is ahead of: {err}");
         }
@@ -73,12 +80,15 @@ impl Replica {
         let hard_state =
             HardState { term: message.term, vote: message.vote, commit: message.commit };
         let hard_state = Some(hard_state).filter(|state| !state.is_empty());
-        let stored = self.node.storage().initial_state().map(|(state, _)| state);
-        let before = stored.unwrap_or_default();
+        let before = self.node.storage().hard_state();
         let elects =
             hard_state.is_some_and(|state| state.term != before.term || state.vote != before.vote);
         if let Some(state) = hard_state {
             self.node.storage_mut().set_hard_state(state);
+        }
+        if self.leadership.leader != Some(self.options.id) {
+            let has_committed = hard_state.is_some_and(|state| state.commit > before.commit);
+            self.drop_repeated_acks(&mut message.responses, has_committed);
         }
         self.writes.begin(message.responses.len());
         out.push(Effect::Persist(Persist {
@@ -90,6 +100,18 @@ impl Replica {
             entries: message.entries,
             responses: message.responses,
         }));
+    }
+
+    /// Leaves out the answer to an append that has only brought a new commit index: the leader has got the same answer before.
+    /// If that was lost, the leader asks again after its next heartbeat, and then the commit index stays as it is.
+    fn drop_repeated_acks(&mut self, responses: &mut Vec<Message>, has_committed: bool) {
+        responses.retain(|response| {
+            if response.msg_type != MessageType::AppResp || response.reject {
+                return true;
+            }
+            let ack = LeaderAck { term: response.term, index: response.index };
+            std::mem::replace(&mut self.leader_ack, ack) != ack || !has_committed
+        });
     }
 
     /// The receiver of a snapshot needs all entries that were appended during the transfer. They are kept until twice as
@@ -104,41 +126,25 @@ impl Replica {
         self.node.report_snapshot(to, status);
     }
 
-    /// Registers a snapshot and compacts the log in memory. Some entries before the snapshot stay
-    /// for followers that are only slightly behind. Returns false if a newer snapshot from the
-    /// leader has replaced this one.
-    pub(super) fn cut_log(&mut self, snapshot: &Snapshot) -> bool {
-        let metadata = &snapshot.metadata;
-        let storage = self.node.storage_mut();
-        let conf_state = Some(metadata.conf_state.clone());
-        if storage.create_snapshot(metadata.index, conf_state, snapshot.data.clone()).is_err() {
-            return false;
+    /// Has a snapshot saved, and compacts the log. Some entries before the snapshot stay for followers that are only slightly
+    /// behind. Does nothing if a newer snapshot from the leader has replaced this one.
+    pub(super) fn cut_log(&mut self, snapshot: Snapshot, out: &mut Vec<Effect>) {
+        let index = snapshot.metadata.index;
+        let log = self.node.storage_mut();
+        if !log.set_snapshot(&snapshot) {
+            return;
         }
         if let Some(backlog) = &mut self.backlog {
-            backlog.cut(metadata.index);
+            backlog.cut(index);
         }
-        let has_receiver = self.snapshots_in_flight > 0 || metadata.index < self.keep_log_until;
-        let kept_entries = if has_receiver { u64::MAX } else { self.options.catchup_entries };
-        let by_count = metadata.index.saturating_sub(kept_entries);
-        let bytes_max = self.options.log_bytes.map(|bytes| bytes.saturating_mul(KEPT));
-        let by_bytes = bytes_max.and_then(|max| last_beyond_bytes(storage, metadata.index, max));
-        let keep_from = by_count.max(by_bytes.unwrap_or(0));
-        if keep_from > 0 {
-            // This fails if the log already begins later, which is fine.
-            let _ = storage.compact(keep_from);
-        }
-        true
+        let has_receiver = (self.snapshots_in_flight > 0 || index < self.keep_log_until)
+            && log.committed_bytes() - self.snapshots_begun_bytes <= RECEIVER_BYTES_MAX;
+        let keep_from = if has_receiver {
+            log.first_index().min(index)
+        } else {
+            log.compact(index.saturating_sub(self.options.catchup_entries));
+            index
+        };
+        out.push(Effect::SaveSnapshot { snapshot, keep_from });
     }
-}
-
-/// The index of the last entry that must go so that the entries up to `last` have at most `bytes_max` of data; `None` if
-/// all fit.
-fn last_beyond_bytes(log: &impl Storage, last: u64, bytes_max: usize) -> Option<u64> {
-    let entries = log.entries(log.first_index(), last + 1, u64::MAX).ok()?;
-    let mut bytes = 0;
-    let beyond = entries.iter().rev().find(|entry| {
-        bytes += entry.data.len();
-        bytes > bytes_max
-    });
-    beyond.map(|entry| entry.index)
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use raft::{Level, LogLine, Message, MessageType, Storage};
 
-use super::Replica;
+use super::{Replica, UNAPPLIED_MAX};
+use crate::log_cache::LogCache;
 use crate::message::Effect;
 use crate::pace::{Pace, Slowness};
 
@@ -21,8 +22,6 @@ const HANDED_ROUNDS: u32 = 300;
 const REST_ROUNDS: u32 = 60;
 /// How often a wait is doubled at most.
 const DOUBLINGS_MAX: u32 = 5;
-/// A member does not ask for the leadership while more committed entries than this wait for apply. It refuses writes then.
-const UNAPPLIED_MAX: u64 = 5000;
 
 /// What a member knows about who should lead.
 #[derive(Debug, Default)]
@@ -212,7 +211,7 @@ impl Tenure {
 }
 
 /// Each voter's id, and on a leader the last index that it has stored.
-fn voters(node: &raft::RawNode<raft::MemoryStorage>) -> Vec<(u64, u64)> {
+fn voters(node: &raft::RawNode<LogCache>) -> Vec<(u64, u64)> {
     let mut voters = Vec::new();
     node.with_progress(|id, progress| {
         if !progress.is_learner {

@@ -124,16 +124,17 @@ impl Replica {
         }
         // An event since the last flush may have changed the term, so only raft knows its leader.
         let status = self.node.basic_status();
-        if status.soft_state.lead == raft::NONE {
-            return;
-        } else if status.soft_state.lead != status.id {
-            self.forward(count, status.soft_state.lead, status.hard_state.term, out);
-        } else if self
-            .node
-            .propose_entries(self.held.range(..count).map(entry_of).collect())
-            .is_err()
-        {
-            return;
+        match status.soft_state.lead {
+            raft::NONE => return,
+            leader if leader != status.id => {
+                self.forward(count, leader, status.hard_state.term, out)
+            }
+            _ => {
+                let entries = self.held.range(..count).map(entry_of).collect();
+                if self.node.propose_entries(entries).is_err() {
+                    return;
+                }
+            }
         }
         match &mut self.backlog {
             None => self.held.clear(),

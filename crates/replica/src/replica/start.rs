@@ -3,16 +3,16 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raft::{
-    ConfState, Config, Entry, EntryId, EntryType, HardState, MemoryStorage, RawNode, Snapshot,
-};
+use raft::{ConfState, Config, Entry, EntryId, EntryType, HardState, RawNode, Snapshot};
 
 use super::Replica;
 use super::leadership::Leadership;
-use super::log::AppendAck;
+use super::log::{AppendAck, LeaderAck};
 use super::placement::Placement;
+use crate::applying::Applying;
 use crate::backlog::Backlog;
 use crate::forwarded::Forwarded;
+use crate::log_cache::LogCache;
 use crate::reads::Reads;
 use crate::writes::Writes;
 
@@ -43,10 +43,12 @@ pub struct Options {
     pub hands_over_when_slow: bool,
     /// Whether to find out with a pre-vote if an election can be won before starting it.
     pub pre_vote: bool,
-    /// The number of entries before a snapshot that are kept in memory for slow followers.
+    /// The number of entries before a snapshot that slow followers can still get, if the log's files have them.
     pub catchup_entries: u64,
-    /// If memory is limited, the most bytes of data in the unacknowledged appends to a follower. The
-    /// other limits on the log in memory are multiples of it. Apply must take a snapshot after at most this many bytes.
+    /// The most bytes of applied entries that stay in memory. Older ones are read with [`Effect::ReadLog`](crate::Effect::ReadLog).
+    pub cache_bytes: usize,
+    /// The most bytes of data in the unacknowledged appends to a follower; `None` means no limit. The limits on entries that are
+    /// not in the database yet are multiples of it. Apply must take a snapshot after at most this many bytes.
     pub log_bytes: Option<usize>,
     /// The maximum number of unacknowledged appends to a follower.
     pub inflight_messages_max: usize,
@@ -119,7 +121,7 @@ impl Replica {
     /// # Errors
     /// If the options or the state to start with are contradictory.
     pub fn new(options: Options, boot: Boot) -> Result<Self, BootError> {
-        let mut storage = MemoryStorage::new();
+        let mut storage = LogCache::new(options.cache_bytes);
         let (mut applied, mut last_change) = (0, 0);
         let mut founders = None;
         let mut backlog = options.log_bytes.map(|bytes| Backlog::new(bytes, 0));
@@ -176,13 +178,15 @@ impl Replica {
             node,
             held: VecDeque::new(),
             held_changes: VecDeque::new(),
-            applying: VecDeque::new(),
+            applying: Applying::default(),
             acknowledged: AppendAck::default(),
+            leader_ack: LeaderAck::default(),
             applied,
             last_change,
             installed: 0,
             snapshots_in_flight: 0,
             snapshots_begun_at: 0,
+            snapshots_begun_bytes: 0,
             keep_log_until: 0,
             leadership: Leadership::default(),
             placement: Placement::default(),
@@ -196,7 +200,7 @@ impl Replica {
 }
 
 fn restore(
-    storage: &mut MemoryStorage,
+    storage: &mut LogCache,
     mut hard_state: HardState,
     before_first: EntryId,
     entries: &[Entry],
@@ -213,11 +217,13 @@ fn restore(
     }
     let metadata =
         raft::SnapshotMetadata { conf_state, index: before_first.index, term: before_first.term };
-    storage.apply_snapshot(Snapshot { metadata, ..Snapshot::default() })?;
+    storage.replace(Snapshot { metadata, ..Snapshot::default() })?;
     // The stored commit index may be too low, because it is not always synced. Everything that the
     // backend has on disk was committed.
     hard_state.commit = hard_state.commit.max(applied);
     storage.set_hard_state(hard_state);
     storage.append(entries);
+    storage.commit(&entries[..entries.partition_point(|entry| entry.index <= applied)]);
+    storage.evict(applied);
     Ok(())
 }

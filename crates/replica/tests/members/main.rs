@@ -1,6 +1,8 @@
 //! The behavior of a follower and of a leader, tested with hand-made messages.
 
+mod catch_up;
 mod forwarding;
+mod messages;
 mod placement;
 
 use std::time::Duration;
@@ -24,6 +26,7 @@ fn options(id: u64, seed: u64) -> Options {
         pre_vote: false,
         change_ticks: 70,
         catchup_entries: 5,
+        cache_bytes: 1 << 20,
         log_bytes: Some(100),
         inflight_messages_max: INFLIGHT_MESSAGES_MAX,
         seed,
@@ -81,7 +84,10 @@ fn from(id: u64, msg_type: MessageType, term: u64) -> Message {
 
 /// Member 1 as the leader of term 2, elected by member 2.
 fn leader(seed: u64) -> Replica {
-    let mut replica = member(1, seed);
+    elect(member(1, seed))
+}
+
+fn elect(mut replica: Replica) -> Replica {
     for _ in 0..20 {
         let effects = step(&mut replica, Event::Tick);
         settle(&mut replica, effects);
@@ -430,22 +436,6 @@ fn a_change_of_the_members_waits_for_a_leader() {
 }
 
 #[test]
-fn the_log_in_memory_keeps_fewer_entries_if_they_are_large() {
-    for (bytes, expected) in [(60, "log 8..=12"), (61, "log 9..=12"), (300, "log 12..=12")] {
-        let mut replica = leader(7);
-        for event in [
-            Event::ProposeAsLeader { term: 2, data: vec![Bytes::from(vec![0; bytes]); 10] },
-            Event::Peer(Message { index: 12, ..from(2, MessageType::AppResp, 2) }),
-            snapshot_at(12),
-        ] {
-            let effects = step(&mut replica, event);
-            settle(&mut replica, effects);
-        }
-        assert!(replica.describe().contains(expected), "{}", replica.describe());
-    }
-}
-
-#[test]
 fn a_leader_keeps_its_log_while_the_receiver_of_a_snapshot_catches_up() {
     let mut replica = leader(7);
     let mut last = 2;
@@ -500,6 +490,12 @@ fn a_follower_takes_no_entries_while_its_database_is_behind() {
         settle(&mut follower, effects);
     }
     assert_log_ends_at(&follower, 4);
+    let probe = Message { index: 4, log_term: 2, commit: 20, ..from(2, MessageType::App, 2) };
+    let effects = step(&mut follower, Event::Peer(probe));
+    assert!(
+        effects.is_empty(),
+        "an answer would make the leader send its whole window: {effects:?}"
+    );
     step(&mut follower, snapshot_at(3));
     for index in 4..20 {
         let effects = step(&mut follower, large_append(index, index + 1));
@@ -569,16 +565,55 @@ fn a_leader_holds_proposals_in_order_while_its_database_is_behind() {
 #[test]
 fn a_leader_keeps_a_bounded_log_for_the_receiver_of_a_snapshot() {
     let mut replica = leader(7);
+    // These pages are never touched.
+    let data = Bytes::from(vec![0; 256 << 20]);
+    let mut pinned = 0;
     for index in 3..=40 {
         for event in [
-            Event::ProposeAsLeader { term: 2, data: vec![vec![0; 100].into()] },
+            Event::ProposeAsLeader { term: 2, data: vec![data.clone()] },
             Event::Peer(Message { index, ..from(2, MessageType::AppResp, 2) }),
             snapshot_at(index),
             Event::Peer(from(3, MessageType::HeartbeatResp, 2)),
         ] {
             let effects = step(&mut replica, event);
-            settle(&mut replica, effects);
+            let pins = |it: &Effect| matches!(it, Effect::SaveSnapshot { keep_from, .. } if *keep_from < index);
+            pinned += usize::from(settle(&mut replica, effects).iter().any(pins));
         }
     }
-    assert!(replica.describe().contains("log 38..=40"), "{}", replica.describe());
+    assert!((15..=16).contains(&pinned), "{pinned} entries, and 16 have 4 GiB");
+    assert!(replica.describe().contains("log 36..=40"), "{}", replica.describe());
+}
+
+#[test]
+fn a_leader_holds_proposals_while_its_apply_is_overloaded_but_not_while_that_has_stalled() {
+    let mut replica = leader(7);
+    let commit = |replica: &mut Replica, index| {
+        let effects =
+            step(replica, Event::Peer(Message { index, ..from(2, MessageType::AppResp, 2) }));
+        settle(replica, effects);
+    };
+    let run = |replica: &mut Replica, events: Vec<Event>| {
+        for event in events {
+            let effects = step(replica, event);
+            settle(replica, effects);
+        }
+    };
+    let propose = || Event::Propose(vec![Proposal { id: 1, data: "x".into() }]);
+    let applied = |index| Event::Applied { index, conf_changes: Vec::new(), snapshot: None };
+    commit(&mut replica, 2);
+    run(&mut replica, vec![applied(2), propose()]);
+    commit(&mut replica, 3);
+    run(&mut replica, vec![Event::Tick, Event::Tick, propose(), Event::Tick, propose()]);
+    assert_log_ends_at(&replica, 4);
+    run(&mut replica, vec![applied(3)]);
+    assert_log_ends_at(&replica, 5);
+
+    commit(&mut replica, 5);
+    run(
+        &mut replica,
+        vec![Event::Tick, Event::Tick, Event::Tick, propose(), Event::Tick, Event::Tick],
+    );
+    assert_log_ends_at(&replica, 5);
+    run(&mut replica, vec![Event::Tick]);
+    assert_log_ends_at(&replica, 6);
 }

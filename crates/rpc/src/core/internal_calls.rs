@@ -168,7 +168,7 @@ impl InternalCalls {
             Origin::Internal(rpc) => (Head::new(rpc), client.unwrap_or_default(), Ok(())),
         };
         let call = InternalCall {
-            info: CallInfo::new(key, &head, credentials, core.now),
+            info: CallInfo::new(key, &head, credentials, remote.flow(), core.now),
             state: CallState::new(core, key, head.rpc),
             responses,
             remote,
@@ -247,7 +247,7 @@ impl InternalCalls {
 
     fn send_event(&mut self, key: CallKey, response: &Response, core: &mut CoreState) {
         let Some(watch) = self.watch(key) else { return };
-        watch.unacked += 1;
+        watch.count(response);
         if !std::mem::replace(&mut watch.is_listed, true) {
             self.unacked.push(key);
         }

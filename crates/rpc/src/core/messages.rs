@@ -55,11 +55,12 @@ impl EventLoop {
     fn on_replies(&mut self, replies: Vec<apply::Reply>) {
         let mut counted = 0;
         let may_have_orphans = self.core.pending.proposals.may_have_orphans();
-        for apply::Reply { id, result, side_effect } in replies {
+        for apply::Reply { id, result, side_effect, took } in replies {
             let Some(mut proposal) = self.core.pending.proposals.take(id) else {
                 self.core.observer.on_late_result(id, result, side_effect);
                 continue;
             };
+            self.core.pending.proposals.on_applied(&proposal, took, self.core.now);
             let call = proposal.call;
             counted += i64::from(proposal.is_counted());
             // As in etcd, a proposal has failed if its client has given up, even if it takes effect.
@@ -231,10 +232,10 @@ impl EventLoop {
     /// Sends the response that a worker thread has computed.
     fn on_worker_result(&mut self, worked: WorkerResult) {
         let call = worked.call;
-        let result = if call.rpc == Rpc::KvRange {
-            service::kv::on_worker_result(&mut self.core, worked)
-        } else {
-            worked.result.map(|frame| self.answer_with(frame))
+        let result = match call.rpc {
+            Rpc::KvRange => service::kv::on_worker_result(&mut self.core, worked),
+            Rpc::KvTxn => service::txn::on_worker_result(&mut self.core, worked),
+            _ => worked.result.map(|frame| self.answer_with(frame)),
         };
         self.complete(call.key, result, None);
     }

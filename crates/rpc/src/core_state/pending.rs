@@ -2,7 +2,9 @@
 //!
 //! Each part collects the requests of a turn, hands them over at its end, and finds the waiting call by the id of an answer.
 
+mod admission;
 mod commands;
+mod fair_queue;
 mod leader;
 mod leaderless;
 mod proposals;
@@ -69,6 +71,9 @@ impl Pending {
         if self.proposals.waits_for_leader() && link.state.has_leader() {
             self.proposals.release_leaderless(link, now, observer, &mut self.failures);
         }
+        if self.proposals.has_queued() {
+            self.proposals.admit_queued(link, now);
+        }
         if self.proposals.has_batch() {
             self.proposals.hand_over(link, observer, &mut self.failures);
         }
@@ -78,7 +83,7 @@ impl Pending {
         if self.commands.has_unsent() {
             self.commands.hand_over(link, &mut self.failures);
         }
-        if self.watches.has_unsent() {
+        if self.watches.is_due() {
             self.watches.hand_over(link);
         }
     }
@@ -102,6 +107,7 @@ impl Pending {
         self.leader.refresh(&link.state, now);
         self.proposals.expire(&self.leader, link, now, observer, &mut self.failures);
         self.reads.expire(now, observer, &mut self.failures);
+        self.watches.tick();
         self.leader.expire_transfers(now, &mut self.failures);
     }
 

@@ -116,7 +116,7 @@ impl Inbox {
     }
 
     /// Makes the core take a turn.
-    pub(crate) fn wake(&self) {
+    pub fn wake(&self) {
         let core = self.queue.lock().core.take();
         if let Some(core) = core {
             core.wake();

@@ -1,9 +1,10 @@
 //! What connects a core to the rest of the member.
 
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, TrySendError};
+use std::sync::mpsc::SyncSender;
 
 use api::Error;
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -12,8 +13,8 @@ use crate::{Activity, Limits, Metrics, SettingsRequest, State, Tracer};
 /// The queues and the shared state that a core uses. Each core has its own clone.
 #[derive(Clone, Debug)]
 pub struct Link {
-    /// To the consensus thread. If this queue is full, requests are refused with "too many requests".
-    pub consensus: SyncSender<replica::Event>,
+    /// To consensus. If this queue is full, requests are refused with "too many requests".
+    pub consensus: tokio::sync::mpsc::Sender<replica::Event>,
     /// To the apply thread. If this queue is full, a limited number of commands waits in the core.
     pub apply: SyncSender<apply::Input>,
     /// To the watch hub. If this queue is full, watch requests wait in the core.
@@ -38,11 +39,11 @@ pub struct Link {
 }
 
 impl Link {
-    /// Sends an event to the consensus thread, without waiting for room in its queue.
+    /// Sends an event to consensus, without waiting for room in its queue.
     pub(crate) fn tell_consensus(&self, event: replica::Event) -> Result<(), Error> {
         self.consensus.try_send(event).map_err(|err| match err {
             TrySendError::Full(_) => Error::TooManyRequests,
-            TrySendError::Disconnected(_) => Error::Stopped,
+            TrySendError::Closed(_) => Error::Stopped,
         })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use api::etcdserverpb::ResponseHeader;
@@ -61,6 +61,8 @@ pub struct State {
     pub debug_pages: DebugPages,
     /// The memory for the responses of large ranges; `None` without a memory limit.
     pub range_memory: Option<RangeMemory>,
+    /// The bytes of applied values that are not in the database's file yet.
+    pub(crate) unwritten_bytes: AtomicUsize,
     self_heal: RwLock<Option<heal::Status>>,
     /// What the clients of each core use.
     pub(crate) ledger: Arc<Ledger>,
@@ -96,6 +98,7 @@ impl State {
             login: Login::default(),
             debug_pages: DebugPages::default(),
             range_memory: None,
+            unwritten_bytes: AtomicUsize::new(0),
             self_heal: RwLock::default(),
             ledger: Arc::default(),
             credentials_memory: Pool::default(),
@@ -112,6 +115,11 @@ impl State {
     /// Publishes the state of self-healing.
     pub fn set_self_heal(&self, status: heal::Status) {
         *self.self_heal.write() = Some(status);
+    }
+
+    /// Publishes how many bytes of applied values are not in the database's file yet. Returns the former number.
+    pub fn set_unwritten_bytes(&self, bytes: usize) -> usize {
+        self.unwritten_bytes.swap(bytes, Ordering::Relaxed)
     }
 
     /// Publishes a change of users and roles, or that authentication was enabled or disabled. This must happen before

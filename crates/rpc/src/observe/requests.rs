@@ -50,14 +50,14 @@ pub(crate) struct Reply {
 /// Why a proposal ends without a reply from apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProposalFailure {
-    /// The queue to consensus had no room, or the member stops.
+    /// Its turn has not come in time, the queue to consensus had no room, or the member stops.
     NotSent,
     /// Consensus has refused it.
     Refused,
-    /// Its call has ended while it waited for a leader.
+    /// Its call has ended while it waited for a leader or for its turn.
     Withdrawn,
-    /// It has timed out while it waited for a leader.
-    ExpiredWithoutLeader,
+    /// It has timed out while it waited for one of these.
+    ExpiredUnsent,
     /// It has timed out after it was handed to consensus under this id, so it may still be applied.
     Expired(u64),
 }
@@ -172,7 +172,7 @@ impl Observer {
         let Some(logger) = &mut self.activity.logger else { return };
         match why {
             ProposalFailure::NotSent | ProposalFailure::Refused => {}
-            ProposalFailure::Withdrawn | ProposalFailure::ExpiredWithoutLeader => {
+            ProposalFailure::Withdrawn | ProposalFailure::ExpiredUnsent => {
                 logger.on_withdrawn(call.key, self.now);
             }
             ProposalFailure::Expired(id) => logger.note_expired(id, call.key),

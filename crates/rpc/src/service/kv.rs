@@ -172,7 +172,9 @@ pub(crate) fn delete_range(core: &mut CoreState, call: &CallInfo, request: &[u8]
         return Err(Error::EmptyKey.into());
     }
     core.observer.begin_request(call, || operation::delete_range(delete.key, delete.range_end));
-    ask::propose(core, call, OpRef::DeleteRange(request))
+    let attachment =
+        if delete.range_end.is_empty() { Attachment::None } else { Attachment::KeyRange };
+    ask::propose_with(core, call, OpRef::DeleteRange(request), attachment)
 }
 
 /// `Compact`: a physical compaction is answered when it is finished, any other one when it has begun.

@@ -13,6 +13,7 @@ use prost::Message as _;
 use super::{Next, Result, answer, ask, decode_for_voter, kv, stream_failed, unary_too_large};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
+use crate::core_state::Attachment;
 use crate::core_state::{CoreState, ReadOp};
 use crate::observe::operation;
 
@@ -35,7 +36,7 @@ pub(crate) fn grant(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Re
 pub(crate) fn revoke(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let pb::LeaseRevokeRequest { id } = decode_for_voter(core, request)?;
     core.observer.begin_request(call, || operation::lease_revoke(id));
-    ask::propose(core, call, OpRef::LeaseRevoke(request))
+    ask::propose_with(core, call, OpRef::LeaseRevoke(request), Attachment::KeyRange)
 }
 
 /// `LeaseTimeToLive`: the leader answers when it has applied everything that was committed.

@@ -13,12 +13,15 @@ use api::{Error, error::transport};
 use apply::{OpOutcome, TxnOutcome, txn_response};
 use bytes::Bytes;
 use pb::request_op::Request;
+use platform::Yielder;
+use prost::Message as _;
 use tokio::time::Instant;
 
 use super::{Next, Result, ask, kv, refuse_learner, unary_too_large};
 use crate::call::CallInfo;
-use crate::core_state::{CoreState, ReadOp};
+use crate::core_state::{Attachment, CoreState, ReadOp};
 use crate::observe::{ReadEnd, operation};
+use crate::task::{Job, WorkerResult};
 
 /// `Txn`: a transaction that only reads is not proposed to consensus.
 pub(crate) fn txn(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
@@ -33,7 +36,8 @@ pub(crate) fn txn(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Resu
     check(&txn, max_ops)?;
     core.observer.begin_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {
-        return ask::propose(core, call, OpRef::Txn(request));
+        let attachment = if has_range(&txn) { Attachment::KeyRange } else { Attachment::None };
+        return ask::propose_with(core, call, OpRef::Txn(request), attachment);
     }
     if apply::is_serializable(&txn) {
         return serve_read_only(core, call, &txn);
@@ -48,11 +52,53 @@ pub(crate) fn serve_read_only(
     request: &pb::TxnRequest,
 ) -> Result<Next> {
     core.users.check_txn(call.credentials, request)?;
+    if !apply::is_short(&core.link.reader, request) {
+        return Ok(serve_on_worker(core, call, request));
+    }
     let begun = Instant::now();
-    let result = read(core, call, request);
+    let outcome = apply::evaluate_read_only(&core.link.reader, request, &|| {});
+    let result = outcome.map_err(Into::into).and_then(|it| respond(core, call, request, it));
     let took = begun.elapsed();
     core.frame.took = took;
-    let end = ReadEnd::InTurn(took);
+    end(core, call, request, ReadEnd::InTurn(took), result)
+}
+
+/// Runs a long transaction that only reads on another thread. Its outcome does not count as the memory of ranges.
+#[cold]
+fn serve_on_worker(core: &CoreState, call: &CallInfo, request: &pb::TxnRequest) -> Next {
+    let (reader, txn) = (core.link.reader.clone(), request.clone());
+    let to_core = core.tasks.to_core.clone();
+    let (flag, job) =
+        Job::new(to_core, *call, request.encode_to_vec().into(), None, move |frame, _| {
+            let yielder = Yielder::default();
+            let outcome = apply::evaluate_read_only(&reader, &txn, &|| yielder.yield_if_due())?;
+            frame.txn = Some(Box::new(outcome));
+            Ok(())
+        });
+    Next::Job(flag, job)
+}
+
+/// Responds to a transaction that another thread has run.
+pub(crate) fn on_worker_result(core: &mut CoreState, worked: WorkerResult) -> Result<Next> {
+    let WorkerResult { call, request, took, result } = worked;
+    let request = pb::TxnRequest::decode(request).expect("this core has encoded it");
+    let read_end = ReadEnd::OnWorker { took, is_success: result.is_ok() };
+    let result = result.and_then(|frame| {
+        // The user's permissions may have changed in the meantime.
+        core.users.check_txn(call.credentials, &request)?;
+        respond(core, &call, &request, *frame.txn.expect("the job has set it"))
+    });
+    end(core, &call, &request, read_end, result)
+}
+
+/// Reports the end of a transaction that only reads.
+fn end(
+    core: &mut CoreState,
+    call: &CallInfo,
+    request: &pb::TxnRequest,
+    end: ReadEnd,
+    result: Result<TxnOutcome>,
+) -> Result<Next> {
     match result {
         Ok(outcome) => {
             core.observer.end_read_only_txn(call, request, end, Ok((&core.frame, outcome)));
@@ -65,9 +111,13 @@ pub(crate) fn serve_read_only(
     }
 }
 
-/// Runs a transaction that only reads, and writes the response into the core's frame.
-fn read(core: &mut CoreState, call: &CallInfo, request: &pb::TxnRequest) -> Result<TxnOutcome> {
-    let outcome = apply::evaluate_read_only(&core.link.reader, request)?;
+/// Writes the response to a transaction that only reads into the core's frame.
+fn respond(
+    core: &mut CoreState,
+    call: &CallInfo,
+    request: &pb::TxnRequest,
+    outcome: TxnOutcome,
+) -> Result<TxnOutcome> {
     core.users.check_unchanged(call.credentials)?;
     let reads = store_reads(request, outcome.succeeded, &outcome.responses);
     core.link.metrics.mvcc_range_total.inc_by(reads);
@@ -75,6 +125,17 @@ fn read(core: &mut CoreState, call: &CallInfo, request: &pb::TxnRequest) -> Resu
     let header = core.header(outcome.revision);
     core.frame.set(&txn_response(&outcome, header)).map_err(unary_too_large)?;
     Ok(outcome)
+}
+
+/// Whether a condition or an operation is about a range of keys, at any depth.
+fn has_range(txn: &pb::TxnRequest) -> bool {
+    txn.compare.iter().any(|compare| !compare.range_end.is_empty())
+        || txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
+            Some(Request::RequestRange(range)) => !range.range_end.is_empty(),
+            Some(Request::RequestDeleteRange(delete)) => !delete.range_end.is_empty(),
+            Some(Request::RequestTxn(inner)) => has_range(inner),
+            Some(Request::RequestPut(_)) | None => false,
+        })
 }
 
 /// How many reads of the store a read-only transaction has needed: one for each condition and each range.

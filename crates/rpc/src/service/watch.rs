@@ -28,6 +28,8 @@ pub(crate) struct WatchStream {
     pub(crate) hub_stream: u64,
     /// The number of responses that were encoded but not acknowledged to the hub yet.
     pub(crate) unacked: u32,
+    /// The bytes of their events.
+    unacked_bytes: usize,
     /// Responses that wait until the client has read earlier ones. The hub limits their number. They are not encoded
     /// yet, because that would take more memory: watchers share the events in them.
     pub(crate) waiting: VecDeque<Response>,
@@ -37,14 +39,27 @@ pub(crate) struct WatchStream {
 
 impl WatchStream {
     pub(crate) fn new(hub_stream: u64) -> Self {
-        Self { hub_stream, unacked: 0, waiting: VecDeque::new(), is_listed: false }
+        Self {
+            hub_stream,
+            unacked: 0,
+            unacked_bytes: 0,
+            waiting: VecDeque::new(),
+            is_listed: false,
+        }
+    }
+
+    /// Counts a response that is being sent.
+    pub(crate) fn count(&mut self, response: &Response) {
+        self.unacked += 1;
+        self.unacked_bytes += response.bytes();
     }
 
     /// Acknowledges to the hub all responses that were sent.
     pub(crate) fn acknowledge(&mut self, core: &mut CoreState) {
         let responses = std::mem::take(&mut self.unacked);
         if responses > 0 {
-            core.pending.watches.send(Command::Ack { stream: self.hub_stream, responses });
+            let bytes = std::mem::take(&mut self.unacked_bytes);
+            core.pending.watches.acknowledge(self.hub_stream, responses, bytes);
         }
     }
 }

@@ -181,7 +181,13 @@ mod tests {
     fn call(stream: u32) -> CallInfo {
         let connection = ConnectionKey { index: 0, generation: 0 };
         let key = CallKey { connection, stream: StreamId(stream) };
-        CallInfo::new(key, &Head::new(Rpc::KvRange), CredentialsId::NONE, Instant::now())
+        CallInfo::new(
+            key,
+            &Head::new(Rpc::KvRange),
+            CredentialsId::NONE,
+            crate::call::Flow::default(),
+            Instant::now(),
+        )
     }
 
     fn start(

@@ -147,34 +147,6 @@ async fn consensus_may_refuse() {
 }
 
 #[tokio::test]
-async fn a_backlog_refuses_proposals_but_not_reads() {
-    let (member, client) = Member::start_with_client().await;
-    member.machine.set_idle(true);
-    member.state.committed.store(5001, std::sync::atomic::Ordering::Relaxed);
-    let answer = client.call(PUT, &put(1)).await;
-    assert_eq!(answer.error(), "2 etcdserver: too many requests");
-    assert_eq!(client.call(RANGE, &get()).await.code, 0);
-    member.state.committed.store(5000, std::sync::atomic::Ordering::Relaxed);
-    assert_eq!(client.call(PUT, &put(1)).await.code, 0);
-}
-
-#[tokio::test]
-async fn revocations_with_priority_pass_twice_the_backlog() {
-    let busy = "2 etcdserver: too many requests";
-    let applied = "5 etcdserver: requested lease not found";
-    for (priority_request, backlog, expected) in
-        [(false, 6000, busy), (true, 6000, applied), (true, 11_000, busy)]
-    {
-        let member = Member::with_limits(Limits { priority_request, ..Limits::default() });
-        let client = Client::connect(member.address).await;
-        member.machine.set_idle(true);
-        member.state.committed.store(backlog, std::sync::atomic::Ordering::Relaxed);
-        assert_eq!(client.call(PUT, &put(1)).await.error(), busy);
-        assert_eq!(client.call("/etcdserverpb.Lease/LeaseRevoke", &()).await.error(), expected);
-    }
-}
-
-#[tokio::test]
 async fn requests_that_arrive_together_travel_together() {
     let (member, client) = Member::start_with_client().await;
     member.machine.pause();

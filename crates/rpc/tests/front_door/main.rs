@@ -2,6 +2,7 @@
 //! instead of consensus.
 
 mod access;
+mod admission;
 mod client;
 mod deadlines;
 mod gateway;

@@ -62,6 +62,8 @@ struct Inner {
     refusal: Option<Error>,
     /// How many of the next proposals a leader loses.
     losses: usize,
+    /// How long each request is said to have taken in apply.
+    apply_time: Duration,
     /// The number of requests that consensus has received, whatever their result.
     proposed: usize,
     reads: usize,
@@ -111,7 +113,7 @@ impl Member {
         *state.cluster_version.write() = Some("3.7.0".to_owned());
         *state.storage_version.write() = Some("3.7.0".to_owned());
         let inbox = Arc::new(Inbox::new());
-        let (consensus, events) = sync_channel(QUEUE_MAX);
+        let (consensus, events) = tokio::sync::mpsc::channel(QUEUE_MAX);
         let (apply, commands) = sync_channel(QUEUE_MAX);
         let (watch, watches) = sync_channel(QUEUE_MAX);
         let (leader, questions) = tokio::sync::mpsc::channel(QUEUE_MAX);
@@ -129,7 +131,7 @@ impl Member {
             activity: Arc::new(rpc::Activity::new(None)),
             settings: None,
         };
-        spawn(&machine, &inbox, move |machine, inbox| machine.consensus(&events, &inbox));
+        spawn(&machine, &inbox, move |machine, inbox| machine.consensus(events, &inbox));
         spawn(&machine, &inbox, move |machine, inbox| machine.commands(&commands, &inbox));
         spawn(&machine, &inbox, move |machine, inbox| machine.watches(&watches, &inbox));
         spawn(&machine, &inbox, move |machine, inbox| machine.questions(questions, &inbox));
@@ -326,6 +328,7 @@ impl Machine {
             is_idle: false,
             refusal: None,
             losses: 0,
+            apply_time: Duration::ZERO,
             proposed: 0,
             reads: 0,
             batches: Vec::new(),
@@ -368,6 +371,10 @@ impl Machine {
         self.lock().losses = proposals;
     }
 
+    pub(crate) fn set_apply_time(&self, took: Duration) {
+        self.lock().apply_time = took;
+    }
+
     /// The number of proposals, and of read indexes, that consensus was asked for.
     pub(crate) fn asked(&self) -> (usize, usize) {
         let inner = self.lock();
@@ -383,8 +390,8 @@ impl Machine {
         self.lock().batches.clone()
     }
 
-    fn consensus(&self, events: &Receiver<Event>, inbox: &Inbox) {
-        while let Ok(event) = events.recv() {
+    fn consensus(&self, mut events: tokio::sync::mpsc::Receiver<Event>, inbox: &Inbox) {
+        while let Some(event) = events.blocking_recv() {
             let inner = self.lock();
             let mut inner = self
                 .resumed
@@ -572,6 +579,7 @@ impl Inner {
         }
         deliver(responses, inbox);
         if !out.replies.is_empty() {
+            out.replies.iter_mut().for_each(|reply| reply.took = self.apply_time);
             inbox.push(CoreMessage::Replies(out.replies));
         }
         for (token, answer) in out.answers {

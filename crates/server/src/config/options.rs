@@ -18,6 +18,10 @@ const BYTES_PER_THREAD: u64 = 128 << 20;
 const BYTES_PER_CALL: u64 = 4 << 10;
 /// The memory limit divided by this number is [`replica::Options::log_bytes`], and as many bytes of entries cause a snapshot.
 const LOG_PARTS: u64 = 32;
+/// The same without a memory limit, or with a high one.
+const LOG_BYTES_MAX: usize = 64 << 20;
+/// The most bytes of applied entries that stay in memory for followers that are slightly behind.
+const LOG_CACHE_BYTES_MAX: usize = 4 << 20;
 
 /// How many threads serve clients.
 pub(crate) fn front_door_threads(config: &Config, resources: Resources) -> usize {
@@ -36,6 +40,10 @@ fn default_threads(resources: Resources) -> usize {
 /// The memory limit divided by `divisor`; `None` if there is no limit.
 fn memory_part(resources: Resources, divisor: u64) -> Option<usize> {
     usize::try_from(resources.memory_bytes? / divisor).ok()
+}
+
+fn log_bytes(resources: Resources) -> usize {
+    memory_part(resources, LOG_PARTS).map_or(LOG_BYTES_MAX, |bytes| bytes.min(LOG_BYTES_MAX))
 }
 
 /// Reads the settings for tokens and passwords.
@@ -69,7 +77,8 @@ pub(crate) fn replica(
         pre_vote: config.pre_vote,
         change_ticks: (config.request_timeout().as_millis() as u64 / config.heartbeat_ms) as u32,
         catchup_entries: config.snapshot_catchup_entries,
-        log_bytes: memory_part(resources, LOG_PARTS),
+        cache_bytes: log_bytes(resources).min(LOG_CACHE_BYTES_MAX),
+        log_bytes: Some(log_bytes(resources)),
         inflight_messages_max: replica::INFLIGHT_MESSAGES_MAX,
         seed: clock.unix_time().as_nanos() as u64,
         // Raft does not format lines below this level.
@@ -91,13 +100,12 @@ pub(crate) fn apply(
     clock: OsClock,
 ) -> apply::Options {
     let election_timeout = Duration::from_millis(config.election_ms);
-    let default_bytes = apply::Options::default().snapshot_bytes;
-    let log_bytes = memory_part(resources, LOG_PARTS);
     apply::Options {
         member_id,
         settings: apply_settings(config),
         snapshot_count: config.snapshot_count,
-        snapshot_bytes: log_bytes.map_or(default_bytes, |bytes| bytes.min(default_bytes)),
+        snapshot_bytes: log_bytes(resources),
+        defers_long_ranges: true,
         lease_ttl_min: lease::ttl_min(config.heartbeat_ms, config.election_ms),
         election_timeout,
         lease_checkpoint: config.feature_gates.lease_checkpoint,
@@ -177,7 +185,7 @@ fn fit_into_memory(limits: Limits, resources: Resources) -> Limits {
         incomplete_bytes_max: limits.incomplete_bytes_max.min(part(8)),
         unwritten_bytes_max: limits.unwritten_bytes_max.min(part(8)),
         // The log and the database each copy a change on its way.
-        proposal_bytes_max: part(16),
+        proposal_bytes_max: limits.proposal_bytes_max.max(two_requests).min(part(16)),
         ..limits
     }
 }

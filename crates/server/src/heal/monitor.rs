@@ -13,6 +13,7 @@ use cluster::hex;
 use platform::{Clock, OsClock, OsDisk};
 use replica::Event;
 use replica::heal::{self, Action, Facts, Loss, Monitor, MonitorOptions, Start, Verdict};
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
@@ -125,7 +126,7 @@ struct MonitorThread {
     inputs: Receiver<MonitorInput>,
     published: Receiver<bool>,
     ready: Sender<bool>,
-    consensus: SyncSender<Event>,
+    consensus: tokio::sync::mpsc::Sender<Event>,
     apply: SyncSender<apply::Input>,
 }
 
@@ -245,7 +246,12 @@ impl MonitorThread {
             Action::Audit(_) => unreachable!("only a poll asks for an audit"),
             Action::Adopt(history) => self.auditor.record.history.lock().adopt(&history),
             // The queues are closed only when the member stops.
-            Action::Consensus(event) => drop(self.consensus.send(event)),
+            Action::Consensus(event) => {
+                if let Err(TrySendError::Full(event)) = self.consensus.try_send(event) {
+                    let consensus = self.consensus.clone();
+                    tokio::spawn(async move { drop(consensus.send(event).await) });
+                }
+            }
             Action::SendSnapshot(message) => {
                 drop(self.apply.send(apply::Input::SendSnapshot(message)));
             }

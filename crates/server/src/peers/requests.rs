@@ -42,7 +42,7 @@ pub(crate) struct PeerRequests {
     pub(crate) tls: Tls,
     /// The time limit for proposals.
     pub(crate) timeout: Duration,
-    consensus: SyncSender<Event>,
+    consensus: tokio::sync::mpsc::Sender<Event>,
     apply: SyncSender<apply::Input>,
     reader: Mutex<mvcc::Reader>,
     waiting: Mutex<Waiting>,

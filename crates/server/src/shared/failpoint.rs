@@ -16,7 +16,9 @@ macro_rules! reach {
 macro_rules! reach_in_task {
     ($name:ident) => {
         #[cfg(feature = "failpoints")]
-        let _ = tokio::task::spawn_blocking(|| failpoints::points::$name.reach()).await;
+        if failpoints::points::$name.is_set() {
+            let _ = tokio::task::spawn_blocking(|| failpoints::points::$name.reach()).await;
+        }
     };
 }
 

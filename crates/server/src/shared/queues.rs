@@ -15,6 +15,9 @@ pub(crate) const APPLY_INPUTS_MAX: usize = 4096;
 /// How many inputs apply takes before it passes its output on.
 pub(crate) const APPLY_BATCH_MAX: usize = 256;
 
+/// Transactions whose long ranges wait for the thread `scans`. When it is full, apply reads the ranges itself.
+pub(crate) const SCANS_MAX: usize = 256;
+
 /// Inputs for the watch hub. When it is full, events are left out and the hub reads them from the store later; the
 /// front door keeps its requests.
 pub(crate) const WATCH_INPUTS_MAX: usize = 1024;

@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, TrySendErr
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use apply::{Applier, Input, Output};
+use apply::{Applier, Input, Output, UnfinishedReply};
 use platform::Clock;
 use rpc::{CoreMessage, Inbox, PEER_CORE, SERVER_CORE, Token, WatchInput};
 use tracing::{info, warn};
@@ -18,6 +18,7 @@ use self::outbox::ConsensusOutbox;
 use self::slow_entries::Stopwatch;
 use super::commit::CommitInput;
 use super::publisher::Publisher;
+use super::scans;
 use crate::StartError;
 use crate::heal::monitor::MonitorInput;
 use crate::peers::{Peers, members, snapshot};
@@ -41,6 +42,8 @@ const TICK_IDLE: Duration = Duration::from_millis(50);
 pub(crate) struct Outputs {
     /// The queue of the commit thread.
     pub(crate) commit: Sender<CommitInput>,
+    /// The queue of the thread `scans`.
+    pub(crate) scans: SyncSender<UnfinishedReply>,
     /// The queue of the watch thread.
     pub(crate) watch: SyncSender<WatchInput>,
     pub(crate) peers: Peers,
@@ -151,10 +154,13 @@ impl<C: Clock> ApplyThread<C> {
             metrics: &self.publisher.metrics,
             expected: self.warning_duration,
             since: begin,
+            costly: Vec::new(),
         };
+        let earlier_replies = out.replies.len();
         self.applier.handle_observed(input, begin, out, &mut |entry, result| {
             stopwatch.on_applied(entry, result);
         });
+        stopwatch.charge(&mut out.replies[earlier_replies..]);
         if entries > 0 {
             reach!(afterWritebackBuf);
             let took = self.clock.monotonic() - begin;
@@ -188,6 +194,7 @@ impl<C: Clock> ApplyThread<C> {
             warn!(index, reason, "skipped a committed entry that this release can't read");
         }
         self.publisher.publish(&self.applier);
+        self.publish_unwritten();
         self.publisher.publish_output(out, self.clock.monotonic(), self.clock.unix_time());
         if let Some(reader) = out.restored.take() {
             self.replace_reader(&reader);
@@ -207,10 +214,31 @@ impl<C: Clock> ApplyThread<C> {
             self.consensus.add(out, self.applier.applied_index());
             self.consensus.send();
         }
+        self.hand_to_scans(out);
         self.deliver_replies(out);
         self.deliver_answers(out);
         self.consensus.add(out, self.applier.applied_index());
         self.consensus.send();
+    }
+
+    /// Tells the cores how far the database's file is behind. They hold writes back while that is far, so they are woken when
+    /// it has caught up.
+    fn publish_unwritten(&self) {
+        let bytes = self.applier.backend().unwritten_bytes();
+        let before = self.publisher.state.set_unwritten_bytes(bytes);
+        if bytes < before && before > backend::BATCH_BYTES_MAX {
+            self.inboxes.iter().for_each(|inbox| inbox.wake());
+        }
+    }
+
+    fn hand_to_scans(&self, out: &mut Output) {
+        for unfinished in out.unfinished.drain(..) {
+            if let Err(TrySendError::Full(unsent) | TrySendError::Disconnected(unsent)) =
+                self.outputs.scans.try_send(unfinished)
+            {
+                out.replies.push(scans::finish(unsent, &self.clock));
+            }
+        }
     }
 
     /// Passes the new reader on after a snapshot has replaced the state.

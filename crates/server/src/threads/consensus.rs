@@ -1,23 +1,33 @@
-//! The consensus thread: passes events to the replica, and the replica's effects to the other threads.
+//! Consensus: passes events to the replica, and the replica's effects to the other threads.
+//!
+//! In a cluster it is a task on the thread `peers`, so a message between it and a peer's socket wakes no thread. It must therefore never block.
 
 mod heartbeats;
+mod log_reader;
 mod observer;
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender};
-use std::thread::JoinHandle;
+use std::sync::mpsc::{self, Sender, SyncSender, TrySendError};
+use std::task::Poll;
 use std::time::Duration;
 
 use gotext::std_duration;
 use metrics::Metrics;
+use parking_lot::Mutex;
 use platform::Clock;
 use replica::heal::Loss;
 use replica::{Effect, Event, Persist, Promoter, Replica};
 use rpc::{CoreMessage, Inbox, PEER_CORE, State, Token};
+use tokio::runtime::Handle;
+use tokio::time::Sleep;
 use tracing::{debug, error, info, warn};
 
+use self::log_reader::LogReader;
 use self::observer::Observer;
 use super::disk::DiskInput;
 use crate::StartError;
@@ -26,7 +36,7 @@ use crate::heal::monitor::MonitorInput;
 use crate::peers::Peers;
 use crate::shared::Shared;
 use crate::shared::applied_index::{self, AppliedIndex};
-use crate::shared::failpoint::reach;
+use crate::shared::failpoint::reach_in_task;
 use crate::shared::inboxes::{deliver, deliver_all};
 use crate::shared::queues::CONSENSUS_BATCH_MAX;
 use crate::shared::spawn::start_thread;
@@ -34,24 +44,46 @@ use crate::shared::spawn::start_thread;
 /// How long after the start connections to peers can bring the first election forward, as in etcd.
 const ADVANCE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Starts the thread. `events` is its queue, `disk` that of the disk thread. The thread ends when all senders of events
-/// are gone, or at [`Event::Stop`]. Before that it hands leadership over, if another member can lead, which may take
-/// one election timeout.
+/// How long consensus waits before it offers an input to apply again, if the queue of that is full.
+const APPLY_RETRY: Duration = Duration::from_millis(1);
+
+/// The means to stop consensus.
+#[derive(Debug)]
+pub(crate) struct ConsensusHandle {
+    runtime: Handle,
+    events: tokio::sync::mpsc::Sender<Event>,
+    /// Closed when the task has ended. The lock is never taken: it only lets threads share a [`crate::Member`].
+    running: Mutex<mpsc::Receiver<()>>,
+}
+
+impl ConsensusHandle {
+    /// Hands the leadership over, if another member can lead, which may take one election timeout. Returns when consensus has ended.
+    pub(crate) fn stop(self) {
+        let Self { runtime, events, running } = self;
+        // The caller may be a task of another runtime, in which a queue of tokio refuses to block.
+        runtime.spawn(async move { drop(events.send(Event::Stop).await) });
+        let _ = running.into_inner().recv();
+    }
+}
+
+/// Starts the task. `events` is its queue, `disk` that of the disk thread.
 pub(crate) fn start(
     shared: &Shared<'_>,
-    events: Receiver<Event>,
+    events: tokio::sync::mpsc::Receiver<Event>,
     replica: Replica,
     disk: Sender<DiskInput>,
+    wal_dir: PathBuf,
     peers: &Peers,
     monitor: Option<Sender<MonitorInput>>,
-) -> Result<JoinHandle<()>, StartError> {
-    let mut thread = ConsensusThread {
+) -> Result<ConsensusHandle, StartError> {
+    let consensus = Consensus {
         replica,
         clock: shared.clock,
         tick: Duration::from_millis(shared.config.heartbeat_ms),
         events,
         applied: Arc::clone(&shared.applied),
         disk,
+        log_reader: LogReader { wal_dir, consensus: shared.consensus.clone() },
         unwritten: Persist::default(),
         apply: shared.apply.clone(),
         inboxes: Arc::clone(&shared.inboxes),
@@ -64,19 +96,44 @@ pub(crate) fn start(
         state: Arc::clone(&shared.state),
         metrics: Arc::clone(&shared.metrics),
     };
-    start_thread("consensus", move || {
-        thread.run();
-        thread.write_unwritten();
-    })
+    let (is_running, running) = mpsc::channel();
+    let runtime = peers.transport.handle().clone();
+    let task = async move {
+        consensus.run().await;
+        drop(is_running);
+    };
+    let (state, peers_thread) = (Arc::clone(&shared.state), runtime.clone());
+    start_thread("consensus", move || run_alone_or_with_peers(task, &state, &peers_thread))?;
+    Ok(ConsensusHandle { runtime, events: shared.consensus.clone(), running: Mutex::new(running) })
 }
 
-struct ConsensusThread<C> {
+/// Runs `task` on this thread while the cluster has one member, and then moves it to the thread `peers` for good. Waking a thread
+/// that also waits for sockets costs more, which pays only if there are peers.
+fn run_alone_or_with_peers(
+    task: impl Future<Output = ()> + Send + 'static,
+    state: &State,
+    peers_thread: &Handle,
+) {
+    let mut task = Box::pin(task);
+    let has_peers = peers_thread.block_on(poll_fn(|cx| {
+        if state.cluster().members().nth(1).is_some() {
+            return Poll::Ready(true);
+        }
+        task.as_mut().poll(cx).map(|()| false)
+    }));
+    if has_peers {
+        peers_thread.spawn(task);
+    }
+}
+
+struct Consensus<C> {
     replica: Replica,
     clock: C,
     tick: Duration,
-    events: Receiver<Event>,
+    events: tokio::sync::mpsc::Receiver<Event>,
     applied: Arc<AppliedIndex>,
     disk: Sender<DiskInput>,
+    log_reader: LogReader,
     /// A new commit index, for which the disk thread is not woken: the log would keep it in memory until the next sync, too.
     unwritten: Persist,
     apply: SyncSender<apply::Input>,
@@ -95,8 +152,8 @@ struct ConsensusThread<C> {
     metrics: Arc<Metrics>,
 }
 
-impl<C: Clock> ConsensusThread<C> {
-    fn run(&mut self) {
+impl<C: Clock> Consensus<C> {
+    async fn run(mut self) {
         let mut effects = Vec::new();
         let state = Arc::clone(&self.state);
         let metrics = Arc::clone(&self.metrics);
@@ -105,14 +162,13 @@ impl<C: Clock> ConsensusThread<C> {
         let advance_until = next_tick + ADVANCE_TIMEOUT;
         let mut stop_at = None;
         self.replica.flush(&mut effects);
-        self.dispatch(&mut effects, &mut observer);
+        self.dispatch(&mut effects, &mut observer).await;
         let mut batch = VecDeque::new();
+        let mut timer = Timer { sleep: Box::pin(tokio::time::sleep(self.tick)), due: next_tick };
         loop {
             let due = self.replica.pace_due().map_or(next_tick, |due| due.min(next_tick));
-            let wait = due.saturating_sub(self.clock.monotonic());
-            if self.receive(wait, &mut batch).is_err() {
-                return;
-            }
+            timer.set(due, &self.clock);
+            self.receive(&mut timer, &mut batch).await;
             for event in batch.drain(..) {
                 if matches!(event, Event::Stop) {
                     stop_at = Some(self.clock.monotonic() + self.tick * self.election_ticks);
@@ -120,7 +176,7 @@ impl<C: Clock> ConsensusThread<C> {
                 observer.on_event(&event, &self.replica, self.clock.monotonic());
                 #[cfg(feature = "failpoints")]
                 if matches!(event, Event::Persisted(_)) {
-                    reach!(raftAfterSave);
+                    reach_in_task!(raftAfterSave);
                 }
                 self.replica.handle(event, &mut effects);
             }
@@ -138,31 +194,34 @@ impl<C: Clock> ConsensusThread<C> {
             }
             self.replica.check_pace(now, &mut effects);
             self.replica.flush(&mut effects);
-            self.dispatch(&mut effects, &mut observer);
+            self.dispatch(&mut effects, &mut observer).await;
             if stop_at.is_some_and(|at| now >= at || !self.replica.is_handing_over()) {
-                return;
+                return self.write_unwritten();
             }
         }
     }
 
     /// Waits for events and takes a batch of them, together with the applied index if that has come without an event.
-    fn receive(&self, wait: Duration, batch: &mut VecDeque<Event>) -> Result<(), RecvTimeoutError> {
+    async fn receive(&mut self, timer: &mut Timer, batch: &mut VecDeque<Event>) {
         let known = self.replica.applied();
-        if !self.applied.set_awaited(self.replica.awaits_applied(), known) {
-            match self.events.recv_timeout(wait) {
-                Ok(event) => batch.push_back(event),
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(closed) => return Err(closed),
+        if self.applied.set_awaited(self.replica.awaits_applied(), known) || !self.events.is_empty()
+        {
+            // The sockets get their turn, however busy consensus is.
+            tokio::task::yield_now().await;
+        } else {
+            tokio::select! {
+                biased;
+                event = self.events.recv() => batch.extend(event),
+                () = &mut timer.sleep => {}
             }
         }
         // Read before the queue is emptied, so that the batch has the changes of members up to this index.
         let index = self.applied.get();
-        batch.extend(self.events.try_iter().take(CONSENSUS_BATCH_MAX));
+        batch.extend(std::iter::from_fn(|| self.events.try_recv().ok()).take(CONSENSUS_BATCH_MAX));
         // Events may be left in the queue after a full batch. The index then waits for the next one.
         if index > known && batch.len() < CONSENSUS_BATCH_MAX {
             applied_index::add_to(batch, index);
         }
-        Ok(())
     }
 
     /// Brings the first election forward. A restarted member need not wait for a whole election timeout, only long
@@ -213,15 +272,15 @@ impl<C: Clock> ConsensusThread<C> {
         }
     }
 
-    fn dispatch(&mut self, effects: &mut Vec<Effect>, observer: &mut Observer) {
+    async fn dispatch(&mut self, effects: &mut Vec<Effect>, observer: &mut Observer) {
         #[cfg(feature = "failpoints")]
-        self.reach_sends(effects);
+        self.reach_sends(effects).await;
         let now = self.clock.monotonic();
         for effect in effects.drain(..) {
             observer.on_effect(&effect, now);
-            self.perform(effect);
+            self.perform(effect).await;
         }
-        reach!(raftBeforeAdvance);
+        reach_in_task!(raftBeforeAdvance);
         let committed = self.replica.committed();
         self.state.committed.store(committed, Ordering::Relaxed);
         self.metrics.server_proposals_committed_total.set(committed as i64);
@@ -230,40 +289,41 @@ impl<C: Clock> ConsensusThread<C> {
     /// Reaches the failpoints before sending. A leader sends while its disk writes, a follower when its disk has
     /// written.
     #[cfg(feature = "failpoints")]
-    fn reach_sends(&self, effects: &[Effect]) {
+    async fn reach_sends(&mut self, effects: &[Effect]) {
         let has = |what: fn(&Effect) -> bool| effects.iter().any(what);
         if self.state.is_leader() {
             if has(|effect| matches!(effect, Effect::Send(_) | Effect::Persist(_))) {
-                reach!(raftBeforeLeaderSend);
+                reach_in_task!(raftBeforeLeaderSend);
             }
         } else if has(|effect| matches!(effect, Effect::Send(_))) {
-            reach!(raftBeforeFollowerSend);
+            reach_in_task!(raftBeforeFollowerSend);
         }
     }
 
-    fn perform(&mut self, effect: Effect) {
+    async fn perform(&mut self, effect: Effect) {
         match effect {
             // The receiving threads end only after this one. A closed queue means that one of them has failed, and has
             // logged why.
             Effect::Persist(persist) => {
                 // In etcd, consensus itself waits for the disk, so a sleep at this point must delay consensus.
-                reach!(raftBeforeSave);
+                reach_in_task!(raftBeforeSave);
                 self.persist(persist);
             }
-            Effect::SaveSnapshot(snapshot) => {
+            Effect::ReadLog { follower, lookup } => self.log_reader.read(follower, lookup),
+            Effect::SaveSnapshot { snapshot, keep_from } => {
                 self.write_unwritten();
-                drop(self.disk.send(DiskInput::SaveSnapshot(snapshot)));
+                drop(self.disk.send(DiskInput::SaveSnapshot { snapshot, keep_from }));
             }
-            Effect::Apply(entries) => drop(self.apply.send(apply::Input::Entries(entries))),
+            Effect::Apply(entries) => self.tell_apply(apply::Input::Entries(entries)).await,
             Effect::Send(message) => self.peers.transport.send([message]),
             Effect::SendSnapshot(message) => match &self.monitor {
                 Some(monitor) => drop(monitor.send(MonitorInput::SendSnapshot(message))),
-                None => drop(self.apply.send(apply::Input::SendSnapshot(message))),
+                None => self.tell_apply(apply::Input::SendSnapshot(message)).await,
             },
             Effect::Install(snapshot) => {
                 // `Publisher::publish_all` sets this to 0 again when it publishes the state of the snapshot.
                 self.metrics.server_snapshot_apply_in_progress_total.set(1);
-                drop(self.apply.send(apply::Input::Install(snapshot)));
+                self.tell_apply(apply::Input::Install(snapshot)).await;
             }
             Effect::Fatal(err) => {
                 self.on_damage.exit_with(Loss::Entries, "this member cannot continue safely", &err)
@@ -290,10 +350,19 @@ impl<C: Clock> ConsensusThread<C> {
                 deliver_all(&self.inboxes, by_core, CoreMessage::Lost);
             }
             Effect::LeaderChanged { term, leader, is_leader } => {
-                self.on_leader_changed(term, leader, is_leader)
+                self.on_leader_changed(term, leader, is_leader);
+                self.tell_apply(apply::Input::LeaderChanged { term, leader }).await;
             }
             Effect::ReadDelayed(_) => {}
             Effect::Log(lines) => lines.into_iter().for_each(log_line),
+        }
+    }
+
+    /// Waits for room in the queue of apply, while the other tasks of the thread go on.
+    async fn tell_apply(&mut self, mut input: apply::Input) {
+        while let Err(TrySendError::Full(unsent)) = self.apply.try_send(input) {
+            input = unsent;
+            tokio::time::sleep(APPLY_RETRY).await;
         }
     }
 
@@ -326,7 +395,24 @@ impl<C: Clock> ConsensusThread<C> {
         if leader != 0 && leader != before {
             self.metrics.server_leader_changes_seen_total.inc();
         }
-        drop(self.apply.send(apply::Input::LeaderChanged { term, leader }));
+    }
+}
+
+/// Wakes consensus when no event comes.
+struct Timer {
+    sleep: Pin<Box<Sleep>>,
+    /// When it ends, on the clock of consensus.
+    due: Duration,
+}
+
+impl Timer {
+    /// Makes the timer end at `due` at the latest. Moving it can cost a system call, so one that ends earlier stays as it is.
+    fn set(&mut self, due: Duration, clock: &impl Clock) {
+        if due < self.due || self.sleep.is_elapsed() {
+            let wait = due.saturating_sub(clock.monotonic());
+            self.sleep.as_mut().reset(tokio::time::Instant::now() + wait);
+            self.due = due;
+        }
     }
 }
 

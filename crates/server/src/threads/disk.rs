@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -32,8 +32,8 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) enum DiskInput {
     /// Append to the log.
     Persist(Persist),
-    /// Save a snapshot file and record it.
-    SaveSnapshot(raft::Snapshot),
+    /// Save a snapshot file, record it, and release the segments before an index.
+    SaveSnapshot { snapshot: raft::Snapshot, keep_from: u64 },
 }
 
 /// Starts the thread. Returns its queue. The thread closes the log and ends when consensus has ended.
@@ -70,7 +70,7 @@ struct DiskThread<D: Disk, C> {
     max_snapshots: usize,
     clock: C,
     inputs: Receiver<DiskInput>,
-    consensus: SyncSender<Event>,
+    consensus: tokio::sync::mpsc::Sender<Event>,
     metrics: Arc<Metrics>,
 }
 
@@ -116,9 +116,9 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
                         self.append(std::mem::replace(&mut merged, alone));
                     }
                 }
-                DiskInput::SaveSnapshot(snapshot) => {
+                DiskInput::SaveSnapshot { snapshot, keep_from } => {
                     self.append(std::mem::take(&mut merged));
-                    self.save_snapshot(&snapshot);
+                    self.save_snapshot(&snapshot, keep_from);
                 }
             }
         }
@@ -139,7 +139,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         }
         if !responses.is_empty() {
             // Consensus may have ended, and does not need this then.
-            let _ = self.consensus.send(Event::Persisted(responses));
+            let _ = self.consensus.blocking_send(Event::Persisted(responses));
         }
     }
 
@@ -180,7 +180,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
     }
 
     /// Saves the file first and then its record, because a record without a file could not be opened.
-    fn save_snapshot(&mut self, snapshot: &raft::Snapshot) {
+    fn save_snapshot(&mut self, snapshot: &raft::Snapshot, keep_from: u64) {
         let begin = self.clock.monotonic();
         self.meter.take();
         if let Err(err) = self.writer.snapshotter.save(snapshot) {
@@ -201,7 +201,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         if let Err(err) = self.writer.log.save_snapshot(&record) {
             fatal("failed to record snapshot", &err);
         }
-        self.writer.log.release(metadata.index);
+        self.writer.log.release(keep_from);
         self.meter.take();
         let seconds = (self.clock.monotonic() - begin).as_secs_f64();
         self.metrics.debugging_snap_save_total_duration_seconds.observe(seconds);

@@ -1,13 +1,14 @@
 //! The thread `peers`: starts the transport and the tasks that talk to other members, and passes its events on.
+//! Consensus runs here, too, if there are any.
 
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, TrySendError};
 use std::time::Duration;
 
 use apply::Applier;
 use platform::Disk;
 use replica::Event;
 use rpc::{AccessLog, AskLeader};
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use transport::{Caller, MinThroughput, Owner, Request, Tls, Transport};
 use wal::snap::Snapshotter;
@@ -89,7 +90,7 @@ fn start_transport<D: Disk>(
 /// Takes the events and requests of the transport.
 struct EventReceiver {
     requests: Arc<PeerRequests>,
-    consensus: SyncSender<Event>,
+    consensus: mpsc::Sender<Event>,
     notices: Notices,
     turns: Arc<TurnTaker>,
     self_heal: Option<Arc<HealRecord>>,

@@ -129,6 +129,7 @@ pub fn settings(history: &History, rng: &mut Rng) -> Settings {
         hands_over_when_slow: false,
         snapshot_count: history.snapshot_count.unwrap_or(*rng.pick(&[7, 10_000])),
         catchup_entries: *rng.pick(&[0, 2]),
+        cache_bytes: 0,
         log_bytes: None,
         inflight_messages: replica::INFLIGHT_MESSAGES_MAX,
         segment_bytes: history.segment_bytes.unwrap_or(*rng.pick(&[1 << 10, 2 << 10, 8 << 10])),

@@ -43,7 +43,9 @@ pub struct Settings {
     pub snapshot_count: u64,
     /// Entries that stay in the log before a snapshot, for followers that lag.
     pub catchup_entries: u64,
-    /// Stands for a memory limit; see [`replica::Options::log_bytes`].
+    /// See [`replica::Options::cache_bytes`].
+    pub cache_bytes: usize,
+    /// See [`replica::Options::log_bytes`].
     pub log_bytes: Option<usize>,
     /// Appends that may be in flight to a follower.
     pub inflight_messages: usize,
@@ -184,6 +186,7 @@ impl Process {
             pre_vote: settings.pre_vote,
             change_ticks: 70,
             catchup_entries: settings.catchup_entries,
+            cache_bytes: settings.cache_bytes,
             log_bytes: settings.log_bytes,
             inflight_messages_max: settings.inflight_messages,
             seed,

@@ -46,8 +46,12 @@ impl Process {
                 observer.on_persist(self.id, &persist);
                 self.writes.push_back(DiskInput::Persist(persist));
             }
-            Effect::SaveSnapshot(snapshot) => {
-                self.writes.push_back(DiskInput::SaveSnapshot(snapshot));
+            Effect::SaveSnapshot { snapshot, keep_from } => {
+                self.writes.push_back(DiskInput::SaveSnapshot(snapshot, keep_from));
+            }
+            Effect::ReadLog { follower, lookup } => {
+                observer.log_reads += 1;
+                self.writes.push_back(DiskInput::ReadLog(follower, lookup));
             }
             Effect::Apply(entries) => {
                 observer.on_commit(self.id, &entries);

@@ -56,13 +56,24 @@ impl Process {
                     None => continue,
                     Some(alone) => Ok(alone),
                 },
-                DiskInput::SaveSnapshot(snapshot) => Err(snapshot),
+                DiskInput::SaveSnapshot(snapshot, keep_from) => Err((snapshot, keep_from)),
+                DiskInput::ReadLog(follower, lookup) => {
+                    let excerpt = lookup.read(&self.disk, &self.wal_dir).unwrap_or_default().into();
+                    self.events.push_back(Event::LogRead {
+                        follower,
+                        index: lookup.first.index,
+                        excerpt,
+                    });
+                    continue;
+                }
             };
             let responses = self.log.append(std::mem::take(&mut merged)).map_err(disk_error)?;
             self.events.push_back(Event::Persisted(responses));
             match alone {
                 Ok(persist) => merged = persist,
-                Err(snapshot) => self.log.save_snapshot(&snapshot).map_err(disk_error)?,
+                Err((snapshot, keep_from)) => {
+                    self.log.save_snapshot(&snapshot, keep_from).map_err(disk_error)?
+                }
             }
         }
         let responses = self.log.append(merged).map_err(disk_error)?;

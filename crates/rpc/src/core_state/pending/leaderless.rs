@@ -5,36 +5,10 @@
 
 use api::Error;
 
-use crate::Link;
 use crate::call::CallKey;
-use crate::member::pool::Reservation;
 
 /// The most proposals of one kind that wait in a core. More are refused.
 const PROPOSALS_MAX: usize = 4096;
-/// The most bytes of the proposals that wait in all cores together.
-const BYTES_MAX: usize = 256 << 20;
-/// The bytes of smaller proposals are not counted. The limits on their number bound them.
-const COUNTED_BYTES_MIN: usize = 1 << 10;
-
-/// Counts the bytes of a proposal while its call waits, or refuses it if the member holds too many.
-#[inline]
-pub(super) fn reserve(bytes: usize, link: &Link) -> Result<Option<Reservation>, Error> {
-    if bytes < COUNTED_BYTES_MIN {
-        return Ok(None);
-    }
-    let has_leader = link.state.has_leader();
-    let max = bytes_max(link.limits.proposal_bytes_max, has_leader);
-    let reservation = link.state.proposals_memory.reserve(bytes, max);
-    if reservation.is_none() && !has_leader {
-        link.metrics.server_proposals_failed_total.inc();
-    }
-    reservation.map(Some).ok_or(Error::TooManyRequests)
-}
-
-/// The most bytes of waiting proposals. Without a leader none of them ends, so they are bounded even if `limit` is not.
-fn bytes_max(limit: usize, has_leader: bool) -> usize {
-    if has_leader { limit } else { limit.min(BYTES_MAX) }
-}
 
 /// Proposals that were not handed to consensus yet, in the order of their requests.
 #[derive(Debug, Default)]
@@ -100,19 +74,6 @@ mod tests {
 
     fn proposal(id: u64) -> replica::Proposal {
         replica::Proposal { id, data: Bytes::new() }
-    }
-
-    #[test]
-    fn the_bytes_of_proposals_are_limited_without_a_leader() {
-        let pool = crate::member::pool::Pool::default();
-        let reserve = |bytes, has_leader| pool.reserve(bytes, bytes_max(usize::MAX, has_leader));
-        let first = reserve(BYTES_MAX / 2, false).expect("room");
-        let _second = reserve(BYTES_MAX / 2, false).expect("room");
-        assert!(reserve(1, false).is_none());
-        assert!(reserve(1, true).is_some());
-        drop(first);
-        assert!(reserve(BYTES_MAX / 2, false).is_some());
-        assert_eq!(bytes_max(1000, false), 1000, "a lower limit holds");
     }
 
     #[test]

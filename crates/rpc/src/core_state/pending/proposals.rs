@@ -1,7 +1,7 @@
 //! Changes: proposals to consensus, which leave the core in one batch at the end of a turn, and the calls that wait for
 //! their outcome.
 
-use std::sync::mpsc::TrySendError;
+use std::time::Duration;
 
 use api::Error;
 use api::internal::{InternalRequestRef, OpRef};
@@ -9,24 +9,30 @@ use api::service::Rpc;
 use api::wire::Encode as _;
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
 
-use super::leaderless::{LeaderlessProposals, reserve};
+use super::admission::{Admission, Grant};
+use super::fair_queue::Queued;
+use super::leaderless::LeaderlessProposals;
 use super::{Failure, Leader};
-use crate::call::{CallInfo, CallKey};
+use crate::call::{CallInfo, CallKey, Flow};
 use crate::member::pool::Reservation;
 use crate::observe::{KeptMessage, Observer, ProposalFailure};
 use crate::task::password::LoginAttempt;
 use crate::{Link, RequestIds};
 
-/// Committed entries that may wait to be applied before proposals are refused, as in etcd.
-const BACKLOG_MAX: u64 = 5000;
+/// About the memory of a call besides its proposal. Smaller proposals count only while they wait for their turn: otherwise the
+/// limits on their number bound them.
+const CALL_BYTES: usize = 1 << 10;
 
 /// What a call needs besides its log entry while it waits.
 #[derive(Debug, Default)]
 pub(crate) enum Attachment {
     #[default]
     None,
+    /// The change visits a range of keys, so its connection is charged for its time in apply.
+    KeyRange,
     /// The revision of a physical compaction. Its response is sent when the compaction is finished.
     Purge(i64),
     /// The new member, for a `MemberAdd`.
@@ -44,6 +50,7 @@ pub(crate) struct PendingProposal {
     /// The data of the log entry, which the log of slow requests shows.
     pub(crate) data: Bytes,
     pub(crate) attachment: Attachment,
+    grant: Grant,
     /// Counts the data against the member's limit.
     _memory: Option<Reservation>,
 }
@@ -62,6 +69,10 @@ impl PendingProposal {
         if matches!(why, ProposalFailure::Refused | ProposalFailure::Expired(_)) {
             link.metrics.server_proposals_pending.sub(self.is_counted().into());
         }
+    }
+
+    fn has_range(&self) -> bool {
+        matches!(self.attachment, Attachment::KeyRange)
     }
 
     fn into_failure(self, error: Error) -> Failure {
@@ -91,6 +102,7 @@ pub(crate) struct Proposals {
     /// How many of `batch` no call waits for.
     silent: usize,
     leaderless: LeaderlessProposals,
+    admission: Admission,
     /// The waiting calls, by the ids of their proposals.
     waiting: FxHashMap<u64, PendingProposal>,
     /// Whether some of `waiting` may have outlived their calls. This saves a lookup for each reply.
@@ -104,6 +116,7 @@ impl Proposals {
             batch: Vec::new(),
             silent: 0,
             leaderless: LeaderlessProposals::default(),
+            admission: Admission::default(),
             waiting: FxHashMap::default(),
             may_have_orphans: false,
         }
@@ -125,28 +138,92 @@ impl Proposals {
         link: &Link,
         now: Instant,
     ) -> Result<u64, Error> {
-        let has_priority = link.limits.priority_request && matches!(op, OpRef::LeaseRevoke(_));
-        let backlog_max = if has_priority { 2 * BACKLOG_MAX } else { BACKLOG_MAX };
-        if link.state.backlog() > backlog_max {
-            return Err(Error::TooManyRequests);
-        }
         let id = self.ids.next_id();
         let data = encode(id, user, op);
         if data.len() > link.limits.max_request_bytes {
             return Err(Error::RequestTooLarge);
         }
-        let _memory = reserve(data.len(), link)?;
-        let proposal = replica::Proposal { id, data: data.clone() };
-        if link.state.has_leader() {
-            self.batch.push(proposal);
+        let mut proposed = PendingProposal {
+            call: *call,
+            deadline: Some(call.wait_deadline(&link.limits, now)),
+            data: data.clone(),
+            attachment,
+            grant: Grant::None,
+            _memory: None,
+        };
+        let cost = self.admission.cost(call.flow, data.len(), proposed.has_range());
+        // Health checks list the alarms.
+        let is_urgent = matches!(op, OpRef::Alarm(_))
+            || (link.limits.priority_request && matches!(op, OpRef::LeaseRevoke(_)));
+        if !link.state.has_leader() {
+            let failed = |_: &Error| link.metrics.server_proposals_failed_total.inc();
+            proposed._memory = reserve_if_large(data.len(), link).inspect_err(failed)?;
+            self.leaderless.keep(call.key, replica::Proposal { id, data }).inspect_err(failed)?;
+        } else if let Some(grant) = self.admission.admit(cost, is_urgent, &link.state) {
+            proposed.grant = grant;
+            proposed._memory = reserve_if_large(data.len(), link)
+                .inspect_err(|_| self.admission.release(grant))?;
+            self.batch.push(replica::Proposal { id, data });
         } else {
-            let failed = &link.metrics.server_proposals_failed_total;
-            self.leaderless.keep(call.key, proposal).inspect_err(|_| failed.inc())?;
+            let item = Queued { id, cost, bytes: CALL_BYTES + data.len() };
+            self.enqueue(&mut proposed, item, user, link, now)?;
         }
-        let deadline = Some(call.wait_deadline(&link.limits, now));
-        self.waiting
-            .insert(id, PendingProposal { call: *call, deadline, data, attachment, _memory });
+        self.waiting.insert(id, proposed);
         Ok(id)
+    }
+
+    /// Makes a proposal wait for its turn. It waits only for the time of the disks, so that it can be applied before its call times out.
+    #[cold]
+    fn enqueue(
+        &mut self,
+        proposed: &mut PendingProposal,
+        item: Queued,
+        user: &auth::Identity,
+        link: &Link,
+        now: Instant,
+    ) -> Result<(), Error> {
+        let mut flow = proposed.call.flow;
+        if !user.name.is_empty() {
+            flow.client = Flow::number(user.name.as_bytes());
+        }
+        // The last quarter of the memory is for the clients that have little queued.
+        let all = link.limits.proposal_bytes_max;
+        let shared = all - all / 4;
+        let max = if self.admission.exceeds_share(flow, shared / 2) { shared } else { all };
+        proposed._memory = Some(reserve(item.bytes, max, link)?);
+        proposed.deadline = proposed.deadline.min(Some(now + link.limits.disk_timeout));
+        self.admission.enqueue(proposed.call.key, flow, item);
+        Ok(())
+    }
+
+    /// Whether proposals wait for their turn.
+    pub(super) fn has_queued(&self) -> bool {
+        self.admission.has_queued()
+    }
+
+    /// Adds the waiting proposals for which there is room now to the turn's batch.
+    pub(super) fn admit_queued(&mut self, link: &Link, now: Instant) {
+        const WAITS: &str = "the call of a queued proposal waits";
+        while link.state.has_leader()
+            && let Some((id, grant)) = self
+                .admission
+                .dequeue(&link.state, |id| self.waiting.get(&id).expect(WAITS).call.key)
+        {
+            let proposed = self.waiting.get_mut(&id).expect(WAITS);
+            let call = &proposed.call;
+            let waited = now.saturating_duration_since(call.begun).min(link.limits.disk_timeout);
+            proposed.deadline = Some(call.wait_deadline(&link.limits, now - waited));
+            proposed.grant = grant;
+            self.batch.push(replica::Proposal { id, data: proposed.data.clone() });
+        }
+    }
+
+    /// Notes how long a proposal took to apply.
+    #[inline]
+    pub(crate) fn on_applied(&mut self, proposed: &PendingProposal, took: Duration, now: Instant) {
+        if proposed.has_range() {
+            self.admission.on_range_applied(proposed.call.flow, took, now);
+        }
     }
 
     /// Proposes a change of the members, under an id of this core. Without a leader the change waits as long as the client
@@ -169,6 +246,7 @@ impl Proposals {
             deadline: call.deadline,
             data: Bytes::new(),
             attachment,
+            grant: Grant::None,
             _memory: None,
         };
         self.waiting.insert(id, proposed);
@@ -192,8 +270,15 @@ impl Proposals {
     }
 
     /// Removes and returns the call that waits for the reply to this proposal.
+    #[inline]
     pub(crate) fn take(&mut self, id: u64) -> Option<PendingProposal> {
-        self.waiting.remove(&id)
+        // Another member with the same low bits in its id can cause a reply under the id of a proposal that still waits here.
+        let proposed = self.waiting.remove(&id)?;
+        match proposed.grant {
+            Grant::None => drop(self.admission.withdraw(proposed.call.key)),
+            grant => self.admission.release(grant),
+        }
+        Some(proposed)
     }
 
     /// The call that waits for the reply to this proposal.
@@ -217,8 +302,10 @@ impl Proposals {
 
     /// Drops the proposals of a call that has ended, if they were not handed to consensus yet.
     pub(crate) fn withdraw(&mut self, call: CallKey, link: &Link, observer: &mut Observer) {
-        if !self.leaderless.is_empty() {
-            for id in self.leaderless.withdraw(call) {
+        if !self.leaderless.is_empty() || self.has_queued() {
+            for id in
+                self.leaderless.withdraw(call).into_iter().chain(self.admission.withdraw(call))
+            {
                 if let Some(proposed) = self.waiting.remove(&id) {
                     proposed.report(ProposalFailure::Withdrawn, link, observer);
                 }
@@ -263,7 +350,7 @@ impl Proposals {
         let (refused, error) = match link.consensus.try_send(replica::Event::Propose(batch)) {
             Ok(()) => return link.metrics.server_proposals_pending.add(count),
             Err(TrySendError::Full(event)) => (event, Error::TooManyRequests),
-            Err(TrySendError::Disconnected(event)) => (event, Error::Stopped),
+            Err(TrySendError::Closed(event)) => (event, Error::Stopped),
         };
         let replica::Event::Propose(refused) = refused else { return };
         for proposal in refused {
@@ -328,7 +415,7 @@ impl Proposals {
         link: &Link,
         observer: &mut Observer,
     ) -> Option<Failure> {
-        let proposed = self.waiting.remove(&id)?;
+        let proposed = self.take(id)?;
         proposed.report(ProposalFailure::NotSent, link, observer);
         Some(proposed.into_failure(error))
     }
@@ -342,18 +429,26 @@ impl Proposals {
         observer: &mut Observer,
         failures: &mut Vec<Failure>,
     ) {
+        self.admission.forget_old(now);
         let compacted = link.reader.compact_revision();
         let expired = self.waiting.extract_if(|_, proposed| proposed.check_expiry(compacted, now));
         for (id, proposed) in expired {
             let call = proposed.call;
-            let was_leaderless = !self.leaderless.withdraw(call.key).is_empty();
+            self.admission.release(proposed.grant);
+            let was_queued = self.admission.withdraw(call.key).is_some();
+            let was_leaderless = !self.leaderless.withdraw(call.key).is_empty()
+                || (was_queued && !link.state.has_leader());
             let error = if was_leaderless || call.is_late(now) {
                 Error::ContextDeadlineExceeded
+            } else if was_queued {
+                Error::TooManyRequests
             } else {
                 leader.timeout_error(call.begun, link)
             };
-            let why = if was_leaderless {
-                ProposalFailure::ExpiredWithoutLeader
+            let why = if error == Error::TooManyRequests {
+                ProposalFailure::NotSent
+            } else if was_leaderless || was_queued {
+                ProposalFailure::ExpiredUnsent
             } else {
                 ProposalFailure::Expired(id)
             };
@@ -361,6 +456,16 @@ impl Proposals {
             failures.push(proposed.into_failure(error));
         }
     }
+}
+
+/// Counts the bytes of a proposal while its call waits, or refuses it if the member would hold more than `max`.
+fn reserve(bytes: usize, max: usize, link: &Link) -> Result<Reservation, Error> {
+    link.state.proposals_memory.reserve(bytes, max).ok_or(Error::TooManyRequests)
+}
+
+#[inline]
+fn reserve_if_large(bytes: usize, link: &Link) -> Result<Option<Reservation>, Error> {
+    (bytes >= CALL_BYTES).then(|| reserve(bytes, link.limits.proposal_bytes_max, link)).transpose()
 }
 
 /// Encodes the data of a log entry: its id, the user, and the operation's bytes as they are.

@@ -11,6 +11,11 @@ use crate::{Link, Token, WatchInput};
 /// With this many watch requests waiting for room in the hub's queue, watch streams get no more flow-control window.
 const WATCH_BACKLOG_MAX: usize = 10_000;
 
+/// Acknowledgements wake the hub only once they are for this many responses, or this many bytes of events. The hub lets a stream
+/// have eight times as much on its way.
+const HELD_RESPONSES_MAX: usize = 128;
+const HELD_BYTES_MAX: usize = 128 << 10;
+
 /// The watch streams of a core.
 #[derive(Debug)]
 pub(crate) struct Watches {
@@ -19,11 +24,23 @@ pub(crate) struct Watches {
     calls: FxHashMap<u64, CallKey>,
     /// The requests that the hub has not got yet.
     unsent: Vec<Command>,
+    /// Whether they go at the end of this turn. If not, they are acknowledgements that can wait for the next tick.
+    is_due: bool,
+    /// What these acknowledgements are for.
+    held_responses: usize,
+    held_bytes: usize,
 }
 
 impl Watches {
     pub(super) fn new(core: u8) -> Self {
-        Self { last_stream: Token::start(core), calls: FxHashMap::default(), unsent: Vec::new() }
+        Self {
+            last_stream: Token::start(core),
+            calls: FxHashMap::default(),
+            unsent: Vec::new(),
+            is_due: false,
+            held_responses: 0,
+            held_bytes: 0,
+        }
     }
 
     /// Opens a watch stream whose responses go to `call`. Returns its id at the watch hub.
@@ -35,13 +52,32 @@ impl Watches {
 
     pub(crate) fn close(&mut self, stream: u64) {
         if self.calls.remove(&stream).is_some() {
-            self.unsent.push(Command::Close { stream });
+            self.send(Command::Close { stream });
         }
     }
 
     /// Sends a command to the watch hub at the end of the turn.
     pub(crate) fn send(&mut self, command: Command) {
         self.unsent.push(command);
+        self.is_due = true;
+    }
+
+    /// Tells the hub that responses with events of so many bytes have been sent: soon, but before any later command.
+    pub(crate) fn acknowledge(&mut self, stream: u64, responses: u32, bytes: usize) {
+        self.unsent.push(Command::Ack { stream, responses });
+        self.held_responses += responses as usize;
+        self.held_bytes += bytes;
+        self.is_due |=
+            self.held_responses >= HELD_RESPONSES_MAX || self.held_bytes >= HELD_BYTES_MAX;
+    }
+
+    /// Lets the acknowledgements go that have waited.
+    pub(super) fn tick(&mut self) {
+        self.is_due = self.has_unsent();
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        self.is_due
     }
 
     /// Whether the watch hub keeps up with the requests of watch streams.
@@ -66,5 +102,6 @@ impl Watches {
         {
             self.unsent = commands;
         }
+        (self.is_due, self.held_responses, self.held_bytes) = (self.has_unsent(), 0, 0);
     }
 }

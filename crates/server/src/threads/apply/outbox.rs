@@ -1,7 +1,6 @@
 //! What apply has to tell consensus.
 
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, TrySendError};
 use std::time::Duration;
 
 use apply::Output;
@@ -9,6 +8,8 @@ use bytes::Bytes;
 use raft::ConfChangeV2;
 use replica::{Event, Proposal};
 use rpc::{RequestIds, SERVER_CORE};
+use tokio::sync::mpsc::Sender;
+use tokio::sync::mpsc::error::TrySendError;
 
 use crate::shared::applied_index::AppliedIndex;
 
@@ -16,7 +17,7 @@ use crate::shared::applied_index::AppliedIndex;
 /// consensus while consensus waits for apply.
 #[derive(Debug)]
 pub(super) struct ConsensusOutbox {
-    queue: SyncSender<Event>,
+    queue: Sender<Event>,
     applied: Arc<AppliedIndex>,
     /// The applied index that consensus was last told.
     told: u64,
@@ -28,7 +29,7 @@ pub(super) struct ConsensusOutbox {
 }
 
 impl ConsensusOutbox {
-    pub(super) fn new(queue: SyncSender<Event>, applied: Arc<AppliedIndex>) -> Self {
+    pub(super) fn new(queue: Sender<Event>, applied: Arc<AppliedIndex>) -> Self {
         Self {
             queue,
             applied,

@@ -1,15 +1,19 @@
-//! Warnings about requests that took long to apply or that failed, with the same fields as in etcd.
+//! Measures how long each request takes to apply. Warns of slow ones and of failures, with the same fields as etcd.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::etcdserverpb::ResponseHeader;
-use apply::Outcome;
+use api::internal::InternalRequestRef;
+use apply::{Outcome, Reply};
 use metrics::Metrics;
 use platform::Clock;
 use raft::{Entry, EntryType};
 use rpc::State;
 use tracing::warn;
+
+/// A request that is applied faster is not charged for its time.
+const COSTLY: Duration = Duration::from_micros(50);
 
 /// Measures the entries of a batch one by one.
 pub(super) struct Stopwatch<'a, C> {
@@ -20,6 +24,8 @@ pub(super) struct Stopwatch<'a, C> {
     pub(super) expected: Duration,
     /// When the previous entry was applied.
     pub(super) since: Duration,
+    /// The ids of the requests that took at least [`COSTLY`], with their times.
+    pub(super) costly: Vec<(u64, Duration)>,
 }
 
 impl<C: Clock> Stopwatch<'_, C> {
@@ -34,6 +40,12 @@ impl<C: Clock> Stopwatch<'_, C> {
         let is_slow = took > self.expected;
         let failed = result.and_then(|result| result.as_ref().err());
         let is_request = entry.entry_type == EntryType::Normal && !entry.data.is_empty();
+        if took >= COSTLY
+            && is_request
+            && let Ok(request) = InternalRequestRef::decode(&entry.data)
+        {
+            self.costly.push((request.id, took));
+        }
         if !is_request || (!is_slow && failed.is_none()) {
             return;
         }
@@ -61,6 +73,16 @@ impl<C: Clock> Stopwatch<'_, C> {
         }
         if failed.is_some_and(|err| *err != api::Error::Compacted) {
             warn!(took, request, response, error, "failed to apply request");
+        }
+    }
+
+    /// Writes the times into the replies of the batch.
+    pub(super) fn charge(mut self, replies: &mut [Reply]) {
+        self.costly.sort_unstable();
+        for reply in replies {
+            if let Ok(at) = self.costly.binary_search_by_key(&reply.id, |(id, _)| *id) {
+                reply.took = self.costly[at].1;
+            }
         }
     }
 

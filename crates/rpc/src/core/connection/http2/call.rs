@@ -1,10 +1,8 @@
 //! One call on one stream of an HTTP/2 connection.
 
 use grpc::server::{Head, MessageReader};
-use tokio::time::Instant;
 
-use crate::call::users::CredentialsId;
-use crate::call::{CallInfo, CallKey};
+use crate::call::CallInfo;
 use crate::core::response_writer::ResponseWriter;
 use crate::core_state::{CoreState, PendingRead};
 use crate::observe::Kept;
@@ -54,15 +52,9 @@ impl QueuedRequest {
 }
 
 impl Call {
-    pub(super) fn new(
-        key: CallKey,
-        head: &Head,
-        credentials: CredentialsId,
-        now: Instant,
-        state: CallState,
-    ) -> Self {
+    pub(super) fn new(info: CallInfo, head: &Head, state: CallState) -> Self {
         Self {
-            info: CallInfo::new(key, head, credentials, now),
+            info,
             input: MessageReader::new(head.allows_gzip),
             state,
             kept: None,

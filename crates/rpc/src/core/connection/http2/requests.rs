@@ -8,8 +8,8 @@ use http2::{Account, StreamId};
 use super::Http2;
 use super::back_pressure::{Room, begin_congested};
 use super::call::{Call, QueuedRequest};
-use crate::call::CallKey;
 use crate::call::users::CredentialsId;
+use crate::call::{CallInfo, CallKey, Flow};
 use crate::core::call_owner::CallOwner as _;
 use crate::core_state::CoreState;
 use crate::service::{self, CallState, Next};
@@ -40,7 +40,10 @@ impl Http2 {
         }
         core.load.calls += 1;
         self.engine.limit_streams(core.load.streams_max(&core.link.limits));
-        self.calls.insert(stream, Call::new(key, head, credentials, core.now, state));
+        // Connections over a Unix socket all have the same address.
+        let flow = Flow { connection: self.key.index, ..self.remote.flow() };
+        let info = CallInfo::new(key, head, credentials, flow, core.now);
+        self.calls.insert(stream, Call::new(info, head, state));
         if let Err(error) = admitted {
             return self.finish(stream, error.into(), core);
         }

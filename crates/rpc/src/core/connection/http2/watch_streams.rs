@@ -98,10 +98,10 @@ impl Http2 {
         while (core.frame.len() > 0 || self.has_room_for_events(stream))
             && let Some(response) = next(self)
         {
-            if let Some(watch) = self.watch(stream) {
-                watch.unacked += 1;
-            }
             let response = response.borrow();
+            if let Some(watch) = self.watch(stream) {
+                watch.count(response);
+            }
             if let Err(status) = watch::respond(core, response, |core| self.gather(stream, core)) {
                 self.send_gathered(stream, core);
                 return self.finish(stream, status, core);

@@ -26,7 +26,13 @@ impl Fixture {
         let mut logger = Logger::new(&Arc::default(), &Arc::new(State::new(1, 1, "")));
         let connection = ConnectionKey { index: 0, generation: 0 };
         let key = CallKey { connection, stream: StreamId(1) };
-        let call = CallInfo::new(key, &Head::new(Rpc::KvPut), CredentialsId::NONE, Instant::now());
+        let call = CallInfo::new(
+            key,
+            &Head::new(Rpc::KvPut),
+            CredentialsId::NONE,
+            crate::call::Flow::default(),
+            Instant::now(),
+        );
         let put = pb::PutRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
         let mut request = KeptRequest::counted(KeptMessage::copy_of(&put), put.len());
         request.is_write = true;

@@ -1,0 +1,107 @@
+//! The long ranges of committed transactions, which are read after apply has gone on.
+//!
+//! A range changes nothing, so only its client waits for it. It is read at the revision before its transaction or after it,
+//! whichever has the same keys in that range as the transaction had at the range's place.
+// DIFF(etcd): there all later writes wait for such a range.
+
+use api::request::RangeRequestRef;
+use api::txn::CommittedOp;
+use api::wire::Encode as _;
+use mvcc::Pinned;
+
+use crate::txn::{PinnedView, Step, range_outcome};
+use crate::{OpOutcome, Outcome, RangeOutcome, Reply};
+
+/// The reply to a transaction, without the rows and counts of its long ranges. It holds up compactions.
+#[derive(Debug)]
+pub struct UnfinishedReply {
+    pub(crate) reply: Reply,
+    pub(crate) scans: Scans,
+}
+
+/// The long ranges of one transaction.
+#[derive(Debug)]
+pub(crate) struct Scans {
+    /// The store right after the transaction.
+    pub(crate) store: Pinned,
+    pub(crate) ranges: Vec<Scan>,
+}
+
+/// A range that has been put off.
+#[derive(Debug)]
+pub(crate) struct Scan {
+    /// The position of its response, in the outermost transaction and then in each nested one.
+    path: Vec<usize>,
+    /// The encoded `RangeRequest`, which names the revision to read at.
+    request: Vec<u8>,
+}
+
+impl Scan {
+    /// Puts off the range that comes between the steps `earlier` and `later`. `revisions` are the one before the transaction
+    /// and the one after the earlier steps. Returns `None` if both earlier and later steps may change keys of the range: no
+    /// revision has them as the range must see them.
+    pub(crate) fn new(
+        range: &RangeRequestRef<'_>,
+        (earlier, later): (&[Step<'_>], &[Step<'_>]),
+        revisions: (i64, i64),
+        path: Vec<usize>,
+    ) -> Option<Self> {
+        let changes = |steps: &[Step<'_>]| steps.iter().any(|step| may_change(step, range));
+        let revision = match revisions {
+            _ if range.revision > 0 => range.revision,
+            (before, _) if !changes(earlier) => before,
+            (_, now) if !changes(later) => now,
+            _ => return None,
+        };
+        Some(Self { path, request: RangeRequestRef { revision, ..*range }.encode_to_vec() })
+    }
+}
+
+impl UnfinishedReply {
+    /// Reads the ranges. Calls `pause` after every few keys.
+    ///
+    /// # Panics
+    /// If the store is damaged or its disk failed.
+    #[must_use]
+    pub fn finish(self, pause: &dyn Fn()) -> Reply {
+        let Self { mut reply, scans } = self;
+        let view = PinnedView { store: &scans.store, pause };
+        for Scan { path, request } in &scans.ranges {
+            let Ok(Outcome::Txn(outcome)) = &mut reply.result else { break };
+            let response = response_at(&mut outcome.responses, path);
+            let request = RangeRequestRef::decode(request).expect("apply has encoded it");
+            match range_outcome(&view, &request) {
+                Ok(found) => *response = RangeOutcome { revision: response.revision, ..found },
+                // A snapshot is replacing the store. The error leaves open whether the transaction took effect.
+                Err(error) => reply.result = Err(error),
+            }
+        }
+        reply
+    }
+}
+
+fn response_at<'a>(responses: &'a mut [OpOutcome], path: &[usize]) -> &'a mut RangeOutcome {
+    match (&mut responses[path[0]], &path[1..]) {
+        (OpOutcome::Range(range), []) => range,
+        (OpOutcome::Txn { responses, .. }, inner) => response_at(responses, inner),
+        _ => unreachable!("the path leads to the response of a range"),
+    }
+}
+
+fn may_change(step: &Step<'_>, range: &RangeRequestRef<'_>) -> bool {
+    let (key, range_end) = match step {
+        Step::Op(CommittedOp::Put(put)) => (put.key, &[][..]),
+        Step::Op(CommittedOp::DeleteRange(delete)) => (delete.key, delete.range_end),
+        _ => return false,
+    };
+    !ends_before(key, range_end, range.key) && !ends_before(range.key, range.range_end, key)
+}
+
+/// Whether all keys of a range, in the form of etcd's requests, are less than `other`.
+fn ends_before(key: &[u8], range_end: &[u8], other: &[u8]) -> bool {
+    match range_end {
+        b"" => key < other,
+        b"\0" => false,
+        end => end <= other,
+    }
+}

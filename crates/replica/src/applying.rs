@@ -1,0 +1,61 @@
+//! The entries that apply has been given, and how far it is behind with them.
+
+use std::collections::VecDeque;
+
+use raft::Message;
+
+/// Apply is behind if it has had entries for this many ticks. The shortest TTL of a lease is five times as long.
+const BEHIND_TICKS: u64 = 3;
+/// Apply has stalled if it has finished nothing for this many ticks.
+const STALLED_TICKS: u64 = 6;
+
+/// Raft's acknowledgements, which wait until their entries are applied.
+#[derive(Debug, Default)]
+pub(crate) struct Applying {
+    /// Invariant: the indexes ascend.
+    batches: VecDeque<Batch>,
+    /// Ticks since the start.
+    now: u64,
+    /// The tick in which a batch was last finished.
+    progressed_at: u64,
+}
+
+#[derive(Debug)]
+struct Batch {
+    last_index: u64,
+    /// The tick in which apply got it.
+    since: u64,
+    response: Message,
+}
+
+impl Applying {
+    pub(crate) fn tick(&mut self) {
+        self.now += 1;
+    }
+
+    /// The last index that apply has been given, unless that is applied.
+    pub(crate) fn last_index(&self) -> Option<u64> {
+        self.batches.back().map(|batch| batch.last_index)
+    }
+
+    /// Keeps the responses to the entries up to `last_index`.
+    pub(crate) fn begin(&mut self, last_index: u64, responses: Vec<Message>) {
+        assert!(self.last_index() < Some(last_index), "entries are handed to apply in order");
+        for response in responses {
+            self.batches.push_back(Batch { last_index, since: self.now, response });
+        }
+    }
+
+    /// Takes the next response whose entries are among those up to `applied`.
+    pub(crate) fn finish(&mut self, applied: u64) -> Option<Message> {
+        self.batches.front().filter(|batch| batch.last_index <= applied)?;
+        self.progressed_at = self.now;
+        self.batches.pop_front().map(|batch| batch.response)
+    }
+
+    /// Whether apply works, but gets more than it can do. Fewer entries would not help if it has stalled.
+    pub(crate) fn is_overloaded(&self) -> bool {
+        self.batches.front().is_some_and(|oldest| self.now - oldest.since >= BEHIND_TICKS)
+            && self.now - self.progressed_at < STALLED_TICKS
+    }
+}

@@ -1,0 +1,226 @@
+//! Raft's view of the log. Only its end is in memory, up to a number of bytes.
+//!
+//! Of older entries the cache keeps the terms, which change only at elections. When a follower needs such entries, they are read
+//! from the log's files in excerpts, one at a time for each follower.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use raft::{
+    ConfState, Entry, EntryId, HardState, MemoryStorage, Snapshot, SnapshotMetadata, Storage,
+    StorageError,
+};
+use wal::{Excerpt, Lookup};
+
+/// Entries leave the memory in about this many groups for each time the limit.
+const GROUPS: usize = 8;
+/// The most bytes that are read for a follower at once.
+const EXCERPT_BYTES_MAX: usize = 2 << 20;
+
+/// The entries that raft knows, and its hard state.
+#[derive(Debug)]
+pub(crate) struct LogCache {
+    hard_state: HardState,
+    snapshot: Snapshot,
+    /// The entries that are in memory.
+    recent: MemoryStorage,
+    /// The entry before the first, and then the first committed entry of each later term. Invariant: not empty.
+    terms: VecDeque<EntryId>,
+    /// The committed entries in memory, oldest first.
+    groups: VecDeque<Group>,
+    /// The sum over `groups`.
+    bytes: usize,
+    bytes_max: usize,
+    /// The memory of all entries that have been committed since the start.
+    committed_bytes: u64,
+    /// What has been read for each follower; `None` while a lookup is under way.
+    excerpts: BTreeMap<u64, Option<Excerpt>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Group {
+    last_index: u64,
+    bytes: usize,
+}
+
+impl LogCache {
+    /// An empty log that keeps committed entries of at most `bytes_max` in memory once they are applied.
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self {
+            hard_state: HardState::default(),
+            snapshot: Snapshot::default(),
+            recent: MemoryStorage::new(),
+            terms: [EntryId::default()].into(),
+            groups: VecDeque::new(),
+            bytes: 0,
+            bytes_max,
+            committed_bytes: 0,
+            excerpts: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn hard_state(&self) -> HardState {
+        self.hard_state
+    }
+
+    pub(crate) fn set_hard_state(&mut self, hard_state: HardState) {
+        self.hard_state = hard_state;
+    }
+
+    pub(crate) fn committed_bytes(&self) -> u64 {
+        self.committed_bytes
+    }
+
+    /// Extends the log, or replaces its uncommitted end.
+    pub(crate) fn append(&mut self, entries: &[Entry]) {
+        self.recent.append(entries);
+    }
+
+    /// Replaces the whole log by a snapshot.
+    pub(crate) fn replace(&mut self, snapshot: Snapshot) -> Result<(), StorageError> {
+        self.recent.apply_snapshot(snapshot.clone())?;
+        let index = snapshot.metadata.index;
+        self.terms = [EntryId { term: self.recent.term(index)?, index }].into();
+        self.groups.clear();
+        self.bytes = 0;
+        self.snapshot = snapshot;
+        Ok(())
+    }
+
+    /// Records this member's own snapshot. Returns false if there is a newer one.
+    pub(crate) fn set_snapshot(&mut self, snapshot: &Snapshot) -> bool {
+        let is_newer = snapshot.metadata.index > self.snapshot.metadata.index;
+        if is_newer {
+            self.snapshot = snapshot.clone();
+        }
+        is_newer
+    }
+
+    /// Counts the next committed entries. They are in the files already.
+    pub(crate) fn commit(&mut self, entries: &[Entry]) {
+        for entry in entries {
+            if self.terms.back().is_some_and(|last| last.term != entry.term) {
+                self.terms.push_back(entry.id());
+            }
+            let bytes = size_of::<Entry>() + entry.data.len();
+            self.bytes += bytes;
+            self.committed_bytes += bytes as u64;
+            match self.groups.back_mut() {
+                Some(group) if group.bytes < self.bytes_max / GROUPS => {
+                    *group = Group { last_index: entry.index, bytes: group.bytes + bytes };
+                }
+                _ => self.groups.push_back(Group { last_index: entry.index, bytes }),
+            }
+        }
+    }
+
+    /// Drops entries up to index `applied` from the memory, as far as the limit requires.
+    pub(crate) fn evict(&mut self, applied: u64) {
+        while self.bytes > self.bytes_max
+            && let Some(&group) = self.groups.front().filter(|group| group.last_index <= applied)
+        {
+            self.groups.pop_front();
+            self.bytes -= group.bytes;
+            // This fails if a compaction has dropped them already.
+            let _ = self.recent.compact(group.last_index);
+        }
+    }
+
+    /// Forgets the entries up to `index`, which must be applied. A follower that needs them gets a snapshot.
+    pub(crate) fn compact(&mut self, index: u64) {
+        let Ok(term) = self.term(index) else { return };
+        self.terms.retain(|first| first.index > index);
+        self.terms.push_front(EntryId { term, index });
+        // This fails if they have left the memory already.
+        let _ = self.recent.compact(index);
+    }
+
+    /// Whether some entries are only in the files.
+    pub(crate) fn has_evicted(&self) -> bool {
+        self.first_index() < self.recent.first_index()
+    }
+
+    /// Whether this entry is only in the files, or in an excerpt of them.
+    pub(crate) fn is_evicted(&self, index: u64) -> bool {
+        (self.first_index()..self.recent.first_index()).contains(&index)
+    }
+
+    /// Begins to read from `index` on for a follower, unless that is not needed or under way.
+    pub(crate) fn look_up(&mut self, follower: u64, index: u64) -> Option<Lookup> {
+        if self.is_loaded(index) || matches!(self.excerpts.get(&follower), Some(None)) {
+            return None;
+        }
+        let first = EntryId { term: self.term(index).ok()?, index };
+        let next_term = self.terms.iter().find(|next| next.index > index);
+        let end = next_term.map_or(u64::MAX, |next| next.index).min(self.recent.first_index());
+        let mut lookup = Lookup::new(first, end - 1, self.bytes_max.min(EXCERPT_BYTES_MAX));
+        lookup.bookmark = self.excerpts.insert(follower, None).flatten().and_then(|it| it.bookmark);
+        Some(lookup)
+    }
+
+    /// Keeps the result of a follower's lookup until its next one.
+    pub(crate) fn load(&mut self, follower: u64, excerpt: Excerpt) {
+        self.excerpts.insert(follower, Some(excerpt));
+    }
+
+    /// Drops the excerpts of the followers that have no more use for them.
+    pub(crate) fn unload(&mut self, is_behind: impl Fn(u64) -> bool) {
+        self.excerpts.retain(|follower, excerpt| excerpt.is_none() || is_behind(*follower));
+    }
+
+    /// The entries of an excerpt from `index` on.
+    fn loaded(&self, index: u64) -> Option<&[Entry]> {
+        self.excerpts.values().flatten().find_map(|Excerpt { entries, .. }| {
+            let position = index.checked_sub(entries.first()?.index)?;
+            entries.get(usize::try_from(position).ok()?..).filter(|rest| !rest.is_empty())
+        })
+    }
+}
+
+impl Storage for LogCache {
+    fn initial_state(&self) -> Result<(HardState, ConfState), StorageError> {
+        Ok((self.hard_state, self.snapshot.metadata.conf_state.clone()))
+    }
+
+    fn entries(&self, lo: u64, hi: u64, max_size: u64) -> Result<Vec<Entry>, StorageError> {
+        if !self.is_evicted(lo) {
+            return self.recent.entries(lo, hi, max_size);
+        }
+        let mut size = 0;
+        let fits = |entry: &&Entry| {
+            size += entry.encoded_len() as u64;
+            entry.index == lo || (entry.index < hi && size <= max_size)
+        };
+        let loaded = self.loaded(lo).ok_or(StorageError::Unavailable)?;
+        Ok(loaded.iter().take_while(fits).cloned().collect())
+    }
+
+    fn term(&self, index: u64) -> Result<u64, StorageError> {
+        if index >= self.recent.first_index() {
+            return self.recent.term(index);
+        }
+        let begun = self.terms.partition_point(|first| first.index <= index);
+        begun.checked_sub(1).map(|at| self.terms[at].term).ok_or(StorageError::Compacted)
+    }
+
+    fn first_index(&self) -> u64 {
+        self.terms[0].index + 1
+    }
+
+    fn last_index(&self) -> u64 {
+        self.recent.last_index()
+    }
+
+    fn snapshot(&self) -> Result<Snapshot, StorageError> {
+        // If a file could not be read, the log may begin after the snapshot. A later state is sent in any case.
+        let EntryId { term, index } = self.terms[0];
+        let mut snapshot = self.snapshot.clone();
+        if snapshot.metadata.index < index {
+            snapshot.metadata = SnapshotMetadata { index, term, ..snapshot.metadata };
+        }
+        Ok(snapshot)
+    }
+
+    fn is_loaded(&self, index: u64) -> bool {
+        !self.is_evicted(index) || self.loaded(index).is_some()
+    }
+}

@@ -1,0 +1,42 @@
+//! Serves followers that are so far behind that the entries which they need have left the memory.
+// DIFF(etcd): etcd keeps these entries in memory, by their number and whatever their size.
+
+use raft::tracker::ProgressState;
+use wal::Excerpt;
+
+use super::Replica;
+use crate::message::Effect;
+
+impl Replica {
+    /// Asks for the next entries of each such follower that could be sent more.
+    pub(super) fn read_for_followers(&mut self, out: &mut Vec<Effect>) {
+        let mut behind = Vec::new();
+        if self.leadership.leader == Some(self.options.id) {
+            self.node.with_progress(|id, progress| {
+                // Until a follower has answered a probe, it may be gone, or need other entries.
+                if progress.state == ProgressState::Replicate
+                    && self.node.storage().is_evicted(progress.next_index)
+                {
+                    behind.push((id, progress.next_index, progress.inflights.is_full()));
+                }
+            });
+        }
+        let log = self.node.storage_mut();
+        log.unload(|follower| behind.iter().any(|(id, ..)| *id == follower));
+        for (follower, index, _) in behind.into_iter().filter(|(.., is_full)| !is_full) {
+            out.extend(
+                log.look_up(follower, index).map(|lookup| Effect::ReadLog { follower, lookup }),
+            );
+        }
+    }
+
+    /// Sends what has been read from `index` on. If the files lack that entry, the follower gets a snapshot.
+    pub(super) fn handle_log_read(&mut self, follower: u64, index: u64, excerpt: Excerpt) {
+        let log = self.node.storage_mut();
+        if excerpt.entries.is_empty() {
+            log.compact(index);
+        }
+        log.load(follower, excerpt);
+        self.node.resume_appends(follower);
+    }
+}

@@ -1,0 +1,76 @@
+//! The messages that a member leaves out.
+
+use super::*;
+
+/// What a leader with committed entries of its term sends for a request of member `sender` with this term.
+fn answer_to_read(mut replica: Replica, sender: u64, term: u64) -> Vec<MessageType> {
+    let entries = vec![Entry { data: "context".into(), ..Entry::default() }];
+    let request = Message { entries, ..from(sender, MessageType::ReadIndex, term) };
+    sent(&step(&mut replica, Event::Peer(request))).into_iter().map(|(kind, _)| kind).collect()
+}
+
+/// Member 1 as the leader of term 2, with these voters and the learner 9.
+fn leader_of(voters: &[u64]) -> Replica {
+    let boot = Boot::Restart {
+        hard_state: HardState { term: 1, vote: 0, commit: 1 },
+        before_first: EntryId::default(),
+        entries: vec![Entry { term: 1, index: 1, ..Entry::default() }],
+        conf_state: ConfState { learners: vec![9], ..ConfState::from_voters(voters.to_vec()) },
+        applied: 1,
+    };
+    let mut replica = Replica::new(options(1, 7), boot).expect("a member");
+    let ticks = (0..20).map(|_| Event::Tick);
+    let answers = [MessageType::VoteResp, MessageType::AppResp].into_iter().flat_map(|kind| {
+        voters[1..].iter().map(move |id| Event::Peer(Message { index: 2, ..from(*id, kind, 2) }))
+    });
+    for event in ticks.chain(answers) {
+        let effects = step(&mut replica, event);
+        settle(&mut replica, effects);
+    }
+    assert_eq!(replica.committed(), 2);
+    replica
+}
+
+#[test]
+fn a_read_needs_no_heartbeats_only_if_its_sender_and_the_leader_are_a_quorum_in_one_term() {
+    use MessageType::{Heartbeat, ReadIndexResp};
+    let (three, four) = ([1, 2, 3], [1, 2, 3, 4]);
+    assert_eq!(answer_to_read(leader_of(&three), 2, 2), [ReadIndexResp]);
+    assert_eq!(answer_to_read(leader_of(&three), 2, 0), [Heartbeat; 3], "etcd's request");
+    assert_eq!(answer_to_read(leader_of(&three), 2, 1), [], "an earlier term");
+    assert_eq!(answer_to_read(leader_of(&three), 2, 3), [], "a later term");
+    assert_eq!(answer_to_read(leader_of(&three), 9, 2), [Heartbeat; 3], "a learner");
+    assert_eq!(answer_to_read(leader_of(&three), 8, 2), [Heartbeat; 3], "no member");
+    assert_eq!(answer_to_read(leader_of(&three), 1, 2), [Heartbeat; 3], "the leader itself");
+    assert_eq!(answer_to_read(leader_of(&four), 2, 2), [Heartbeat; 4]);
+}
+
+#[test]
+fn a_follower_asks_the_leader_of_its_present_term_for_a_read_index() {
+    let mut follower = member(1, 7);
+    step(&mut follower, Event::Peer(from(2, MessageType::Heartbeat, 2)));
+    let mut effects = Vec::new();
+    follower.handle(Event::Read { id: 1 }, &mut effects);
+    effects.extend(step(&mut follower, Event::Peer(from(3, MessageType::Heartbeat, 3))));
+    let requests = effects.iter().filter_map(|effect| match effect {
+        Effect::Send(m) if m.msg_type == MessageType::ReadIndex => Some((m.to, m.term)),
+        _ => None,
+    });
+    assert_eq!(requests.collect::<Vec<_>>(), [(3, 3)]);
+}
+
+#[test]
+fn a_follower_does_not_answer_a_new_commit_index_but_a_probe() {
+    let mut follower = member(1, 7);
+    let mut answers = |message| {
+        let effects = step(&mut follower, Event::Peer(message));
+        sent(&settle(&mut follower, effects)).len()
+    };
+    let empty =
+        |term| Message { index: 2, log_term: 2, commit: 2, ..from(2, MessageType::App, term) };
+    assert_eq!(answers(append(1, 2, 1)), 1);
+    assert_eq!(answers(empty(2)), 0);
+    assert_eq!(answers(empty(2)), 1, "the leader has missed the first answer");
+    assert_eq!(answers(Message { log_term: 2, ..append(2, 2, 2) }), 1);
+    assert_eq!(answers(Message { index: 3, commit: 3, ..empty(3) }), 1, "another leader");
+}

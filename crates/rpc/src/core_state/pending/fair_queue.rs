@@ -1,0 +1,164 @@
+//! A queue in which clients take turns, and within each client its connections.
+//!
+//! This is self-clocked fair queueing on two levels. Each side gets the same sum of costs while it has something queued, and a
+//! cheap request of a side that had nothing queued comes before the expensive ones of the others. Idle sides cost no memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rustc_hash::FxHashMap;
+
+use crate::call::Flow;
+
+/// What waits in the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Queued {
+    /// The id of the proposal.
+    pub(super) id: u64,
+    /// How much of its flow's share it uses.
+    pub(super) cost: u64,
+    /// The memory that it holds.
+    pub(super) bytes: usize,
+}
+
+/// The place of an item in the queue.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ticket {
+    flow: Flow,
+    number: u64,
+}
+
+/// The queued items of all flows. Those of one flow keep their order.
+#[derive(Debug, Default)]
+pub(super) struct FairQueue {
+    turns: Turns,
+    /// Invariant: each has a connection, and each connection an item.
+    clients: FxHashMap<u32, Client>,
+    tickets: u64,
+}
+
+#[derive(Debug, Default)]
+struct Client {
+    turns: Turns,
+    connections: FxHashMap<u32, Connection>,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Connection {
+    /// By the numbers of their tickets.
+    items: BTreeMap<u64, Queued>,
+    bytes: usize,
+}
+
+/// The order of the sides on one level. Its clock counts cost.
+#[derive(Debug, Default)]
+struct Turns {
+    /// When the last turn has ended.
+    now: u64,
+    /// When the next turn of each side begins and ends.
+    times: FxHashMap<u32, (u64, u64)>,
+    /// The sides by the end of their next turn.
+    order: BTreeSet<(u64, u32)>,
+}
+
+impl FairQueue {
+    pub(super) fn is_empty(&self) -> bool {
+        self.clients.is_empty()
+    }
+
+    pub(super) fn push(&mut self, flow: Flow, item: Queued) -> Ticket {
+        self.tickets += 1;
+        let client = self.clients.entry(flow.client).or_default();
+        let connection = client.connections.entry(flow.connection).or_default();
+        connection.items.insert(self.tickets, item);
+        connection.bytes += item.bytes;
+        client.bytes += item.bytes;
+        self.reschedule(flow);
+        Ticket { flow, number: self.tickets }
+    }
+
+    /// Removes the item whose turn it is, if it `fits`.
+    pub(super) fn pop_if(&mut self, fits: impl FnOnce(&Queued) -> bool) -> Option<Queued> {
+        let id = self.turns.first()?;
+        let client = self.clients.get_mut(&id)?;
+        let (connection, number, item) = client.first()?;
+        if !fits(&item) {
+            return None;
+        }
+        client.turns.serve_first();
+        self.turns.serve_first();
+        self.remove(Ticket { flow: Flow { client: id, connection }, number })
+    }
+
+    /// Removes an item, without a charge to its flow.
+    pub(super) fn remove(&mut self, Ticket { flow, number }: Ticket) -> Option<Queued> {
+        let client = self.clients.get_mut(&flow.client)?;
+        let connection = client.connections.get_mut(&flow.connection)?;
+        let item = connection.items.remove(&number)?;
+        connection.bytes -= item.bytes;
+        client.bytes -= item.bytes;
+        self.reschedule(flow);
+        Some(item)
+    }
+
+    /// Whether a flow holds more than its even share of `bytes`, and so does its client.
+    pub(super) fn exceeds_share(&self, flow: Flow, bytes: usize) -> bool {
+        let Some(client) = self.clients.get(&flow.client) else { return false };
+        let Some(connection) = client.connections.get(&flow.connection) else { return false };
+        let share = bytes / self.clients.len();
+        client.bytes > share && connection.bytes > share / client.connections.len()
+    }
+
+    /// Brings the turns up to date after the items of a flow have changed.
+    fn reschedule(&mut self, flow: Flow) {
+        let Some(client) = self.clients.get_mut(&flow.client) else { return };
+        let next = client.connections.get(&flow.connection).and_then(|it| it.items.values().next());
+        client.turns.schedule(flow.connection, next.map(|item| item.cost));
+        if next.is_none() {
+            client.connections.remove(&flow.connection);
+        }
+        let next = client.first();
+        self.turns.schedule(flow.client, next.map(|(.., item)| item.cost));
+        if next.is_none() {
+            self.clients.remove(&flow.client);
+        }
+    }
+}
+
+impl Client {
+    /// The connection whose turn it is, and the ticket's number and the content of its oldest item.
+    fn first(&self) -> Option<(u32, u64, Queued)> {
+        let id = self.turns.first()?;
+        let (number, item) = self.connections.get(&id)?.items.first_key_value()?;
+        Some((id, *number, *item))
+    }
+}
+
+impl Turns {
+    fn first(&self) -> Option<u32> {
+        self.order.first().map(|(_, side)| *side)
+    }
+
+    /// Sets the cost of a side's next turn; `None` if it needs no more.
+    fn schedule(&mut self, side: u32, cost: Option<u64>) {
+        let begin = self.times.remove(&side).map_or(self.now, |(begin, end)| {
+            self.order.remove(&(end, side));
+            begin
+        });
+        if let Some(end) = cost.map(|cost| begin.saturating_add(cost)) {
+            self.times.insert(side, (begin, end));
+            self.order.insert((end, side));
+        }
+    }
+
+    /// Charges the first side for its turn. [`Turns::schedule`] must follow.
+    fn serve_first(&mut self) {
+        if let Some(&(end, side)) = self.order.first() {
+            self.now = self.now.max(end);
+            self.times.insert(side, (end, end));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,200 @@
+//! Tests of the order in which the writes of several clients are proposed while the member is busy.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use rpc::Limits;
+
+use crate::client::{Call, Client, PUT, RANGE, TXN, frame, get};
+use crate::deadlines::{fill, get_all, settle, sum};
+use crate::member::Member;
+
+const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
+const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
+const BUSY: &str = "2 etcdserver: too many requests";
+const MEGABYTE: usize = 1_000_000;
+
+fn put(bytes: usize) -> pb::PutRequest {
+    pb::PutRequest { key: "k".into(), value: vec![b'x'; bytes].into(), ..Default::default() }
+}
+
+fn patient() -> Limits {
+    Limits { disk_timeout: Duration::from_secs(600), ..Limits::default() }
+}
+
+/// Sends `count` equal requests, and returns when the member has handled them.
+async fn send(
+    member: &Member,
+    client: &Client,
+    path: &str,
+    request: &impl prost::Message,
+    count: usize,
+) -> Vec<Call> {
+    let received = || sum(member, "grpc_server_msg_received_total") as usize;
+    let expected = received() + count;
+    let mut calls = Vec::new();
+    for _ in 0..count {
+        let mut call = client.open(path, &[]).await;
+        call.send_bytes(frame(request), true);
+        calls.push(call);
+    }
+    while received() < expected {
+        tokio::task::yield_now().await;
+    }
+    calls
+}
+
+/// The proposals that consensus has got and not answered.
+fn in_flight(member: &Member) -> usize {
+    // The turn that has served the first page has handed over its proposals before the second.
+    sum(member, "etcd_server_proposals_pending");
+    sum(member, "etcd_server_proposals_pending") as usize
+}
+
+async fn revisions(calls: Vec<Call>) -> Vec<i64> {
+    let mut revisions = Vec::new();
+    for call in calls {
+        revisions
+            .push(call.answer().await.ok::<pb::PutResponse>().header.expect("a header").revision);
+    }
+    revisions
+}
+
+#[tokio::test]
+async fn a_small_write_overtakes_the_large_ones_of_another_connection() {
+    let member = Member::with_limits(patient());
+    let (heavy, modest) =
+        (Client::connect(member.address).await, Client::connect(member.address).await);
+    member.machine.pause();
+    let large = send(&member, &heavy, PUT, &put(MEGABYTE), 10).await;
+    assert_eq!(in_flight(&member), 2);
+    let small = send(&member, &modest, PUT, &put(1), 1).await;
+    assert_eq!(in_flight(&member), 3);
+    member.machine.resume();
+    let (small, mut large) = (revisions(small).await[0], revisions(large).await);
+    large.sort_unstable();
+    assert!(large[1] < small && small < large[2], "{small} {large:?}");
+}
+
+#[tokio::test]
+async fn large_writes_wait_for_the_file_and_small_ones_do_not() {
+    let member = Member::with_limits(patient());
+    let (heavy, modest) =
+        (Client::connect(member.address).await, Client::connect(member.address).await);
+    member.state.set_unwritten_bytes(100 * MEGABYTE);
+    let large = send(&member, &heavy, PUT, &put(MEGABYTE), 1).await;
+    assert_eq!(modest.call(PUT, &put(10_000)).await.code, 0);
+    assert_eq!(member.machine.asked().0, 1);
+    member.state.set_unwritten_bytes(0);
+    assert_eq!(revisions(large).await.len(), 1);
+}
+
+#[tokio::test]
+async fn writes_with_ranges_are_charged_for_their_time() {
+    let member = Member::with_limits(patient());
+    let client = Client::connect(member.address).await;
+    let delete = pb::DeleteRangeRequest { key: "a".into(), range_end: "b".into(), prev_kv: false };
+    for (took, expected) in
+        [(None, 8), (Some(Duration::ZERO), 20), (Some(Duration::from_secs(1)), 2)]
+    {
+        if let Some(took) = took {
+            member.machine.set_apply_time(took);
+            assert_eq!(client.call("/etcdserverpb.KV/DeleteRange", &delete).await.code, 0);
+        }
+        member.machine.pause();
+        let calls = send(&member, &client, "/etcdserverpb.KV/DeleteRange", &delete, 20).await;
+        assert_eq!(in_flight(&member), expected, "{took:?}");
+        member.machine.resume();
+        revisions(calls).await;
+    }
+}
+
+#[tokio::test]
+async fn a_backlog_delays_writes_but_neither_reads_nor_health_checks() {
+    let member = Member::with_limits(patient());
+    let client = Client::connect(member.address).await;
+    member.machine.set_idle(true);
+    member.state.committed.store(6000, Ordering::Relaxed);
+    let delayed = send(&member, &client, PUT, &put(1), 1).await;
+    assert_eq!(client.call(RANGE, &get()).await.code, 0);
+    assert_eq!(in_flight(&member), 0);
+    assert_eq!(member.machine.asked().0, 0);
+    member.state.committed.store(5000, Ordering::Relaxed);
+    assert_eq!(revisions(delayed).await.len(), 1);
+    // Only an applied entry ends this backlog.
+    member.state.committed.store(6000, Ordering::Relaxed);
+    assert_eq!(client.call(ALARM, &pb::AlarmRequest::default()).await.code, 0);
+}
+
+#[tokio::test]
+async fn a_write_whose_turn_does_not_come_is_refused_and_has_no_effect() {
+    let applied = "5 etcdserver: requested lease not found";
+    for (priority_request, expected) in [(false, BUSY), (true, applied)] {
+        // A call that is proposed has the time of two elections.
+        let election_timeout = Duration::from_secs(300);
+        let member = Member::with_limits(Limits {
+            priority_request,
+            disk_timeout: Duration::ZERO,
+            election_timeout,
+            ..Limits::default()
+        });
+        let client = Client::connect(member.address).await;
+        member.machine.set_idle(true);
+        member.state.committed.store(6000, Ordering::Relaxed);
+        assert_eq!(client.call(PUT, &put(1)).await.error(), BUSY);
+        assert_eq!(client.call(REVOKE, &()).await.error(), expected);
+        member.state.committed.store(0, Ordering::Relaxed);
+        assert_eq!(client.call(RANGE, &get()).await.ok::<pb::RangeResponse>().count, 0);
+        assert_eq!(member.machine.asked().0, usize::from(priority_request));
+    }
+}
+
+#[tokio::test]
+async fn a_write_whose_client_gives_up_leaves_the_queue() {
+    let member = Member::with_limits(patient());
+    let client = Client::connect(member.address).await;
+    member.state.set_unwritten_bytes(100 * MEGABYTE);
+    send(&member, &client, PUT, &put(MEGABYTE), 3).await.into_iter().for_each(Call::reset);
+    settle(&member).await;
+    member.state.set_unwritten_bytes(0);
+    assert_eq!(client.call(PUT, &put(MEGABYTE)).await.code, 0);
+    assert_eq!(member.machine.asked().0, 1);
+}
+
+#[tokio::test]
+async fn one_connection_cannot_take_all_the_memory_for_waiting_writes() {
+    let member = Member::with_limits(Limits { proposal_bytes_max: 9 * MEGABYTE, ..patient() });
+    let (heavy, other) =
+        (Client::connect(member.address).await, Client::connect(member.address).await);
+    member.machine.pause();
+    let flood = send(&member, &heavy, PUT, &put(MEGABYTE), 12).await;
+    let single = send(&member, &other, PUT, &put(MEGABYTE), 1).await;
+    member.machine.resume();
+    assert_eq!(revisions(single).await.len(), 1);
+    let mut refused = 0;
+    for call in flood {
+        let answer = call.answer().await;
+        refused += usize::from(answer.code != 0 && answer.error() == BUSY);
+    }
+    assert_eq!(refused, 6);
+}
+
+#[tokio::test]
+async fn a_long_transaction_that_only_reads_has_the_rows_of_its_range() {
+    let (_member, client) = Member::start_with_client().await;
+    fill(&client).await;
+    let expected = client.call(RANGE, &get_all()).await.ok::<pb::RangeResponse>();
+    for serializable in [true, false] {
+        let request = Some(pb::request_op::Request::RequestRange(pb::RangeRequest {
+            serializable,
+            ..get_all()
+        }));
+        let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
+        let response =
+            client.call(TXN, &txn).await.ok::<pb::TxnResponse>().responses.remove(0).response;
+        assert!(
+            matches!(response, Some(pb::response_op::Response::ResponseRange(found)) if found.kvs == expected.kvs)
+        );
+    }
+}
