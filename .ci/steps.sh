@@ -199,9 +199,10 @@ step_faults_sample() { "$debug/faults" --ours "$debug/etcd" --story kill-leader;
 step release 30m 'the release build'
 step_release() { cargo build --locked --release --bin={etcd,etcdctl,etcdutl,raftexample}; }
 
-step cost 10m 'instructions and allocations per request' --needs release --totals 'cost: '
+step cost 10m 'instructions, allocations, wake-ups and messages per request' --needs release --totals 'cost: '
 step_cost() {
     from_debian valgrind
+    from_debian strace
     cargo xtask cost
 }
 

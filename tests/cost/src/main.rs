@@ -2,6 +2,7 @@
 //! them with `limits.txt`. Unlike times, the counts do not depend on the machine or its load.
 //!
 //! The program runs itself under callgrind, once for each load and stage, as a member with all stages on one thread.
+//! What passes between threads and members is counted on three real members, in `replicated`.
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
@@ -9,24 +10,28 @@ mod callgrind;
 mod limits;
 mod load;
 mod member;
+mod replicated;
 mod stage;
 
 use std::fs;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use harness::{Outcome, process};
 use lexopt::prelude::{Long, ValueExt as _};
 
-use crate::limits::{Cost, Limits};
+use crate::limits::{Cost, Count, Limits};
 use crate::load::{LOADS, REQUESTS};
 
-const USAGE: &str = "usage: cargo xtask cost [--record]";
+const USAGE: &str = "usage: cargo xtask cost [--record | --replicated SERVER]";
 
 enum Task {
     Check,
     /// Write the present counts to `limits.txt`.
     Record,
+    /// Only print the counts of the replicated loads for this server, which may be etcd or an earlier release.
+    Replicated(PathBuf),
     /// Serve the load of this name. Callgrind runs the program in this way.
     Serve(String),
 }
@@ -40,6 +45,7 @@ fn parse(mut args: lexopt::Parser) -> Result<Task, lexopt::Error> {
     while let Some(arg) = args.next()? {
         task = match arg {
             Long("record") => Task::Record,
+            Long("replicated") => Task::Replicated(args.value()?.into()),
             Long("serve") => Task::Serve(args.value()?.string()?),
             _ => return Err(arg.unexpected()),
         };
@@ -55,6 +61,7 @@ fn run(task: Task) -> Result<bool, String> {
             LOADS.iter().find(|load| load.name == name).ok_or("unknown load")?.run()?;
             Ok(true)
         }
+        Task::Replicated(binary) => count_replicated(Some(binary)).map(|_| true),
         Task::Record => {
             fs::write(&path, measure()?.to_string()).map_err(failed)?;
             println!("written to {}", path.display());
@@ -72,7 +79,7 @@ fn run(task: Task) -> Result<bool, String> {
 
 /// Counts all loads, and prints each result.
 fn measure() -> Result<Limits, String> {
-    let mut counts = Limits { compiler: compiler()?, costs: Vec::new() };
+    let mut counts = Limits { compiler: compiler()?, costs: Vec::new(), counts: Vec::new() };
     for load in &LOADS {
         for stage in load.stages {
             let total = callgrind::count(&["--serve", load.name], stage.function())?;
@@ -85,6 +92,15 @@ fn measure() -> Result<Limits, String> {
             counts.costs.push(cost);
         }
     }
+    counts.counts = count_replicated(None)?;
+    Ok(counts)
+}
+
+/// Counts the replicated loads with the given server or a release build, and prints each result.
+fn count_replicated(binary: Option<PathBuf>) -> Result<Vec<Count>, String> {
+    let counts =
+        replicated::measure(&harness::our_binary(binary)?).map_err(|err| err.to_string())?;
+    counts.iter().for_each(|count| println!("{count}"));
     Ok(counts)
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::mpsc::sync_channel;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use rpc::{
     Activity, ConnectionPermit, Core, CoreMessage, Inbox, Limits, Link, Metrics, Port, RequestIds,
     SERVER_CORE, Socket, State,
 };
+use tokio::sync::mpsc::{Receiver, channel};
 use wal::Wal;
 use wal::snap::Snapshotter;
 
@@ -58,7 +59,7 @@ impl Member {
         let state = State::new(1, machine.id, "3.7.4");
         state.leader.store(machine.id, Ordering::Relaxed);
         *state.cluster_version.write() = Some("3.7.0".to_owned());
-        let (consensus, requests) = sync_channel(16);
+        let (consensus, requests) = channel(16);
         // Sampling and the warnings about slow requests depend on the time.
         let never = Duration::from_secs(3600);
         let limits = Limits {
@@ -72,7 +73,7 @@ impl Member {
             // Puts and ranges do not use these three queues.
             apply: sync_channel(1).0,
             watch: sync_channel(1).0,
-            leader: tokio::sync::mpsc::channel(1).0,
+            leader: channel(1).0,
             reader: machine.applier.reader(),
             state: Arc::new(state),
             limits: Arc::new(limits),
@@ -99,7 +100,7 @@ impl Member {
             Poll::Ready(())
         })
         .await;
-        self.machine.events.extend(self.requests.try_iter());
+        self.machine.events.extend(std::iter::from_fn(|| self.requests.try_recv().ok()));
         if !self.machine.events.is_empty() {
             self.machine.run(&self.inbox, runner);
         }
@@ -123,7 +124,8 @@ impl Machine {
             pre_vote: true,
             change_ticks: 70,
             catchup_entries: 5000,
-            log_bytes: None,
+            cache_bytes: 4 << 20,
+            log_bytes: Some(64 << 20),
             inflight_messages_max: replica::INFLIGHT_MESSAGES_MAX,
             seed: 1,
             log_level: None,
