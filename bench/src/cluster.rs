@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::{Client, Config, Tls};
 use harness::certificates::Certificates;
@@ -26,6 +26,7 @@ pub(crate) struct Cluster {
     /// One for each member, see [`guard`].
     guards: Vec<KillOnDrop>,
     servers: Vec<Server>,
+    flags: Vec<String>,
     tls: Option<Tls>,
 }
 
@@ -35,12 +36,18 @@ impl Cluster {
         Self::start(side, &new_members(side, work, members), &[], None)
     }
 
-    /// Starts members that require certificates from their clients and from each other.
-    pub(crate) fn secured(side: &Side, work: &Path, members: usize) -> Result<Self> {
+    /// Starts members that require certificates from their clients and from each other. `flags` override others.
+    pub(crate) fn secured(
+        side: &Side,
+        work: &Path,
+        members: usize,
+        flags: &[&str],
+    ) -> Result<Self> {
         let certificates = Certificates::make(&work.join("certificates"))?;
         let secure = |member: Member| Member { peer_scheme: "https", ..member.secured() };
         let members: Vec<_> = new_members(side, work, members).into_iter().map(secure).collect();
-        let flags = [certificates.server_flags(), certificates.peer_flags()].concat();
+        let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        let flags = [certificates.server_flags(), certificates.peer_flags(), flags].concat();
         let [authority, certificate, key] = certificates.etcdctl("root").map(|(_, path)| path);
         let tls = Tls::new().authorities(authority).certificate(certificate, key);
         Self::start(side, &members, &flags, Some(tls))
@@ -48,17 +55,44 @@ impl Cluster {
 
     fn start(side: &Side, members: &[Member], flags: &[String], tls: Option<Tls>) -> Result<Self> {
         let list = format!("--initial-cluster={}", initial_cluster(members));
-        let flags: Vec<_> = flags.iter().chain([&list]).map(String::as_str).chain(FLAGS).collect();
-        let mut cluster = Self { guards: Vec::new(), servers: Vec::new(), tls };
+        let flags = [&FLAGS.map(str::to_owned), flags, &[list]].concat();
+        let mut cluster = Self { guards: Vec::new(), servers: Vec::new(), flags, tls };
+        cluster.launch(side, members, 2 * PATIENCE)?;
+        Ok(cluster)
+    }
+
+    fn launch(&mut self, side: &Side, members: &[Member], limit: Duration) -> Result {
+        let flags: Vec<_> = self.flags.iter().map(String::as_str).collect();
         for member in members {
             let server = Server::launch(&side.binary, member, &flags)?;
-            cluster.guards.push(guard(server.pid())?);
-            cluster.servers.push(server);
+            self.guards.push(guard(server.pid())?);
+            self.servers.push(server);
         }
-        for server in &mut cluster.servers {
-            server.wait_healthy(2 * PATIENCE)?;
+        Ok(self.servers.iter_mut().try_for_each(|server| server.wait_healthy(limit))?)
+    }
+
+    /// Kills all members, and starts them again. Returns how long they took to become healthy.
+    pub(crate) fn restart(&mut self, side: &Side) -> Result<Duration> {
+        let members: Vec<_> = self.servers.iter().map(|server| server.member.clone()).collect();
+        self.guards.clear();
+        self.servers.clear();
+        let begun = Instant::now();
+        self.launch(side, &members, 30 * PATIENCE)?;
+        Ok(begun.elapsed())
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.servers.len()
+    }
+
+    /// The highest term of any member.
+    pub(crate) async fn term(&self) -> Result<u64> {
+        let mut highest = 0;
+        for member in 0..self.servers.len() {
+            highest =
+                highest.max(self.connect(member).await?.status(&self.url(member)).await?.raft_term);
         }
-        Ok(cluster)
+        Ok(highest)
     }
 
     /// Opens a new connection to one member.

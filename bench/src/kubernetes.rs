@@ -12,9 +12,10 @@ mod schedule;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
+use client::Client;
 use harness::Outcome;
 
-use self::control_plane::ControlPlane;
+use self::control_plane::{COMPACTION_KEY, ControlPlane};
 use self::schedule::{API_SERVERS, schedule};
 use crate::cluster::Cluster;
 use crate::memory::Sampler;
@@ -29,7 +30,7 @@ const SEED: u64 = 1;
 
 /// The result of one run.
 pub(crate) struct Run {
-    figures: Vec<Figure>,
+    pub(crate) figures: Vec<Figure>,
     pub(crate) write_p99_ms: f64,
     pub(crate) lag_p99_ms: f64,
     /// Whether the server has done all work, and done it right.
@@ -48,12 +49,24 @@ pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
     })
 }
 
+/// Removes what a run has left.
+pub(crate) async fn clear(client: &Client) -> Result {
+    client.delete("/registry/").prefix().await?;
+    client.delete(COMPACTION_KEY).await?;
+    Ok(())
+}
+
 /// Runs the load once, on a new cluster.
 pub(crate) fn measure(setup: &Setup, side: &Side, nodes: u64) -> Result<Run> {
-    let cluster = Cluster::secured(side, &setup.work, API_SERVERS)?;
+    let cluster = Cluster::secured(side, &setup.work, API_SERVERS, &[])?;
+    drive(setup, &cluster, nodes, &format!("{nodes} nodes"))
+}
+
+/// Runs the load once, on a cluster that has no keys of Kubernetes. The names of the figures begin with `title`.
+pub(crate) fn drive(setup: &Setup, cluster: &Cluster, nodes: u64, title: &str) -> Result<Run> {
     let requests = schedule(nodes, setup.duration, SEED);
     block_on(async {
-        let plane = Rc::new(ControlPlane::start(&cluster, nodes, setup.duration).await?);
+        let plane = Rc::new(ControlPlane::start(cluster, nodes, setup.duration).await?);
         settle();
         let written_before = device::written_bytes(&setup.work)?;
         let cpu_before = cluster.cpu_seconds()?;
@@ -67,8 +80,7 @@ pub(crate) fn measure(setup: &Setup, side: &Side, nodes: u64) -> Result<Run> {
 
         let cpu = cluster.cpu_seconds()? - cpu_before;
         let own_cpu = cpu_seconds(std::process::id())? - own_cpu_before;
-        let title = format!("{nodes} nodes");
-        let memory = memory.finish(&title)?;
+        let memory = memory.finish(title)?;
         let written = match written_before.zip(device::written_bytes(&setup.work)?) {
             Some((before, after)) => (after - before) as f64,
             None => {

@@ -5,7 +5,7 @@
 //! times of a first start and of a restart after SIGKILL. `tls` adds certificates and users, `echo`
 //! compares the front door alone with tonic, `proxy` compares the gRPC proxies, and `limit` puts the limits of the
 //! machine beside both servers. The [`SCENARIOS`] have clients of their own: the load of a Kubernetes cluster, long lists,
-//! heavy neighbours and failing leaders.
+//! heavy neighbours, failing leaders, overload and a large database.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -16,11 +16,13 @@ mod echo;
 mod failures;
 mod filled;
 mod kubernetes;
+mod large;
 mod limit;
 mod list;
 mod memory;
 mod neighbours;
 mod nodes;
+mod overload;
 mod pace;
 mod pages;
 mod proxy;
@@ -53,7 +55,9 @@ with --only kubernetes, nodes, pages, neighbours or failures:
   --rounds N   the runs of each server, whose median is printed (3)
 with --only kubernetes or nodes:
   --nodes N    the size of the Kubernetes cluster, or where the search begins (3000)
-  --seconds N  the length of a run (45)";
+  --seconds N  the length of a run (45)
+with --only overload or large, which run only our server and take --seconds, too (300, 45):
+  --gigabytes N  the size of the large database (30)";
 /// The profile of `Cargo.toml` with which our programs are measured: that of the packages.
 const PROFILE: &str = "dist";
 
@@ -72,12 +76,14 @@ const LONG_RUNS: [(&str, LongRun); 4] = [
 type Scenario = fn(&Setup, &mut Outcome) -> rounds::Result<Vec<Row>>;
 
 /// These, too, run only if they are named.
-const SCENARIOS: [(&str, Scenario); 5] = [
+const SCENARIOS: [(&str, Scenario); 7] = [
     ("kubernetes", kubernetes::run),
     ("nodes", nodes::run),
     ("pages", pages::run),
     ("neighbours", neighbours::run),
     ("failures", failures::run),
+    ("overload", overload::run),
+    ("large", large::run),
 ];
 
 #[derive(Default)]
@@ -87,6 +93,7 @@ struct Options {
     rounds: Option<u64>,
     nodes: Option<u64>,
     seconds: Option<u64>,
+    gigabytes: Option<u64>,
     markdown: Option<PathBuf>,
     only: Vec<String>,
     quick: bool,
@@ -246,8 +253,9 @@ fn run(options: Options) -> Result<bool, String> {
         println!("{table}");
         let _ = write!(tables, "\n{table}");
     }
-    for (_, run) in SCENARIOS.iter().filter(|(name, _)| options.only.iter().any(|it| it == name)) {
-        let setup = setup(&tools, &options)?;
+    for (name, run) in SCENARIOS.iter().filter(|(name, _)| options.only.iter().any(|it| it == name))
+    {
+        let setup = setup(&tools, &options, name)?;
         let failed_before = outcome.failed;
         let rows = run(&setup, &mut outcome).map_err(|err| err.to_string())?;
         print_table(&rows);
@@ -286,13 +294,16 @@ fn prepare(tools: &Tools, options: &Options) -> Result<([Side; 2], PathBuf), Str
 }
 
 /// Prepares a scenario. Sizes that the options do not give are those of a full or of a quick run.
-fn setup(tools: &Tools, options: &Options) -> Result<Setup, String> {
+fn setup(tools: &Tools, options: &Options, name: &str) -> Result<Setup, String> {
     let (sides, work) = prepare(tools, options)?;
     let quick = options.quick;
     let rounds = options.rounds.unwrap_or(if quick { 1 } else { 3 }) as usize;
     let nodes = options.nodes.unwrap_or(if quick { 200 } else { 3000 });
-    let duration = Duration::from_secs(options.seconds.unwrap_or(if quick { 6 } else { 45 }));
-    Ok(Setup { sides, work, quick, rounds, nodes, duration })
+    let seconds = if name == "overload" { 300 } else { 45 };
+    let duration = Duration::from_secs(options.seconds.unwrap_or(if quick { 6 } else { seconds }));
+    let large_bytes =
+        options.gigabytes.map_or(if quick { 1e8 } else { 3e10 } as u64, |it| it * 1_000_000_000);
+    Ok(Setup { sides, work, quick, rounds, nodes, duration, large_bytes })
 }
 
 /// The given server, or a build with [`PROFILE`].
@@ -342,6 +353,9 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             Long("rounds") => options.rounds = Some(number(&mut args, "rounds", 1..=99)?),
             Long("nodes") => options.nodes = Some(number(&mut args, "nodes", kubernetes::NODES)?),
             Long("seconds") => options.seconds = Some(number(&mut args, "seconds", 6..=3600)?),
+            Long("gigabytes") => {
+                options.gigabytes = Some(number(&mut args, "gigabytes", 1..=1000)?)
+            }
             Long("markdown") => options.markdown = Some(args.value()?.into()),
             Long("only") => {
                 options.only = args.value()?.string()?.split(',').map(str::to_owned).collect();
@@ -593,7 +607,7 @@ fn ratio(row: &Row) -> String {
 
 /// A value of a table. Counts have no decimals.
 fn cell(value: f64, unit: &str) -> String {
-    if unit == "count" { value.to_string() } else { digits(value) }
+    if unit == "count" && !value.is_nan() { value.to_string() } else { digits(value) }
 }
 
 /// The number with three significant digits, or a dash if it was not measured.

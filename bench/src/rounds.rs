@@ -21,6 +21,8 @@ pub(crate) struct Setup {
     /// The size and the length of the Kubernetes load.
     pub(crate) nodes: u64,
     pub(crate) duration: Duration,
+    /// The size of the large database.
+    pub(crate) large_bytes: u64,
 }
 
 impl Setup {
@@ -42,6 +44,18 @@ impl Setup {
             }
         }
         Ok(medians(&runs))
+    }
+
+    /// Calls `measure` once, for our server alone.
+    pub(crate) fn ours_alone(
+        &self,
+        name: &str,
+        measure: impl FnOnce(&Side) -> Result<Vec<Figure>>,
+    ) -> Result<Vec<Row>> {
+        let [_, ours] = &self.sides;
+        let figures = measure(ours).map_err(|err| self.explain(name, ours, &*err))?;
+        let row = |(what, unit, ours)| Row { what, unit, etcd: f64::NAN, ours };
+        Ok(figures.into_iter().map(row).collect())
     }
 
     /// The message for a run that could not be completed.

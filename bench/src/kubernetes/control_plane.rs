@@ -21,7 +21,7 @@ use crate::list;
 use crate::rounds::Result;
 use crate::values::Values;
 
-const COMPACTION_KEY: &str = "compact_rev_key";
+pub(super) const COMPACTION_KEY: &str = "compact_rev_key";
 const EVENTS_PER_LEASE: u32 = 1000;
 /// The number of puts that are under way at once while the first objects are stored.
 const PUTS_AT_ONCE: usize = 64;
@@ -134,12 +134,14 @@ impl ControlPlane {
         plane.store(&cluster.connect(0).await?, nodes).await?;
         eprintln!("bench:   starting {API_SERVERS} API servers");
         for member in 0..API_SERVERS {
-            plane.servers.push(ApiServer::start(cluster, member, nodes, &plane.values).await?);
+            plane.servers.push(
+                ApiServer::start(cluster, member % cluster.len(), nodes, &plane.values).await?,
+            );
         }
         Ok(plane)
     }
 
-    /// Puts the objects one by one and in a mixed order. Large transactions would be faster, but the members keep their
+    /// Puts the objects one by one and in a mixed order. Large transactions would be faster, but etcd keeps its
     /// last entries in memory, which would distort that row.
     async fn store(&self, client: &Client, nodes: u64) -> Result {
         let stored = |it: Resource| (0..it.stored(nodes)).map(move |number| it.object(number));

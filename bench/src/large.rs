@@ -1,0 +1,144 @@
+//! `--only large`: the load of Kubernetes on one member with a large database, through compactions, a restart and a snapshot.
+//!
+//! The member is first filled with objects of the size of pods, of which a fifth are old revisions. The load's first compaction
+//! removes those, from all over the file.
+
+use std::thread;
+use std::time::Instant;
+
+use client::{Client, Put};
+use harness::Outcome;
+use sha2::{Digest as _, Sha256};
+use tokio::task::JoinSet;
+
+use crate::cluster::Cluster;
+use crate::memory::Sampler;
+use crate::pace::block_on;
+use crate::rounds::{Figure, Result, Setup, figure};
+use crate::values::Values;
+use crate::{Row, Side, kubernetes};
+
+const PREFIX: &str = "/ballast/";
+const VALUE_BYTES: usize = 10_000;
+const TXN_PUTS: u64 = 100;
+const CALLS_AT_ONCE: usize = 8;
+/// The log's segments are removed only every 30 seconds, and the load writes, too.
+const SPARE_BYTES: u64 = 10_000_000_000;
+/// So many of the objects are read at the end.
+const SAMPLES: u64 = 1000;
+const HASH_BYTES: usize = 32;
+
+/// The objects that make the database large.
+struct Ballast {
+    keys: u64,
+    values: Values,
+}
+
+pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
+    setup.ours_alone("large database", |side| measure(setup, side, outcome))
+}
+
+fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figure>> {
+    let mut cluster = Cluster::secured(side, &setup.work, 1, &["--quota-backend-bytes=-1"])?;
+    let disk = rustix::fs::statvfs(&setup.work)?;
+    let needed = setup.large_bytes + SPARE_BYTES.min(setup.large_bytes);
+    if disk.f_bavail * disk.f_frsize < needed {
+        return Err(format!(
+            "the disk needs {} GB of room; give fewer --gigabytes",
+            needed / 1_000_000_000
+        )
+        .into());
+    }
+    let ballast =
+        Ballast { keys: setup.large_bytes / VALUE_BYTES as u64 * 4 / 5, values: Values::new(2) };
+    let (begun, memory) = (Instant::now(), Sampler::start(cluster.pids()));
+    block_on(async { ballast.write(&cluster.connect(0).await?).await })?;
+    let mut figures = vec![figure("filling: time", "s", begun.elapsed().as_secs_f64())];
+    figures.extend(memory.finish("filling")?);
+
+    let mut drive = |cluster: &Cluster, title: &str| {
+        eprintln!("bench: Kubernetes with {} nodes, {title}", setup.nodes);
+        let run = kubernetes::drive(setup, cluster, setup.nodes, title)?;
+        outcome.case(&format!("{title}: all work is done"), run.verified);
+        outcome.case(&format!("{title}: all requests are answered"), run.answered);
+        Result::Ok(run.figures)
+    };
+    figures.extend(drive(&cluster, "while compacting")?);
+    eprintln!("bench: restarting");
+    figures.push(figure("SIGKILL to healthy", "s", cluster.restart(side)?.as_secs_f64()));
+    block_on(async { kubernetes::clear(&cluster.connect(0).await?).await })?;
+    thread::scope(|scope| {
+        let download = || block_on(async { download(&cluster.connect(0).await?).await });
+        let snapshot = scope.spawn(move || download().map_err(|err| err.to_string()));
+        figures.extend(drive(&cluster, "during a snapshot")?);
+        figures.extend(snapshot.join().expect("the download does not panic")?);
+        Result::Ok(())
+    })?;
+    let checked = block_on(async { ballast.check(&cluster.connect(0).await?).await });
+    outcome.case("the objects are all there", checked.map_err(|err| err.to_string()));
+    Ok(figures)
+}
+
+impl Ballast {
+    fn key(number: u64) -> String {
+        // Multiplying by an odd number scatters the keys, and keeps them distinct.
+        format!("{PREFIX}{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
+    }
+
+    /// Writes each object, and then every fourth one again.
+    async fn write(&self, client: &Client) -> Result {
+        let writes = self.keys + self.keys / 4;
+        let mut running = JoinSet::new();
+        for first in (0..writes).step_by(TXN_PUTS as usize) {
+            let puts = (first..writes.min(first + TXN_PUTS)).map(|stamp| {
+                let number = stamp.checked_sub(self.keys).map_or(stamp, |again| 4 * again);
+                Put::new(Self::key(number), self.values.make(stamp, VALUE_BYTES))
+            });
+            running.spawn(puts.fold(client.txn(), |txn, put| txn.then(put)).into_future());
+            if running.len() == CALLS_AT_ONCE {
+                running.join_next().await.transpose()?.transpose()?;
+            }
+            if first % 200_000 == 0 {
+                eprintln!("bench:   {first} of {writes} objects written");
+            }
+        }
+        running.join_all().await.into_iter().try_for_each(|result| result.map(drop))?;
+        Ok(())
+    }
+
+    /// Counts the objects, and compares some with their last write.
+    async fn check(&self, client: &Client) -> Result {
+        let count = client.get(PREFIX).prefix().count_only().await?.count;
+        if count != self.keys.cast_signed() {
+            return Err(format!("{count} of {} objects are left", self.keys).into());
+        }
+        let mut random = fastrand::Rng::with_seed(1);
+        for number in (0..SAMPLES).map(|_| random.u64(..self.keys)) {
+            let expected = if number % 4 == 0 { self.keys + number / 4 } else { number };
+            let found = client.get(Self::key(number)).await?.kvs.pop();
+            if found.and_then(|it| self.values.stamp_of(&it.value, VALUE_BYTES)) != Some(expected) {
+                return Err(format!("{} does not have its last value", Self::key(number)).into());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads a snapshot, and checks it against the hash at its end.
+async fn download(client: &Client) -> Result<Vec<Figure>> {
+    let begun = Instant::now();
+    let mut parts = client.snapshot().await?;
+    let (mut hash, mut unhashed, mut bytes) = (Sha256::new(), Vec::new(), 0);
+    while let Some(part) = parts.next().await? {
+        bytes += part.len();
+        unhashed.extend_from_slice(&part);
+        hash.update(unhashed.drain(..unhashed.len().saturating_sub(HASH_BYTES)).as_slice());
+    }
+    if hash.finalize()[..] != unhashed {
+        return Err("the snapshot does not match its hash".into());
+    }
+    Ok(vec![
+        figure("snapshot: size", "MB", bytes as f64 / 1e6),
+        figure("snapshot: time", "s", begun.elapsed().as_secs_f64()),
+    ])
+}

@@ -1,0 +1,202 @@
+//! `--only overload`: three members get ten times the writes that they can carry, while a modest client goes on.
+//!
+//! A heavy request writes 4 KB if the values of 2,000 keys pass a comparison. Each member must read those values, so a request
+//! costs the cluster far more than the load generator, which can therefore offer the tenfold load from the same machine.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use client::{Client, Compare, Comparison, Put};
+use harness::Outcome;
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::sleep;
+
+use crate::cluster::Cluster;
+use crate::memory::Sampler;
+use crate::pace::{block_on, on_schedule};
+use crate::rounds::{Figure, Result, Setup, figure};
+use crate::steady::{self, Summary};
+use crate::upkeep::{KEY_PREFIX, VALUE, key, write};
+use crate::{Row, Side};
+
+const MEMBERS: usize = 3;
+const CONNECTIONS: usize = 2 * MEMBERS;
+const FACTOR: f64 = 10.0;
+const COMPARED_KEYS: u64 = 2000;
+const WRITTEN_BYTES: usize = 4000;
+/// The requests in flight while the capacity is measured.
+const CALLS_AT_ONCE: usize = 120;
+/// How long the capacity and the normal latency are measured.
+const SAMPLE: Duration = Duration::from_secs(5);
+/// The time after the load's end within which the latency must be normal again.
+const RECOVERY: Duration = Duration::from_secs(10);
+/// The median write counts as normal up to this multiple of that before the load.
+const NORMAL_MAX: f64 = 2.0;
+const LEASE_TTL: i64 = 5;
+/// The most anonymous memory of a member: its limit for waiting writes, and as much again for the rest.
+const MEMORY_MB_MAX: f64 = 537.0;
+
+/// What the overloading client has seen.
+struct Flood {
+    sent: usize,
+    succeeded: usize,
+    /// When it sent its last request, and how long that was after the first.
+    ended: Option<(Instant, Duration)>,
+    expired_leases: usize,
+    checks: Checks,
+}
+
+/// Lists of the alarms and of the members, over the overloaded connections.
+#[derive(Clone, Copy, Default)]
+struct Checks {
+    longest: Duration,
+    failed: u32,
+}
+
+pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
+    setup.ours_alone("overload", |side| measure(setup, side, outcome))
+}
+
+fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figure>> {
+    let cluster = Cluster::plain(side, &setup.work, MEMBERS)?;
+    let puts = (0..COMPARED_KEYS).map(|number| Put::new(key(number), VALUE));
+    block_on(async { write(&cluster.connect(0).await?, puts).await })?;
+    let idle = || {
+        let wait = || {
+            thread::sleep(SAMPLE);
+            Ok(())
+        };
+        steady::during(&cluster, 0, wait).map(|(writes, ())| Summary::of(&writes))
+    };
+    let before = idle()?;
+    let capacity = block_on(async { capacity(connect(&cluster).await?).await })?;
+    eprintln!("bench: the cluster carries {capacity:.0} heavy requests a second");
+    let term = block_on(cluster.term())?;
+
+    let memory = Sampler::start(cluster.pids());
+    let flooding = || {
+        block_on(async { flood(connect(&cluster).await?, FACTOR * capacity, setup.duration).await })
+    };
+    let (writes, flood) = steady::during(&cluster, 0, flooding)?;
+    let (ended, lasted) = flood.ended.ok_or("no request was sent")?;
+    let memory = memory.finish("overload")?;
+    thread::sleep(RECOVERY.saturating_sub(ended.elapsed()));
+    let waited = ended.elapsed();
+    let (during, after) = (Summary::of(&writes), idle()?);
+    let elections = block_on(cluster.term())? - term;
+
+    let mut judge = |name: &str, value: f64, max: f64| {
+        outcome.case(
+            name,
+            if value <= max { Ok(()) } else { Err(format!("{value:.1}, and the bound is {max}")) },
+        );
+    };
+    judge("memory stays bounded", memory[0].2, MEMORY_MB_MAX);
+    judge("no leader is lost", elections as f64, 0.0);
+    judge("no renewed lease expires", flood.expired_leases as f64, 0.0);
+    judge("health checks and lists of members succeed", flood.checks.failed.into(), 0.0);
+    judge("the modest client's writes succeed", during.failed, 0.0);
+    judge(
+        "the load's requests have ended in time",
+        waited.as_secs() as f64,
+        RECOVERY.as_secs() as f64,
+    );
+    judge("the latency is normal again", after.median / before.median, NORMAL_MAX);
+    let rate = |count: usize| count as f64 / lasted.as_secs_f64();
+    let mut figures = vec![
+        figure("heavy requests that the cluster carries", "1/s", capacity),
+        figure("overload: requests sent", "1/s", rate(flood.sent)),
+        figure("overload: requests done", "1/s", rate(flood.succeeded)),
+        figure("overload: longest health check", "ms", flood.checks.longest.as_secs_f64() * 1e3),
+    ];
+    figures.extend(memory);
+    for (when, writes) in [("before", before), ("during", during), ("10 s after", after)] {
+        figures.push(figure(
+            format!("modest client {when} the overload: median"),
+            "ms",
+            writes.median,
+        ));
+        figures.push(figure(format!("modest client {when} the overload: p99"), "ms", writes.p99));
+    }
+    Ok(figures)
+}
+
+async fn connect(cluster: &Cluster) -> Result<Vec<Client>> {
+    let mut clients = Vec::new();
+    for number in 0..CONNECTIONS {
+        clients.push(cluster.connect(number % MEMBERS).await?);
+    }
+    Ok(clients)
+}
+
+/// Sends one heavy request, and returns whether it has succeeded.
+fn heavy(clients: &[Client], number: usize) -> impl Future<Output = bool> + use<> {
+    let are_set = Compare::value(KEY_PREFIX, Comparison::NotEqual, "").prefix();
+    let put = Put::new(format!("/heavy/{}", number % 1000), vec![b'v'; WRITTEN_BYTES]);
+    let txn = clients[number % clients.len()].txn().when(are_set).then(put).into_future();
+    async move { txn.await.is_ok_and(|answer| answer.succeeded) }
+}
+
+/// How many heavy requests succeed in a second if their number in flight is constant.
+async fn capacity(clients: Vec<Client>) -> Result<f64> {
+    let begun = Instant::now();
+    let mut running = JoinSet::new();
+    let mut sent = 0;
+    while begun.elapsed() < SAMPLE {
+        running.spawn_local(heavy(&clients, sent));
+        sent += 1;
+        if running.len() == CALLS_AT_ONCE && running.join_next().await.transpose()? != Some(true) {
+            return Err("a heavy request has failed without overload".into());
+        }
+    }
+    running.join_all().await;
+    Ok(sent as f64 / begun.elapsed().as_secs_f64())
+}
+
+/// Sends heavy requests on schedule. Each connection also renews a lease and checks the member's health.
+async fn flood(clients: Vec<Client>, rate: f64, duration: Duration) -> Result<Flood> {
+    let checks = Rc::new(Cell::new(Checks::default()));
+    let mut leases = Vec::new();
+    for client in &clients {
+        let id = client.lease_grant(LEASE_TTL).await?.id;
+        leases.push((id, client.lease_keep_alive(id)));
+        spawn_local(check_health(client.clone(), Rc::clone(&checks)));
+    }
+    let jobs = (0..).map(move |number| (Duration::from_secs_f64(number as f64 / rate), number));
+    let (begun, ended) = (Instant::now(), Cell::new(None));
+    let start = |_, number| {
+        ended.set(Some((Instant::now(), begun.elapsed())));
+        heavy(&clients, number)
+    };
+    let results = on_schedule(jobs.take_while(move |(time, _)| *time < duration), start).await;
+    let mut expired_leases = 0;
+    for (id, _renewals) in &leases {
+        expired_leases += usize::from(clients[0].lease_time_to_live(*id, false).await?.ttl < 0);
+    }
+    let succeeded = results.iter().filter(|succeeded| **succeeded).count();
+    Ok(Flood {
+        sent: results.len(),
+        succeeded,
+        ended: ended.get(),
+        expired_leases,
+        checks: checks.get(),
+    })
+}
+
+/// Does what `etcdctl endpoint health` and `etcdctl member list` do, once a second.
+async fn check_health(client: Client, checks: Rc<Cell<Checks>>) {
+    loop {
+        let begun = Instant::now();
+        let is_healthy = client.get("health").await.is_ok()
+            && client.alarm_list().await.is_ok()
+            && client.member_list().await.is_ok();
+        let Checks { longest, failed } = checks.get();
+        checks.set(Checks {
+            longest: longest.max(begun.elapsed()),
+            failed: failed + u32::from(!is_healthy),
+        });
+        sleep(Duration::from_secs(1)).await;
+    }
+}
