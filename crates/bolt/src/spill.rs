@@ -287,7 +287,9 @@ fn split_long(node: &Node, page_size: usize, threshold: usize) -> Vec<Range<usiz
 fn split(node: &Node, page_size: usize, fill_percent: f64) -> Vec<Range<usize>> {
     let threshold = fill_bytes(page_size, fill_percent);
     let len = node.len();
-    if node.is_leaf() && (0..len).any(|at| node.row_size(at) > page_size) {
+    // Pages are filled completely only in a copy that `bbolt compact` makes, which must have bbolt's layout.
+    let has_spare_room = threshold < page_size;
+    if has_spare_room && node.is_leaf() && (0..len).any(|at| node.row_size(at) > page_size) {
         return split_long(node, page_size, threshold);
     }
     let mut start = 0;

@@ -142,12 +142,12 @@ fn a_file_is_as_large_as_that_of_bbolt() {
 
 /// Writes rows with values of these lengths in one transaction, and removes every third one in another. Returns the pages in use
 /// after the first, and the pages that the second has written.
-fn fill_and_thin_out(lengths: &[usize]) -> (u64, u64) {
+fn fill_and_thin_out(lengths: &[usize], fill_percent: f64) -> (u64, u64) {
     let options = Options { map_bytes: 1 << 30, ..Options::default() };
     let mut db = Db::open(MemDisk::new(), Path::new("db"), options).expect("open");
     let mut tx = db.begin_write().expect("begin");
     let mut bucket = tx.create_bucket_if_missing(b"key").expect("bucket");
-    bucket.set_fill_percent(0.9);
+    bucket.set_fill_percent(fill_percent);
     for (revision, length) in (0..).zip(lengths) {
         bucket.put(&row(revision), &vec![revision as u8; *length]).expect("put");
     }
@@ -173,7 +173,7 @@ fn long_rows_take_no_more_room_than_in_pairs() {
     for length in (4100..40_000).step_by(1700) {
         // A row has a header of 16 bytes and a key of 17, and a page has a header of 16.
         let pair = (16 + 2 * (33 + length as u64)).div_ceil(4096);
-        let (used, _) = fill_and_thin_out(&[length; 60]);
+        let (used, _) = fill_and_thin_out(&[length; 60], 0.9);
         // The others are the two meta pages, the two of an empty file, the root and the branch.
         assert!(used <= 30 * pair + 6, "{length} bytes: {used} pages");
     }
@@ -183,7 +183,15 @@ fn long_rows_take_no_more_room_than_in_pairs() {
 fn removing_a_long_row_does_not_write_its_neighbours_again() {
     // With these lengths, no two rows save a page by sharing.
     for lengths in [&[11_000][..], &[1_000_000 + 3000], &[12_000, 12_000, 500]] {
-        let (_, written) = fill_and_thin_out(&lengths.repeat(12));
+        let (_, written) = fill_and_thin_out(&lengths.repeat(12), 0.9);
         assert!(written <= 3, "{lengths:?}: {written} pages");
+    }
+}
+
+#[test]
+fn completely_filled_pages_keep_long_rows_together_as_in_bbolt() {
+    for length in [11_000, 12_000, 40_000] {
+        let (_, written) = fill_and_thin_out(&[length; 12], 1.0);
+        assert!(written > 4 * length as u64 / 4096, "{length} bytes: {written} pages");
     }
 }
