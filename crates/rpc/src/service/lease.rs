@@ -13,8 +13,7 @@ use prost::Message as _;
 use super::{Next, Result, answer, ask, decode_for_voter, kv, stream_failed, unary_too_large};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
-use crate::core_state::Attachment;
-use crate::core_state::{CoreState, ReadOp};
+use crate::core_state::{Attachment, CoreState, ReadOp};
 use crate::observe::operation;
 
 /// The most renewals of one stream that are under way. A client sends all its due renewals at once, and those of many thousand

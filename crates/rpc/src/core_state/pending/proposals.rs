@@ -436,21 +436,16 @@ impl Proposals {
             let call = proposed.call;
             self.admission.release(proposed.grant);
             let was_queued = self.admission.withdraw(call.key).is_some();
-            let was_leaderless = !self.leaderless.withdraw(call.key).is_empty()
-                || (was_queued && !link.state.has_leader());
-            let error = if was_leaderless || call.is_late(now) {
-                Error::ContextDeadlineExceeded
-            } else if was_queued {
-                Error::TooManyRequests
+            let was_leaderless = !self.leaderless.withdraw(call.key).is_empty();
+            let is_late = call.is_late(now);
+            let (why, error) = if was_queued && link.state.has_leader() && !is_late {
+                (ProposalFailure::NotSent, Error::TooManyRequests)
+            } else if was_queued || was_leaderless {
+                (ProposalFailure::ExpiredUnsent, Error::ContextDeadlineExceeded)
+            } else if is_late {
+                (ProposalFailure::Expired(id), Error::ContextDeadlineExceeded)
             } else {
-                leader.timeout_error(call.begun, link)
-            };
-            let why = if error == Error::TooManyRequests {
-                ProposalFailure::NotSent
-            } else if was_leaderless || was_queued {
-                ProposalFailure::ExpiredUnsent
-            } else {
-                ProposalFailure::Expired(id)
+                (ProposalFailure::Expired(id), leader.timeout_error(call.begun, link))
             };
             proposed.report(why, link, observer);
             failures.push(proposed.into_failure(error));
