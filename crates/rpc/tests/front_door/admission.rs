@@ -181,6 +181,18 @@ async fn one_connection_cannot_take_all_the_memory_for_waiting_writes() {
 }
 
 #[tokio::test]
+async fn the_bytes_of_waiting_writes_are_limited_without_a_leader() {
+    let member = Member::with_limits(Limits { proposal_bytes_max: 25_000, ..patient() });
+    let client = Client::connect(member.address).await;
+    let leader = member.state.leader.swap(0, Ordering::Relaxed);
+    let waiting = send(&member, &client, PUT, &put(10_000), 2).await;
+    assert_eq!(client.call(PUT, &put(10_000)).await.error(), BUSY);
+    member.state.leader.store(leader, Ordering::Relaxed);
+    assert_eq!(revisions(waiting).await.len(), 2);
+    assert_eq!(client.call(PUT, &put(10_000)).await.code, 0);
+}
+
+#[tokio::test]
 async fn a_long_transaction_that_only_reads_has_the_rows_of_its_range() {
     let (_member, client) = Member::start_with_client().await;
     fill(&client).await;
