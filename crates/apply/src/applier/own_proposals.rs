@@ -22,7 +22,7 @@ impl Applier {
         out: &mut Output,
     ) {
         self.has_leader = leader != 0;
-        if self.published_at.is_some() && !self.is_name_known() {
+        if !self.is_name_known() {
             // The former leader may have lost the proposal.
             self.published_at = None;
         }
