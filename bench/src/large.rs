@@ -26,7 +26,6 @@ const CALLS_AT_ONCE: usize = 8;
 const SPARE_BYTES: u64 = 10_000_000_000;
 /// So many of the objects are read at the end.
 const SAMPLES: u64 = 1000;
-const HASH_BYTES: usize = 32;
 
 /// The objects that make the database large.
 struct Ballast {
@@ -124,17 +123,16 @@ impl Ballast {
     }
 }
 
-/// Reads a snapshot, and checks it against the hash at its end.
+/// Reads a snapshot, and checks it against its last part, which is the hash.
 async fn download(client: &Client) -> Result<Vec<Figure>> {
     let begun = Instant::now();
     let mut parts = client.snapshot().await?;
-    let (mut hash, mut unhashed, mut bytes) = (Sha256::new(), Vec::new(), 0);
+    let (mut hash, mut last, mut bytes) = (Sha256::new(), Default::default(), 0);
     while let Some(part) = parts.next().await? {
         bytes += part.len();
-        unhashed.extend_from_slice(&part);
-        hash.update(unhashed.drain(..unhashed.len().saturating_sub(HASH_BYTES)).as_slice());
+        hash.update(std::mem::replace(&mut last, part));
     }
-    if hash.finalize()[..] != unhashed {
+    if hash.finalize()[..] != last[..] {
         return Err("the snapshot does not match its hash".into());
     }
     Ok(vec![
