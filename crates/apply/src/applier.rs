@@ -95,7 +95,7 @@ impl Default for Options {
             member_id: 1,
             settings: Settings::default(),
             snapshot_count: 10_000,
-            snapshot_bytes: 64 << 20,
+            snapshot_bytes: 128 << 20,
             defers_long_ranges: false,
             lease_ttl_min: 2,
             election_timeout: Duration::from_secs(1),

@@ -18,6 +18,8 @@ const BYTES_PER_THREAD: u64 = 128 << 20;
 const BYTES_PER_CALL: u64 = 4 << 10;
 /// The memory limit divided by this number is [`replica::Options::log_bytes`], and as many bytes of entries cause a snapshot.
 const LOG_PARTS: u64 = 32;
+/// The same without a memory limit, or with a high one.
+const LOG_BYTES_MAX: usize = 64 << 20;
 /// The most bytes of applied entries that stay in memory for followers that are slightly behind.
 const LOG_CACHE_BYTES_MAX: usize = 4 << 20;
 
@@ -41,8 +43,7 @@ fn memory_part(resources: Resources, divisor: u64) -> Option<usize> {
 }
 
 fn log_bytes(resources: Resources) -> usize {
-    let default = apply::Options::default().snapshot_bytes;
-    memory_part(resources, LOG_PARTS).map_or(default, |bytes| bytes.min(default))
+    memory_part(resources, LOG_PARTS).map_or(LOG_BYTES_MAX, |bytes| bytes.min(LOG_BYTES_MAX))
 }
 
 /// Reads the settings for tokens and passwords.
