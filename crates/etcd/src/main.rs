@@ -107,6 +107,17 @@ fn tune_allocator() {
     mimalloc::option_set(option, kib as std::ffi::c_long);
 }
 
+/// Runs the start of a member, and returns what it frees to the system without the usual delay. The member's new threads would
+/// otherwise take over the buffers in which the key index was sorted, and keep them however little of them they use.
+fn returning_memory_at_once<T>(start: impl FnOnce() -> T) -> T {
+    let option = mimalloc::sys::mi_option_purge_delay;
+    let delay = mimalloc::option_get(option);
+    mimalloc::option_set(option, delay.min(0));
+    let started = start();
+    mimalloc::option_set(option, delay);
+    started
+}
+
 /// Enables the failpoints of gofail's environment variables.
 #[cfg(feature = "failpoints")]
 fn start_failpoints() -> Result<(), failpoints::StartError> {
@@ -203,7 +214,9 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
         .with_extra_settings(options.extra)
         .with_pages(options::debug_pages(&options.values).with_settings(to_settings))
         .reporting_to_systemd(true);
-    let member = match Member::launch_with_options(&config, notify, &launch) {
+    let launched =
+        returning_memory_at_once(|| Member::launch_with_options(&config, notify, &launch));
+    let member = match launched {
         Ok(member) => member,
         Err(err) => {
             let text = err.to_string();
