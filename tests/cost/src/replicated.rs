@@ -1,8 +1,8 @@
 //! Counts what one request through a follower costs three real members: wake-ups, system calls and messages between them.
 //!
-//! Requests come one at a time with a pause, so none shares a wake-up with another. A slow machine can only make the counts
-//! lower. What the members do in the same time without requests is subtracted. They do not sync, because the wake-ups within a
-//! sync depend on the file system.
+//! Requests come one at a time with a pause, so none shares a wake-up with another. What the members do in the same time without
+//! requests is subtracted. That varies on a busy machine, so each count is the median of several rounds. The members do not sync,
+//! because the wake-ups within a sync depend on the file system.
 
 use std::fs;
 use std::net::TcpStream;
@@ -18,7 +18,8 @@ use crate::limits::Count;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-const REQUESTS: u32 = 300;
+const ROUNDS: usize = 5;
+const REQUESTS: u32 = 200;
 const PAUSE: Duration = Duration::from_millis(5);
 const LOADS: [(&str, Request); 2] = [
     ("replicated-put", Request::Put { value: &[b'v'; 256] }),
@@ -92,8 +93,21 @@ impl Cluster {
         Ok(())
     }
 
-    /// By how much each request raises some counters.
+    /// By how much each request raises some counters, as the median of the rounds.
     fn per_request<const N: usize>(
+        &mut self,
+        request: Request,
+        counters: impl Fn(&[Server]) -> Result<[u64; N]>,
+    ) -> Result<[f64; N]> {
+        let rounds = (0..ROUNDS).map(|_| self.round(request, &counters));
+        let mut rounds = rounds.collect::<Result<Vec<_>>>()?;
+        Ok(std::array::from_fn(|at| {
+            rounds.sort_by(|a, b| a[at].total_cmp(&b[at]));
+            rounds[ROUNDS / 2][at]
+        }))
+    }
+
+    fn round<const N: usize>(
         &mut self,
         request: Request,
         counters: impl Fn(&[Server]) -> Result<[u64; N]>,
