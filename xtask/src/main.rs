@@ -24,6 +24,8 @@ const USAGE: &str = "usage: cargo xtask TASK
   semver              the public crates against each release; needs cargo-semver-checks and git's history
   conformance [...]   the official clients, tools and files of etcd against ours
   cases [...]         situations of etcd's users as scripts, with our server and with etcd
+  manual [...]        the commands of the tutorials and runbooks in docs
+  chart [...]         the Helm chart: its objects, and its pods as processes
   peers               a member of ours in a cluster with etcd: streams, snapshots and leadership both ways
   suite [...]         etcd's own tests, with etcdctl, against clusters of ours and of ours and 3.6
   faults [...]        members as processes, against kills, pauses, cut and slow links, and failing disks

@@ -14,8 +14,8 @@ pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, Str
     cargo.arg("run");
     let args = match task {
         // These packages have the names of their tasks.
-        "cases" | "conformance" | "dist" | "faults" | "kube" | "peers" | "raft-scripts"
-        | "robustness" | "suite" => {
+        "cases" | "chart" | "conformance" | "dist" | "faults" | "kube" | "manual" | "peers"
+        | "raft-scripts" | "robustness" | "suite" => {
             cargo.args(["--package", task]);
             args
         }

@@ -3,8 +3,9 @@
 use cobra::{Command, Flag, Kind, Program};
 
 use crate::command::{
-    alarm, auth, check, cluster, completion, concurrency, downgrade, endpoint, kv, lease, mirror,
-    permission, self_heal, settings, snapshot, top, txn, ui, user, watch,
+    alarm, auth, check, cluster, completion, concurrency, doctor, downgrade, endpoint, kv, lease,
+    migrate, mirror, permission, scale, self_heal, settings, snapshot, top, txn, ui, usage, user,
+    watch,
 };
 use crate::session::Action;
 
@@ -133,6 +134,9 @@ const COMMANDS: &[Command<Action>] = &[
         .long(UI_LONG).flags(ui::FLAGS).extra(),
     Command::parent("settings <subcommand>", "Lists and changes the settings of running members", SETTINGS)
         .long(SETTINGS_LONG).persistent(ALL_MEMBERS).extra(),
+    doctor::COMMAND,
+    usage::COMMAND,
+    migrate::COMMAND,
     command("options", "Show the global command-line flags", completion::options).group(UTILITY),
 ];
 
@@ -192,6 +196,7 @@ const MEMBER: &[Command<Action>] = &[
         .flags(&[CONSISTENCY]),
     command("promote <memberID>", "Promotes a non-voting member in the cluster", cluster::promote)
         .long("Promotes a non-voting learner member to a voting one in the cluster.\n"),
+    scale::COMMAND,
 ];
 
 #[rustfmt::skip]

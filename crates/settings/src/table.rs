@@ -247,6 +247,13 @@ declare! {
         SELF_HEAL_DRY_RUN: Bool = flag("self-heal-dry-run", "false").not_in_etcd()
             => extra(self_heal_dry_run, with_self_heal_dry_run);
 
+        /// Client URLs of a cluster that this member joins as a learner if it has no data and is not a member yet.
+        JOIN: List = flag("join", "").not_in_etcd() => extra(join, with_join);
+
+        /// Highest version, such as 3.5, to which this member lets the cluster's version rise (empty is no limit).
+        MAX_CLUSTER_VERSION: Text = flag("max-cluster-version", "").not_in_etcd()
+            => extra(max_cluster_version, with_max_cluster_version);
+
         /// Priority of this member for the leadership. A leader hands over to a healthy voter with a higher priority.
         LEADER_PRIORITY: Uint<u64> = flag("leader-priority", "0").not_in_etcd()
             => extra(leader_priority, with_leader_priority);

@@ -7,6 +7,7 @@
 //! `etcd-client`, `zoo` others in Python, JavaScript and Java. `patroni` uses the server to choose the
 //! leader among PostgreSQL servers, `files` passes data directories between the servers, `mixed` makes
 //! them members of one cluster, `bad` sends bad input, and `http2` runs test suites for the protocol.
+//! `doctor` plants problems in clusters of both servers, and `migrate` moves a cluster of etcd 3.5 to ours and back.
 //! `routes` checks that no port answers more than etcd's.
 //! `backup` restores points in time from the backups of both, and `backup-s3` uses a real S3 server.
 //! `alerts` has Prometheus evaluate etcd's alert rules, and `traces` sends spans to OpenTelemetry's receiver.
@@ -21,11 +22,13 @@ mod bad;
 mod cli;
 mod client;
 mod ctl;
+mod doctor;
 mod exceptions;
 mod files;
 mod gateway;
 mod http2;
 mod metrics;
+mod migrate;
 mod mixed;
 mod normalise;
 mod patroni;
@@ -69,7 +72,7 @@ type Part = (&'static str, fn(&Setup<'_>, &mut Outcome) -> Result<(), String>);
 
 /// This part runs only if it is named, because `patroni` covers almost all of it.
 const PLAIN_PATRONI: &str = "patroni-plain";
-const PARTS: [Part; 25] = [
+const PARTS: [Part; 27] = [
     ("cli", cli::run),
     ("ctl", ctl::run),
     ("utl", utl::run),
@@ -87,6 +90,8 @@ const PARTS: [Part; 25] = [
     (PLAIN_PATRONI, patroni::run),
     ("files", files::run),
     ("mixed", mixed::run),
+    ("doctor", doctor::run),
+    ("migrate", migrate::run),
     ("bad", bad::run),
     ("http2", http2::run),
     ("raftexample", raftexample::run),
@@ -98,7 +103,7 @@ const PARTS: [Part; 25] = [
 ];
 /// These parts take long. They run only if they are named, or with `--all`.
 const LONG_PARTS: [&str; 3] = ["rust", "zoo", "patroni"];
-const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [tools|cli|ctl|utl|backup|backup-long|backup-s3|gateway|routes|auth|tls|client|rust|zoo|patroni|patroni-plain|files|mixed|bad|http2|raftexample|metrics|alerts|traces|ui|ui-million ...]";
+const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [tools|cli|ctl|utl|backup|backup-long|backup-s3|gateway|routes|auth|tls|client|rust|zoo|patroni|patroni-plain|files|mixed|doctor|migrate|bad|http2|raftexample|metrics|alerts|traces|ui|ui-million ...]";
 
 fn main() -> ExitCode {
     harness::main(USAGE, parse, run)

@@ -1,0 +1,7 @@
+//! The command `doctor`.
+
+use cobra::Command;
+
+use crate::session::Action;
+
+pub(crate) const COMMAND: Command<Action> = Command::<Action>::new("doctor", "", |_| Ok(())).extra();

@@ -1,0 +1,7 @@
+//! The command `usage`.
+
+use cobra::Command;
+
+use crate::session::Action;
+
+pub(crate) const COMMAND: Command<Action> = Command::<Action>::new("usage", "", |_| Ok(())).extra();

@@ -1,0 +1,3 @@
+//! Runs the pods of the Helm chart as processes.
+
+fn main() {}

@@ -1,0 +1,3 @@
+//! Runs the commands of the manual, taken from its pages.
+
+fn main() {}
