@@ -1,3 +1,102 @@
-//! Runs the commands of the manual, taken from its pages.
+//! `cargo xtask manual`: runs the commands of the manual, taken from its pages.
+//!
+//! A [`reader::Reader`] follows the pages on a workstation and three [`machines`]. The chapters of the [`story`] cause each runbook's
+//! problem before, and check the cluster afterwards, while Prometheus watches with the manual's rules. [`page`] says how a page
+//! marks its blocks. A shell block that is neither run nor marked fails the run.
+//!
+//! This needs root, for the namespaces, and the programs in [`NEEDED`].
 
-fn main() {}
+#![expect(clippy::print_stdout, reason = "reports for people to read")]
+
+mod machines;
+mod page;
+mod prometheus;
+mod reader;
+mod story;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Instant;
+
+use harness::{Outcome, our_binary, our_tool};
+use lexopt::prelude::Long;
+
+use machines::Machines;
+use reader::Reader;
+
+type Result<T = ()> = std::result::Result<T, String>;
+
+const USAGE: &str = "usage: cargo xtask manual [--ours PATH]";
+/// The pages in `docs` whose shell blocks must all be run, or marked.
+const PAGES: [&str; 6] =
+    ["cluster.md", "runbooks.md", "monitoring.md", "api.md", "recipes.md", "activity.md"];
+/// What must be on PATH, besides the base system of Debian.
+const NEEDED: [&str; 7] = ["adduser", "curl", "ip", "jq", "openssl", "prometheus", "promtool"];
+
+fn main() -> ExitCode {
+    harness::main(USAGE, parse, run)
+}
+
+/// Returns the path of the server, if one is given.
+fn parse(mut args: lexopt::Parser) -> std::result::Result<Option<PathBuf>, lexopt::Error> {
+    let mut ours = None;
+    while let Some(arg) = args.next()? {
+        match arg {
+            Long("ours") => ours = Some(args.value()?.into()),
+            _ => return Err(arg.unexpected()),
+        }
+    }
+    Ok(ours)
+}
+
+fn run(ours: Option<PathBuf>) -> Result<bool> {
+    let mut outcome = Outcome::default();
+    let is_given = ours.is_some();
+    let etcd = our_binary(ours)?;
+    let etcdctl = our_tool("etcdctl", &etcd, is_given)?;
+    let etcdutl = our_tool("etcdutl", &etcd, is_given)?;
+    if let Some(missing) = NEEDED.iter().find(|name| find(name).is_err()) {
+        outcome.skipped.push(format!("the manual: put {missing} on PATH"));
+    } else if machines::is_isolated() {
+        outcome.case("each alert fires in promtool", prometheus::test_rules());
+        follow_pages(&[etcd, etcdctl, etcdutl, find("prometheus")?], &mut outcome)?;
+    } else if let Err(why) = machines::can_isolate() {
+        outcome.skipped.push(format!("the manual needs root, for namespaces: {why}"));
+    } else {
+        return machines::run_isolated(&[Path::new("--ours"), &etcd]);
+    }
+    outcome.print_skipped();
+    println!("manual: {} passed, {} failed", outcome.passed, outcome.failed);
+    Ok(outcome.success())
+}
+
+/// Tells the story. Each chapter continues from the one before, so the first failure ends it.
+fn follow_pages(programs: &[PathBuf], outcome: &mut Outcome) -> Result {
+    let machines = Machines::create(programs)?;
+    let mut reader = Reader::open(&PAGES, &machines)?;
+    for (name, chapter) in story::CHAPTERS {
+        let begun = Instant::now();
+        let result = reader.open_shell().and_then(|()| chapter(&mut reader, &machines));
+        println!("{:5.1} s {name}", begun.elapsed().as_secs_f64());
+        let has_failed = result.is_err();
+        outcome.case(name, result.map_err(|why| format!("{why}\n{}", machines.last_log_lines())));
+        if has_failed {
+            return Ok(());
+        }
+    }
+    for page in PAGES {
+        outcome.case(&format!("each shell block of {page} has run"), reader.has_finished(page));
+    }
+    Ok(())
+}
+
+fn find(program: &str) -> Result<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let mut files = std::env::split_paths(&path).map(|folder| folder.join(program));
+    files.find(|file| file.is_file()).ok_or_else(|| format!("{program} is not on PATH"))
+}
+
+/// Reads a file of the repository.
+fn read(path: &str) -> Result<String> {
+    std::fs::read_to_string(harness::root().join(path)).map_err(|e| format!("{path}: {e}"))
+}

@@ -1,0 +1,125 @@
+//! A workstation and three machines, with the addresses that the manual uses. `machines.sh` makes them.
+//!
+//! Commands run as they are written. What differs from real machines is in the folder `stand-ins`.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use harness::{process, wait_for};
+
+use crate::Result;
+
+pub(crate) const WORKSTATION: &str = "workstation";
+pub(crate) const MEMBERS: [&str; 3] = ["m1", "m2", "m3"];
+const NETWORK: [&str; 4] = ["m1=10.0.0.1", "m2=10.0.0.2", "m3=10.0.0.3", "workstation=10.0.0.9"];
+/// The longest wait for anything.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const PAUSE: Duration = Duration::from_millis(300);
+/// The variable that tells this program that it runs in its own namespaces.
+const ISOLATED: &str = "MANUAL_IS_ISOLATED";
+
+fn unshare() -> Command {
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--mount", "--pid", "--mount-proc", "--kill-child"]);
+    command
+}
+
+pub(crate) fn can_isolate() -> Result {
+    process::succeed(unshare().arg("true"), PATIENCE).map(drop)
+}
+
+pub(crate) fn is_isolated() -> bool {
+    std::env::var_os(ISOLATED).is_some()
+}
+
+/// Runs this program again in namespaces of its own, so that all its processes, mounts and links end with it.
+pub(crate) fn run_isolated(args: &[&Path]) -> Result<bool> {
+    let program = std::env::current_exe().map_err(|e| e.to_string())?;
+    // The shell stays as the first process, and reaps the daemons that end.
+    let mut command = unshare();
+    command.args(["bash", "-c", r#""$@"; exit"#, "bash"]).arg(program).args(args);
+    let status = command.env(ISOLATED, "1").status().map_err(|e| format!("unshare: {e}"))?;
+    Ok(status.success())
+}
+
+#[derive(Debug)]
+pub(crate) struct Machines {
+    /// The programs that each machine has in `/usr/bin`.
+    programs: Vec<PathBuf>,
+}
+
+impl Machines {
+    pub(crate) fn create(programs: &[PathBuf]) -> Result<Self> {
+        manage("connect", NETWORK)?;
+        let machines = Self { programs: programs.to_vec() };
+        for name in MEMBERS.into_iter().chain([WORKSTATION]) {
+            machines.exchange(name)?;
+        }
+        Ok(machines)
+    }
+
+    /// Puts a new machine in the place of one, at the same address.
+    pub(crate) fn exchange(&self, name: &str) -> Result {
+        let programs = self.programs.iter().map(PathBuf::as_path);
+        manage("create", [Path::new(name)].into_iter().chain(programs)).map(drop)
+    }
+
+    /// Does what `apt install` of our package does.
+    pub(crate) fn install_package(&self, name: &str) -> Result {
+        manage("install", [name]).map(drop)
+    }
+
+    /// Kills all processes of a machine. Its disk stays.
+    pub(crate) fn crash(&self, name: &str) -> Result {
+        manage("crash", [name]).map(drop)
+    }
+
+    /// Runs commands in a new shell, which ends at the first failure. Returns what they print, errors included.
+    pub(crate) fn run(&self, name: &str, commands: &str) -> Result<String> {
+        let output = manage("run", [name, &PATIENCE.as_secs().to_string(), commands]);
+        output.map_err(|why| format!("on {name}:\n{}\n{why}", commands.trim()))
+    }
+
+    /// Runs commands on the workstation, with the settings of `etcdctl`.
+    pub(crate) fn admin(&self, commands: &str) -> Result<String> {
+        self.run(WORKSTATION, &format!(". ./admin.env\n{commands}"))
+    }
+
+    /// Like [`Self::admin`], and the output must contain `wanted`. The exit code does not count.
+    pub(crate) fn expect(&self, commands: &str, wanted: &str) -> Result {
+        contains(&self.admin(&format!("({commands}) || true"))?, wanted)
+            .map_err(|why| format!("{commands}: {why}"))
+    }
+
+    /// Repeats [`Self::admin`] until it succeeds.
+    pub(crate) fn eventually(&self, commands: &str) -> Result<String> {
+        wait_for(PATIENCE, PAUSE, || self.admin(commands).ok())
+            .map_or_else(|| self.admin(commands), Ok)
+    }
+
+    /// The end of each member's log, for the report of a failure.
+    pub(crate) fn last_log_lines(&self) -> String {
+        let tail = |name| {
+            let lines = self.run(name, "sudo journalctl -u etcd | tail -n 8 | cut -c -400");
+            format!("the log of {name}:\n{}", lines.unwrap_or_default())
+        };
+        MEMBERS.map(tail).concat()
+    }
+}
+
+pub(crate) fn contains(output: &str, wanted: &str) -> Result {
+    if output.contains(wanted) { Ok(()) } else { Err(format!("no {wanted:?} in:\n{output}")) }
+}
+
+fn manage(verb: &str, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<String> {
+    let mut command = Command::new("bash");
+    command.arg(harness::root().join("tests/manual/machines.sh")).arg(verb).args(args);
+    let output = process::run(&mut command, b"", 2 * PATIENCE)?;
+    if output.code == 0 {
+        return Ok(output.text());
+    }
+    let printed = output.text() + &String::from_utf8_lossy(&output.stderr);
+    Err(format!("exit {} after:\n{}", output.code, process::last_lines(&printed, 30)))
+}

@@ -1,0 +1,82 @@
+//! The life of one cluster, from the tutorial through each runbook to the recipes.
+
+mod examples;
+mod runbooks;
+
+use crate::machines::{MEMBERS, Machines};
+use crate::reader::Reader;
+use crate::{Result, prometheus};
+
+type Chapter = fn(&mut Reader<'_>, &Machines) -> Result;
+
+/// Each chapter begins in a new shell, with the cluster that the one before has left.
+pub(crate) const CHAPTERS: [(&str, Chapter); 16] = [
+    ("three machines with TLS", set_up),
+    ("the ports admit only whom the page says", check_ports),
+    ("probes, and Prometheus on a healthy cluster", monitor),
+    ("examples of the API", examples::api),
+    ("replace a member", runbooks::replace_member),
+    ("NOSPACE from history", runbooks::nospace_from_history),
+    ("NOSPACE from current keys", runbooks::nospace_from_keys),
+    ("a lost quorum", runbooks::lost_quorum),
+    ("restore a cluster", runbooks::restore),
+    ("slow requests", runbooks::slow_requests),
+    ("renew certificates", runbooks::renew_certificates),
+    ("the sample configuration file", examples::sample_file),
+    ("the access log and top", examples::activity),
+    ("rules and dashboard find their series", |_, machines| prometheus::check_queries(machines)),
+    ("the flags of Talos", examples::talos),
+    ("a user for Patroni", examples::patroni),
+];
+
+/// The number of keys below `/kept/`, which every runbook must preserve.
+const KEPT: usize = 20;
+
+fn set_up(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    for name in MEMBERS {
+        machines.install_package(name)?;
+    }
+    reader.follow("cluster.md", "Three machines with TLS")?;
+    machines.admin(&format!("for n in $(seq {KEPT}); do etcdctl put /kept/$n $n; done"))?;
+    check_whole(machines)
+}
+
+fn check_ports(_: &mut Reader<'_>, machines: &Machines) -> Result {
+    machines.admin(
+        "get() { curl -sS --fail --cacert ca.crt \"$@\"; }
+        get --cert root.crt --key root.key https://10.0.0.1:2379/version
+        get https://10.0.0.1:2379/version && exit 1
+        get http://10.0.0.1:2381/metrics > /dev/null
+        get http://10.0.0.1:2381/v3/kv/range -d '{\"key\": \"AA==\"}' && exit 1
+        get --cert root.crt --key root.key https://10.0.0.1:2380/members && exit 1
+        true",
+    )?;
+    let as_member = "--cacert /etc/etcd/ca.crt --cert /etc/etcd/member.crt --key /etc/etcd/member.key";
+    machines.run("m2", &format!("sudo curl -sS --fail {as_member} https://10.0.0.1:2380/members"))?;
+    Ok(())
+}
+
+fn monitor(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    reader.follow("monitoring.md", "Probes")?;
+    machines.admin(
+        "setsid --fork etcdutl backup follow backups --listen-metrics-urls http://10.0.0.9:2382 > backup.log 2>&1",
+    )?;
+    prometheus::start(machines, reader.yaml("monitoring.md", "Prometheus")?)?;
+    // Alerts about latency depend on this machine's load.
+    prometheus::await_no_alert(machines, "Etcd([^S]|Self).*")
+}
+
+/// Waits until the cluster has three voters that take writes, and each of them has the kept keys and the same hash.
+fn check_whole(machines: &Machines) -> Result {
+    let checks = format!(
+        "test $(etcdctl member list | wc -l) = 3
+        test $(etcdctl member list | grep -c ', started, .*, false$') = 3
+        for n in 1 2 3; do
+            export ETCDCTL_ENDPOINTS=https://10.0.0.$n:2379
+            etcdctl put /written $n
+            test \"$(etcdctl get /kept/ --prefix --print-value-only | sort -n)\" = \"$(seq {KEPT})\"
+        done
+        etcdctl endpoint hashkv --cluster -w json | jq -e 'length == 3 and (map(.HashKV.hash) | unique | length == 1)'"
+    );
+    machines.eventually(&checks).map(drop)
+}

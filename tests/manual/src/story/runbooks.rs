@@ -1,0 +1,161 @@
+//! Each chapter causes a problem, sees its symptom and its alert, follows the runbook, and checks the result.
+
+use super::check_whole;
+use crate::Result;
+use crate::machines::{MEMBERS, Machines, contains};
+use crate::prometheus::{await_alert, await_no_alert};
+use crate::reader::Reader;
+
+const PAGE: &str = "runbooks.md";
+const BEGIN: &str = "Before you begin";
+/// The steps that bring a member into the cluster.
+const JOIN: [&str; 3] = ["2. Prepare the machine", "3. Add it as a learner", "4. Promote it"];
+const NO_SPACE: &str = "mvcc: database space exceeded";
+/// Defines the command `large`, which prints a value of 500 kB.
+const LARGE: &str = "large() { openssl rand -hex 250000; }";
+
+pub(super) fn replace_member(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    let id_of_m3 = "etcdctl member list | grep ', m3, ' | cut -d, -f1";
+    let old_id = machines.admin(id_of_m3)?;
+    machines.exchange("m3")?;
+    await_alert(machines, "EtcdMemberDown")?;
+
+    reader.follow(PAGE, BEGIN)?;
+    reader.follow(PAGE, "1. Remove the old member")?;
+    machines.install_package("m3")?;
+    let only_m3 = [("< members", "< <(grep m3 members)"), ("m1, m2, m3", "m3")];
+    reader.follow_with("cluster.md", "5. Install the files", &only_m3)?;
+    for step in JOIN {
+        machines.eventually("etcdctl put /written meanwhile")?;
+        reader.follow(PAGE, step)?;
+    }
+
+    check_whole(machines)?;
+    if machines.admin(id_of_m3)? == old_id {
+        return Err("m3 still has its old id".to_owned());
+    }
+    await_no_alert(machines, "EtcdMemberDown|EtcdLearnerNotPromoted")
+}
+
+/// Lowers the quota, and writes to `key` until the cluster refuses. The key may contain `$n`.
+fn fill(machines: &Machines, key: &str) -> Result {
+    machines.admin("etcdctl settings set --cluster quota-backend-bytes=4MiB")?;
+    let puts = format!("{LARGE}; for n in $(seq 100); do large | etcdctl put {key} || break; done");
+    machines.expect(&puts, NO_SPACE)?;
+    machines.expect("curl -sS http://10.0.0.1:2381/health", "ALARM NOSPACE")?;
+    machines.admin("curl -sS --fail http://10.0.0.1:2381/readyz")?;
+    await_alert(machines, "EtcdNoSpace")
+}
+
+/// Step 1 is enough, and the quota stays.
+pub(super) fn nospace_from_history(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    fill(machines, "/large/one")?;
+    reader.follow(PAGE, BEGIN)?;
+    reader.follow(PAGE, "1. Drop the history")?;
+    reader.follow(PAGE, "3. Clear the alarm")?;
+    check_whole(machines)?;
+    machines.admin(&format!("{LARGE}; large | etcdctl put /large/one"))?;
+    await_no_alert(machines, "EtcdNoSpace|EtcdQuotaNearlyFull")
+}
+
+pub(super) fn nospace_from_keys(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    fill(machines, "/large/$n")?;
+    reader.follow(PAGE, BEGIN)?;
+    reader.follow(PAGE, "NOSPACE")?;
+    machines.admin(&format!("{LARGE}; for n in a b c d; do large | etcdctl put /large/$n; done"))?;
+    machines.run("m2", "sudo systemctl restart etcd")?;
+    machines.admin("etcdctl endpoint status -w json | jq -e 'all(.Status.dbSizeQuota == 8589934592)'")?;
+    check_whole(machines)?;
+    machines.admin("etcdctl del /large/ --prefix")?;
+    await_no_alert(machines, "EtcdNoSpace|EtcdQuotaNearlyFull")
+}
+
+pub(super) fn lost_quorum(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    machines.crash("m2")?;
+    machines.crash("m3")?;
+    await_alert(machines, "EtcdNoQuorum")?;
+    machines.admin("curl -sS --fail http://10.0.0.1:2381/livez")?;
+    machines.expect("curl -sS http://10.0.0.1:2381/health", "RAFT NO LEADER")?;
+
+    reader.follow(PAGE, BEGIN)?;
+    reader.follow(PAGE, "A lost quorum")?;
+    machines.eventually("etcdctl put /written alone")?;
+    for changes in [&[("m3", "m2"), ("10.0.0.3", "10.0.0.2")][..], &[]] {
+        for step in JOIN {
+            reader.follow_with(PAGE, step, changes)?;
+        }
+    }
+
+    // With the setting left in place, this would remove the others again.
+    machines.run("m1", "sudo systemctl restart etcd")?;
+    check_whole(machines)?;
+    await_no_alert(machines, "EtcdNoQuorum|EtcdMemberDown|EtcdMemberCutOff")
+}
+
+pub(super) fn restore(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    reader.follow(PAGE, BEGIN)?;
+    reader.follow(PAGE, "Save a snapshot")?;
+    machines.admin("etcdctl del /kept/ --prefix; etcdctl put /later value")?;
+    let revision = machines.admin("etcdctl get /later -w json | jq .header.revision")?;
+    let revision = revision.trim();
+
+    reader.follow(PAGE, "Restore a cluster")?;
+
+    check_whole(machines)?;
+    machines.admin(&format!(
+        "etcdctl get /later -w json | jq -e '.kvs == null and .header.revision > {revision}'"
+    ))?;
+    machines.expect(&format!("etcdctl get /later --rev {revision}"), "has been compacted")?;
+    machines.eventually("grep -e --accept-cluster-id backup.log")?;
+    await_alert(machines, "EtcdBackupBehind")
+}
+
+pub(super) fn slow_requests(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    // With this threshold the reads count as slow on any machine.
+    machines.admin(&format!(
+        "{LARGE}; for n in 1 2 3 4; do large | etcdctl put /reports/daily/$n; done
+        etcdctl move-leader $(etcdctl member list | grep ', m1, ' | cut -d, -f1)
+        export ETCDCTL_ENDPOINTS=https://10.0.0.1:2379
+        etcdctl settings set warning-apply-duration=1us"
+    ))?;
+    let reads = "for n in 1 2 3 4 5; do
+        sudo etcdctl --endpoints https://10.0.0.1:2379 --cacert /etc/etcd/ca.crt --cert /etc/etcd/member.crt \
+            --key /etc/etcd/member.key get /reports/daily/ --prefix > /dev/null
+    done";
+    machines.run("m3", reads)?;
+
+    reader.follow(PAGE, BEGIN)?;
+    let clients = reader.follow(PAGE, "2. Find the client")?;
+    let first_row = clients.lines().skip_while(|line| !line.contains("CLIENT")).nth(1);
+    contains(first_row.unwrap_or(&clients), "10.0.0.3")?;
+    contains(&clients, "/reports/daily/")?;
+    contains(&reader.follow(PAGE, "1. Find the slow part")?, "/reports/daily/")?;
+    contains(&reader.follow(PAGE, "3. Move the leadership away")?, "Leadership transferred")?;
+
+    machines.eventually("curl -sS http://10.0.0.2:2381/metrics | grep -x 'etcd_server_is_leader 1'")?;
+    machines.admin("etcdctl settings set warning-apply-duration=100ms").map(drop)
+}
+
+pub(super) fn renew_certificates(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    const FILES: &str = "4. Make each member's files";
+    let processes = || MEMBERS.map(|name| machines.run(name, "cat /run/etcd.pid"));
+    let before = processes();
+    reader.follow_with("cluster.md", FILES, &[("-days 365", "-days 1")])?;
+    reader.follow(PAGE, "Renew certificates")?;
+    await_alert(machines, "EtcdCertificateExpires")?;
+
+    reader.follow("cluster.md", FILES)?;
+    reader.follow("cluster.md", "A client certificate")?;
+    reader.follow(PAGE, "Renew certificates")?;
+
+    machines.admin(
+        "for n in 1 2 3; do
+            openssl s_client -connect 10.0.0.$n:2379 -cert root.crt -key root.key 2> /dev/null | openssl x509 | cmp - m$n/member.crt
+        done",
+    )?;
+    if processes() != before {
+        return Err("a member has restarted".to_owned());
+    }
+    check_whole(machines)?;
+    await_no_alert(machines, "EtcdCertificate.*")
+}
