@@ -15,7 +15,7 @@ pub(crate) const WORKSTATION: &str = "workstation";
 pub(crate) const MEMBERS: [&str; 3] = ["m1", "m2", "m3"];
 const NETWORK: [&str; 4] = ["m1=10.0.0.1", "m2=10.0.0.2", "m3=10.0.0.3", "workstation=10.0.0.9"];
 /// The longest wait for anything.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) const PAUSE: Duration = Duration::from_millis(300);
 /// The variable that tells this program that it runs in its own namespaces.
 const ISOLATED: &str = "MANUAL_IS_ISOLATED";
@@ -99,13 +99,14 @@ impl Machines {
             .map_or_else(|| self.admin(commands), Ok)
     }
 
-    /// The end of each member's log, for the report of a failure.
+    /// The ends of the logs of the members, Prometheus and the backup, for the report of a failure.
     pub(crate) fn last_log_lines(&self) -> String {
         let tail = |name| {
-            let lines = self.run(name, "sudo journalctl -u etcd | tail -n 8 | cut -c -400");
+            let lines = self.run(name, "sudo journalctl -u etcd | tail -n 4 | cut -c -400");
             format!("the log of {name}:\n{}", lines.unwrap_or_default())
         };
-        MEMBERS.map(tail).concat()
+        let others = self.run(WORKSTATION, "tail -n 4 *.log | cut -c -400");
+        MEMBERS.map(tail).concat() + &others.unwrap_or_default()
     }
 }
 

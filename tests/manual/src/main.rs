@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
+use harness::prometheus::Programs;
 use harness::{Outcome, our_binary, our_tool};
 use lexopt::prelude::Long;
 
@@ -30,8 +31,9 @@ const USAGE: &str = "usage: cargo xtask manual [--ours PATH]";
 /// The pages in `docs` whose shell blocks must all be run, or marked.
 const PAGES: [&str; 6] =
     ["cluster.md", "runbooks.md", "monitoring.md", "api.md", "recipes.md", "activity.md"];
-/// What must be on PATH, besides the base system of Debian.
-const NEEDED: [&str; 7] = ["adduser", "curl", "ip", "jq", "openssl", "prometheus", "promtool"];
+/// What the machines need of this one, besides the base system of Debian.
+const NEEDED: [&str; 5] =
+    ["/usr/sbin/adduser", "/usr/bin/curl", "/sbin/ip", "/usr/bin/jq", "/usr/bin/openssl"];
 
 fn main() -> ExitCode {
     harness::main(USAGE, parse, run)
@@ -50,24 +52,33 @@ fn parse(mut args: lexopt::Parser) -> std::result::Result<Option<PathBuf>, lexop
 }
 
 fn run(ours: Option<PathBuf>) -> Result<bool> {
-    let mut outcome = Outcome::default();
     let is_given = ours.is_some();
     let etcd = our_binary(ours)?;
     let etcdctl = our_tool("etcdctl", &etcd, is_given)?;
     let etcdutl = our_tool("etcdutl", &etcd, is_given)?;
-    if let Some(missing) = NEEDED.iter().find(|name| find(name).is_err()) {
-        outcome.skipped.push(format!("the manual: put {missing} on PATH"));
-    } else if machines::is_isolated() {
-        outcome.case("each alert fires in promtool", prometheus::test_rules());
-        follow_pages(&[etcd, etcdctl, etcdutl, find("prometheus")?], &mut outcome)?;
-    } else if let Err(why) = machines::can_isolate() {
-        outcome.skipped.push(format!("the manual needs root, for namespaces: {why}"));
-    } else {
-        return machines::run_isolated(&[Path::new("--ours"), &etcd]);
+    let mut outcome = Outcome::default();
+    match prepare() {
+        Err(why) => outcome.skipped.push(format!("the manual: {why}")),
+        Ok(_) if !machines::is_isolated() => {
+            return machines::run_isolated(&[Path::new("--ours"), &etcd]);
+        }
+        Ok(Programs { prometheus, promtool }) => {
+            outcome.case("each alert fires in promtool", prometheus::test_rules(&promtool));
+            follow_pages(&[etcd, etcdctl, etcdutl, prometheus], &mut outcome)?;
+        }
     }
     outcome.print_skipped();
     println!("manual: {} passed, {} failed", outcome.passed, outcome.failed);
     Ok(outcome.success())
+}
+
+/// Finds or downloads Prometheus. The error says what this machine lacks.
+fn prepare() -> Result<Programs> {
+    if let Some(missing) = NEEDED.iter().find(|file| !Path::new(file).exists()) {
+        return Err(format!("there is no {missing}"));
+    }
+    machines::can_isolate().map_err(|why| format!("namespaces need root: {why}"))?;
+    Programs::find()
 }
 
 /// Tells the story. Each chapter continues from the one before, so the first failure ends it.
@@ -88,12 +99,6 @@ fn follow_pages(programs: &[PathBuf], outcome: &mut Outcome) -> Result {
         outcome.case(&format!("each shell block of {page} has run"), reader.has_finished(page));
     }
     Ok(())
-}
-
-fn find(program: &str) -> Result<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut files = std::env::split_paths(&path).map(|folder| folder.join(program));
-    files.find(|file| file.is_file()).ok_or_else(|| format!("{program} is not on PATH"))
 }
 
 /// Reads a file of the repository.

@@ -68,7 +68,9 @@ pub(crate) fn parse(page: &str) -> Result<Vec<Block>> {
             ("yaml", _) => blocks.push(block(Kind::Yaml, text)),
             ("text", Some(last)) if previous == "sh" => last.output = text,
             ("json", _) => {}
-            _ => return Err(format!("{line}: a block must be sh, its output as text, yaml or json")),
+            _ => {
+                return Err(format!("{line}: a block must be sh, its output as text, yaml or json"));
+            }
         }
         previous = language;
     }

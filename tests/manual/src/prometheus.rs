@@ -1,6 +1,7 @@
 //! Checks `contrib/monitoring` with promtool, and with a Prometheus on the workstation.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 
 use harness::process;
@@ -16,10 +17,10 @@ const VARIABLES: [(&str, &str); 3] =
     [("$job", "etcd"), ("$backup", "etcd-backup"), ("$__rate_interval", "1h")];
 
 /// Runs the tests of the rules. Each alert must fire in one, and be explained in the manual.
-pub(crate) fn test_rules() -> Result {
+pub(crate) fn test_rules(promtool: &Path) -> Result {
     for args in [["check", "rules", RULES], ["test", "rules", RULE_TESTS]] {
-        let mut promtool = Command::new("promtool");
-        let output = process::run(promtool.current_dir(harness::root()).args(args), b"", PATIENCE)?;
+        let mut command = Command::new(promtool);
+        let output = process::run(command.current_dir(harness::root()).args(args), b"", PATIENCE)?;
         if output.code != 0 {
             return Err(output.text() + &String::from_utf8_lossy(&output.stderr));
         }
@@ -43,7 +44,7 @@ pub(crate) fn start(machines: &Machines, configuration: &str) -> Result {
     machines.admin(&format!(
         "cp {RULES} .
         cat > prometheus.yml <<'END'\nglobal: {{scrape_interval: 2s, evaluation_interval: 2s}}\n{configuration}END
-        setsid --fork prometheus --web.listen-address 127.0.0.1:9090 > prometheus.log 2>&1"
+        setsid --fork prometheus --config.file prometheus.yml --storage.tsdb.path series --web.listen-address 127.0.0.1:9090 > prometheus.log 2>&1"
     ))?;
     machines.eventually(&finds("count(up == 1) == 4")).map(drop)
 }
@@ -82,7 +83,9 @@ pub(crate) fn check_queries(machines: &Machines) -> Result {
 
 /// A command that succeeds if the query has a result.
 fn finds(query: &str) -> String {
-    format!("curl -sS --fail-with-body {API}/query --data-urlencode 'query={query}' | grep -F '\"value\"'")
+    format!(
+        "curl -sS --fail-with-body {API}/query --data-urlencode 'query={query}' | grep -F '\"value\"'"
+    )
 }
 
 fn is_name(c: char) -> bool {
@@ -116,6 +119,9 @@ mod tests {
     #[test]
     fn selectors_keep_their_matchers() {
         let query = r#"sum by (grpc_code) (rate(etcd_a{b="etcd_c"}[5m])) / up or etcd_d"#;
-        assert_eq!(Vec::from_iter(super::selectors(query)), [r#"etcd_a{b="etcd_c"}"#, "etcd_d", "up"]);
+        assert_eq!(
+            Vec::from_iter(super::selectors(query)),
+            [r#"etcd_a{b="etcd_c"}"#, "etcd_d", "up"]
+        );
     }
 }

@@ -10,8 +10,7 @@ use crate::page::{self, Block, Kind};
 
 /// Each block runs in a new process. These lines carry the workstation's exported and lowercase variables, and its functions, to the next.
 const RESUME_SHELL: &str = ". ~/.shell";
-const SAVE_SHELL: &str =
-    "{ export -p; declare -f; compgen -v | { grep '^[a-z]' || true; } | while read -r V; do declare -p $V; done; } > ~/.shell";
+const SAVE_SHELL: &str = "{ export -p; declare -f; compgen -v | { grep '^[a-z]' || true; } | while read -r V; do declare -p $V; done; } > ~/.shell";
 /// The one error after which runbooks.md tells the reader to repeat a command.
 const TOO_EARLY: &str = "etcdserver: unhealthy cluster";
 

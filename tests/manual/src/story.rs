@@ -10,12 +10,13 @@ use crate::{Result, prometheus};
 type Chapter = fn(&mut Reader<'_>, &Machines) -> Result;
 
 /// Each chapter begins in a new shell, with the cluster that the one before has left.
-pub(crate) const CHAPTERS: [(&str, Chapter); 16] = [
+pub(crate) const CHAPTERS: [(&str, Chapter); 17] = [
     ("three machines with TLS", set_up),
     ("the ports admit only whom the page says", check_ports),
     ("probes, and Prometheus on a healthy cluster", monitor),
     ("examples of the API", examples::api),
     ("replace a member", runbooks::replace_member),
+    ("a CORRUPT alarm", runbooks::corrupt),
     ("NOSPACE from history", runbooks::nospace_from_history),
     ("NOSPACE from current keys", runbooks::nospace_from_keys),
     ("a lost quorum", runbooks::lost_quorum),
@@ -51,8 +52,10 @@ fn check_ports(_: &mut Reader<'_>, machines: &Machines) -> Result {
         get --cert root.crt --key root.key https://10.0.0.1:2380/members && exit 1
         true",
     )?;
-    let as_member = "--cacert /etc/etcd/ca.crt --cert /etc/etcd/member.crt --key /etc/etcd/member.key";
-    machines.run("m2", &format!("sudo curl -sS --fail {as_member} https://10.0.0.1:2380/members"))?;
+    let as_member =
+        "--cacert /etc/etcd/ca.crt --cert /etc/etcd/member.crt --key /etc/etcd/member.key";
+    machines
+        .run("m2", &format!("sudo curl -sS --fail {as_member} https://10.0.0.1:2380/members"))?;
     Ok(())
 }
 

@@ -13,23 +13,22 @@ pub(super) fn api(reader: &mut Reader<'_>, machines: &Machines) -> Result {
 
 /// Starts a member with the file as it is, and then m1 with all its keys. This turns on m1's self-healing and access log.
 pub(super) fn sample_file(_: &mut Reader<'_>, machines: &Machines) -> Result {
-    let log = run_alone(machines, "--config-file contrib/etcd.conf.yml", "")?;
-    let log = log
-        + &machines.run(
-            "m1",
-            r#"sed -E 's/^#([a-z]|  [a-z#])/\1/' contrib/etcd.conf.yml | sudo tee /etc/etcd/etcd.conf.yml > /dev/null
-            echo 'DAEMON_ARGS="--config-file /etc/etcd/etcd.conf.yml"' | sudo tee /etc/default/etcd
-            sudo install -d -o etcd /var/log/etcd
-            sudo systemctl stop etcd
-            sudo rm /var/log/etcd.log
-            sudo systemctl start etcd
-            sudo journalctl -u etcd"#,
-        )?;
-    if let Some(line) = log.lines().find(|line| line.contains("unknown key")) {
-        return Err(line.to_owned());
-    }
+    run_alone(machines, "--config-file contrib/etcd.conf.yml", "")?;
+    machines.run(
+        "m1",
+        r#"sed -E 's/^#([a-z]|  [a-z#])/\1/' contrib/etcd.conf.yml | sudo tee /etc/etcd/etcd.conf.yml > /dev/null
+        echo 'DAEMON_ARGS="--config-file /etc/etcd/etcd.conf.yml"' | sudo tee /etc/default/etcd
+        sudo install -d -o etcd /var/log/etcd
+        sudo systemctl restart etcd"#,
+    )?;
+    machines.admin(
+        r#"curl -sS --cacert ca.crt --cert root.crt --key root.key https://10.0.0.1:2379/debug/settings -d '{"reload": true}' |
+            jq -e 'debug | .changed == [] and .unknown_keys == null'"#,
+    )?;
     check_whole(machines)?;
-    machines.eventually("ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 etcdctl endpoint self-heal | grep confirmed")?;
+    machines.eventually(
+        "ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 etcdctl endpoint self-heal | grep confirmed",
+    )?;
     Ok(())
 }
 
@@ -44,7 +43,10 @@ pub(super) fn activity(reader: &mut Reader<'_>, machines: &Machines) -> Result {
         etcdctl lease revoke $lease
         etcdctl del /gone/absent"#,
     )?;
-    machines.run("m1", "until sudo grep -q /gone/absent /var/log/etcd/access.log; do sleep 0.1; done")?;
+    machines.run(
+        "m1",
+        "until sudo grep -q /gone/absent /var/log/etcd/access.log; do sleep 0.1; done",
+    )?;
     let deletions = reader.follow("activity.md", "Access log")?;
     for key in ["/gone/alone", "/gone/in-txn", "/gone/leased"] {
         contains(&deletions, key)?;
@@ -58,8 +60,10 @@ pub(super) fn activity(reader: &mut Reader<'_>, machines: &Machines) -> Result {
 
 /// The flags are those that Talos 1.14 gives to its first member, and the recipe's `extraArgs`.
 pub(super) fn talos(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    let extra = reader.yaml("recipes.md", "Talos")?.lines().skip_while(|line| !line.contains("extraArgs"));
-    let extra: Vec<String> = extra.skip(1).map(|line| format!("--{}", line.trim().replace(": ", "="))).collect();
+    let extra =
+        reader.yaml("recipes.md", "Talos")?.lines().skip_while(|line| !line.contains("extraArgs"));
+    let extra: Vec<String> =
+        extra.skip(1).map(|line| format!("--{}", line.trim().replace(": ", "="))).collect();
     let flags = format!(
         "--name=talos --data-dir=talos --initial-cluster-state=new --initial-cluster=talos=https://127.0.0.1:2380 \
         --listen-peer-urls=https://[::]:2380 --initial-advertise-peer-urls=https://127.0.0.1:2380 \
@@ -71,11 +75,11 @@ pub(super) fn talos(reader: &mut Reader<'_>, machines: &Machines) -> Result {
         extra.join(" ")
     );
     let client = "--cacert ca.crt --cert root.crt --key root.key";
-    run_alone(machines, &flags, client).map(drop)
+    run_alone(machines, &flags, client)
 }
 
-/// Runs a member on the workstation until it has taken a write, and returns its log.
-fn run_alone(machines: &Machines, flags: &str, client_flags: &str) -> Result<String> {
+/// Runs a member on the workstation until it has taken a write.
+fn run_alone(machines: &Machines, flags: &str, client_flags: &str) -> Result {
     machines.run(
         WORKSTATION,
         &format!(
@@ -84,7 +88,8 @@ fn run_alone(machines: &Machines, flags: &str, client_flags: &str) -> Result<Str
             kill $!
             wait"
         ),
-    )
+    )?;
+    Ok(())
 }
 
 /// Does what Patroni does: it logs in at the gateway, and writes there.

@@ -37,6 +37,29 @@ pub(super) fn replace_member(reader: &mut Reader<'_>, machines: &Machines) -> Re
     await_no_alert(machines, "EtcdMemberDown|EtcdLearnerNotPromoted")
 }
 
+/// The alarm is raised through the API, as a check would raise it. The data is sound.
+pub(super) fn corrupt(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    machines.admin(
+        r#"id=$(printf %u 0x$(etcdctl member list | grep ', m3, ' | cut -d, -f1))
+        curl -sS --fail-with-body --cacert ca.crt --cert root.crt --key root.key https://10.0.0.1:2379/v3/maintenance/alarm \
+            -d "{\"action\": \"ACTIVATE\", \"alarm\": \"CORRUPT\", \"memberID\": \"$id\"}""#,
+    )?;
+    machines.expect("etcdctl put /written refused", "corrupt cluster")?;
+    await_alert(machines, "EtcdCorrupt")?;
+
+    reader.follow(PAGE, BEGIN)?;
+    reader.follow(PAGE, "1. Remove the member that differs")?;
+    reader.follow(PAGE, "1. Remove the old member")?;
+    reader.follow(PAGE, "2. Let the others serve")?;
+    machines.eventually("etcdctl put /written meanwhile")?;
+    for step in JOIN {
+        reader.follow(PAGE, step)?;
+    }
+
+    check_whole(machines)?;
+    await_no_alert(machines, "EtcdCorrupt")
+}
+
 /// Lowers the quota, and writes to `key` until the cluster refuses. The key may contain `$n`.
 fn fill(machines: &Machines, key: &str) -> Result {
     machines.admin("etcdctl settings set --cluster quota-backend-bytes=4MiB")?;
@@ -62,9 +85,12 @@ pub(super) fn nospace_from_keys(reader: &mut Reader<'_>, machines: &Machines) ->
     fill(machines, "/large/$n")?;
     reader.follow(PAGE, BEGIN)?;
     reader.follow(PAGE, "NOSPACE")?;
-    machines.admin(&format!("{LARGE}; for n in a b c d; do large | etcdctl put /large/$n; done"))?;
+    machines
+        .admin(&format!("{LARGE}; for n in a b c d; do large | etcdctl put /large/$n; done"))?;
     machines.run("m2", "sudo systemctl restart etcd")?;
-    machines.admin("etcdctl endpoint status -w json | jq -e 'all(.Status.dbSizeQuota == 8589934592)'")?;
+    machines.admin(
+        "etcdctl endpoint status -w json | jq -e 'all(.Status.dbSizeQuota == 8589934592)'",
+    )?;
     check_whole(machines)?;
     machines.admin("etcdctl del /large/ --prefix")?;
     await_no_alert(machines, "EtcdNoSpace|EtcdQuotaNearlyFull")
@@ -132,7 +158,8 @@ pub(super) fn slow_requests(reader: &mut Reader<'_>, machines: &Machines) -> Res
     contains(&reader.follow(PAGE, "1. Find the slow part")?, "/reports/daily/")?;
     contains(&reader.follow(PAGE, "3. Move the leadership away")?, "Leadership transferred")?;
 
-    machines.eventually("curl -sS http://10.0.0.2:2381/metrics | grep -x 'etcd_server_is_leader 1'")?;
+    machines
+        .eventually("curl -sS http://10.0.0.2:2381/metrics | grep -x 'etcd_server_is_leader 1'")?;
     machines.admin("etcdctl settings set warning-apply-duration=100ms").map(drop)
 }
 
