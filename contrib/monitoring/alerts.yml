@@ -1,6 +1,6 @@
 # Alert rules for Prometheus. docs/monitoring.md says what to do about each.
 #
-# A job with "etcd" in its name is one cluster, or its backup follower if the name also has "backup".
+# A job with "etcd" in its name is one cluster. The job of a backup follower is named like "etcd-backup", or "backup" as in the Helm chart.
 # If several clusters share a job's name, add the label that tells them apart to each `by (job)` and `on (job)`.
 groups:
   - name: etcd-availability
@@ -179,7 +179,7 @@ groups:
   - name: etcd-backup
     rules:
       - alert: EtcdBackupBehind
-        expr: etcd_backup_healthy == 0 or up{job=~".*etcd.*", job=~".*backup.*"} == 0
+        expr: etcd_backup_healthy == 0 or up{job=~"backup|.*etcd.*backup.*"} == 0
         for: 10m
         labels: {severity: critical}
         annotations:
