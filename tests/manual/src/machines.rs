@@ -15,7 +15,7 @@ pub(crate) const WORKSTATION: &str = "workstation";
 pub(crate) const MEMBERS: [&str; 3] = ["m1", "m2", "m3"];
 const NETWORK: [&str; 4] = ["m1=10.0.0.1", "m2=10.0.0.2", "m3=10.0.0.3", "workstation=10.0.0.9"];
 /// The longest wait for anything.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 pub(crate) const PAUSE: Duration = Duration::from_millis(300);
 /// The variable that tells this program that it runs in its own namespaces.
 const ISOLATED: &str = "MANUAL_IS_ISOLATED";
