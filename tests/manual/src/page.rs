@@ -69,7 +69,9 @@ pub(crate) fn parse(page: &str) -> Result<Vec<Block>> {
             ("text", Some(last)) if previous == "sh" => last.output = text,
             ("json", _) => {}
             _ => {
-                return Err(format!("{line}: a block must be sh, its output as text, yaml or json"));
+                return Err(format!(
+                    "{line}: a block must be sh, its output as text, yaml or json"
+                ));
             }
         }
         previous = language;
@@ -117,7 +119,8 @@ mod tests {
     #[test]
     fn a_block_has_its_headings_machines_and_output() {
         let page = "# A\n## B\n### C\n## D\n```sh\n# on m1, m2\nls\n```\n\n```text\nfile\n```\n";
-        let [block] = &parse(page).unwrap()[..] else { panic!("not one block") };
+        let blocks = parse(page).expect("a valid page");
+        let [block] = &blocks[..] else { panic!("not one block") };
         assert_eq!(block.line, 5);
         assert_eq!(block.headings, ["A", "D"]);
         assert_eq!(machines(&block.text), Some(vec!["m1", "m2"]));
