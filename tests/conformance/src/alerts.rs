@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use harness::prometheus::Programs;
 use harness::{Outcome, run_both};
 
 use super::Setup;
-use prometheus::Programs;
 use rules::Rules;
 use story::Situation;
 

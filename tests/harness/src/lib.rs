@@ -13,6 +13,7 @@ pub mod grpc;
 mod outcome;
 mod parallel;
 pub mod process;
+pub mod prometheus;
 mod repository;
 pub mod server;
 pub mod tools;

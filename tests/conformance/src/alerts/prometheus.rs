@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use harness::process::{self, KillOnDrop};
+use harness::process::KillOnDrop;
+use harness::prometheus::Programs;
 use harness::server::{Member, free_port, http_page};
 use harness::wait_for;
 use serde_json::{Value, json};
@@ -17,56 +18,6 @@ use super::{PATIENCE, Result};
 pub(super) type Labels = BTreeMap<String, String>;
 /// The value of each series at one time.
 pub(super) type Samples = BTreeMap<Labels, f64>;
-
-/// The paths of Prometheus' programs.
-pub(super) struct Programs {
-    prometheus: PathBuf,
-    pub(super) promtool: PathBuf,
-}
-
-impl Programs {
-    /// Finds the programs on the path, or unpacks Debian's packages below `target`. An installation would start a service.
-    pub(super) fn find() -> Result<Self> {
-        let folder = harness::root().join("target/conformance/prometheus");
-        let find = |name: &str| {
-            let path = std::env::var_os("PATH").unwrap_or_default();
-            let folders = std::env::split_paths(&path).chain([folder.join("usr/bin")]);
-            folders.map(|folder| folder.join(name)).find(|file| file.is_file())
-        };
-        // Until Debian 12, the package `prometheus` has both programs.
-        let get = |name: &str| {
-            if find(name).is_none() {
-                unpack(name, &folder)?;
-            }
-            find(name).ok_or_else(|| format!("the package {name} has no program of that name"))
-        };
-        Ok(Self { prometheus: get("prometheus")?, promtool: get("promtool")? })
-    }
-}
-
-/// Unpacks a Debian package into `folder`. With lists of its own, apt needs no privileges.
-fn unpack(package: &str, folder: &Path) -> Result {
-    const LIMIT: Duration = Duration::from_secs(600);
-    eprintln!("conformance: unpacking {package} in {}", folder.display());
-    let downloads = folder.join("apt");
-    let _ = fs::remove_dir_all(&downloads);
-    fs::create_dir_all(downloads.join("lists/partial")).map_err(|e| e.to_string())?;
-    for words in [&["update"][..], &["download", package]] {
-        let mut apt = Command::new("apt-get");
-        apt.current_dir(&downloads).arg(format!("-oDir::Cache={}", downloads.display()));
-        apt.arg(format!("-oDir::State::Lists={}/lists", downloads.display()));
-        process::succeed(apt.args(words), LIMIT)?;
-    }
-    for file in fs::read_dir(&downloads).map_err(|e| e.to_string())?.flatten() {
-        if file.path().extension().is_some_and(|extension| extension == "deb") {
-            process::succeed(
-                Command::new("dpkg-deb").arg("-x").arg(file.path()).arg(folder),
-                LIMIT,
-            )?;
-        }
-    }
-    fs::remove_dir_all(&downloads).map_err(|e| e.to_string())
-}
 
 /// A running Prometheus. The `instance` of a series is the name of its member.
 pub(super) struct Prometheus {

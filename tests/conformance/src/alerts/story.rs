@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use harness::grpc::{Channel, Failure};
+use harness::prometheus::Programs;
 use harness::server::{Member, Server, http_page};
 use harness::wait_for;
 use prost::Message;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use super::prometheus::{Programs, Prometheus, Samples};
+use super::prometheus::{Prometheus, Samples};
 use super::{PATIENCE, Result};
 
 /// The number of writes in a minute that fail for lack of a leader. The alert needs more than five in a second.
