@@ -41,6 +41,8 @@ pub struct Command<A: 'static> {
     pub persistent: &'static [Flag],
     /// The subcommands, in the order in which suggestions list them.
     pub subcommands: &'static [Self],
+    /// Subcommands that users look for here, each with the command line of the program that has it.
+    pub moved: &'static [(&'static str, &'static str)],
     /// The accepted arguments.
     pub arguments: Arguments,
     /// Whether the usage omits `[flags]`.
@@ -93,6 +95,7 @@ impl<A: Copy> Command<A> {
             flags: &[],
             persistent: &[],
             subcommands,
+            moved: &[],
             arguments: Arguments::Any,
             bare_usage: false,
             hidden: false,
@@ -120,10 +123,16 @@ impl<A: Copy> Command<A> {
         Self { group, ..self }
     }
 
-    /// Marks a command that etcd's tool does not have, and hides it.
+    /// Marks a command that etcd's tool does not have.
     #[must_use]
     pub const fn extra(self) -> Self {
-        Self { extra: true, hidden: true, ..self }
+        Self { extra: true, ..self }
+    }
+
+    /// Sets the subcommands that another program has.
+    #[must_use]
+    pub const fn moved(self, moved: &'static [(&'static str, &'static str)]) -> Self {
+        Self { moved, ..self }
     }
 
     /// Sets the accepted arguments.
@@ -183,6 +192,14 @@ pub struct Text {
     pub error: Option<String>,
 }
 
+impl Text {
+    /// The refusal of a word that is no subcommand of `parent`.
+    fn unknown_command(why: String, parent: &str) -> Self {
+        let stderr = format!("Error: {why}\nRun '{parent} --help' for usage.\n");
+        Self { stderr, code: 1, error: Some(why), ..Self::default() }
+    }
+}
+
 /// The result of interpreting a command line.
 #[derive(Clone, Debug)]
 pub enum Outcome<A> {
@@ -231,6 +248,7 @@ impl<A: Copy> Node<A> {
                 flags: command.flags,
                 persistent: command.persistent,
                 subcommands: &[],
+                moved: command.moved,
                 arguments: command.arguments,
                 bare_usage: command.bare_usage,
                 hidden: command.hidden,
@@ -297,17 +315,26 @@ impl<A: Copy> Program<A> {
         let root = self.tree(words);
         let found = match find::find(&root, words) {
             Ok(found) => found,
-            Err(why) => {
-                let name = self.root.name();
-                let stderr = format!("Error: {why}\nRun '{name} --help' for usage.\n");
-                return Outcome::Print(Text {
-                    stderr,
-                    code: 1,
-                    error: Some(why),
-                    ..Text::default()
-                });
-            }
+            Err(why) => return Outcome::Print(Text::unknown_command(why, self.root.name())),
         };
+        let mut outcome = self.outcome(&root, &found, words);
+        if let (Some(word), Outcome::Print(text)) = (find::unknown_subcommand(&found), &mut outcome)
+        {
+            let line = usage::path_text(&found.path);
+            let unknown = format!("unknown command {} for \"{line}\"", crate::go::quote(word));
+            let advice = find::advice(&found.path, word);
+            if found.path.iter().any(|node| node.command.extra) {
+                *text = Text::unknown_command(format!("{unknown}; {advice}"), &line);
+            } else {
+                // DIFF(etcd): cobra prints only the help, and succeeds. The exit code stays, because scripts read it.
+                text.stderr += &format!("Warning: {unknown}, so nothing was done; {advice}\n");
+            }
+        }
+        outcome
+    }
+
+    /// Reads the flags and arguments of the command that was found in `words`.
+    fn outcome(&self, root: &Node<A>, found: &Found<'_, A>, words: &[Vec<u8>]) -> Outcome<A> {
         let mut input = self.input(&found.path);
         let command = &found.last().command;
         let refuse = |why: &str| {
@@ -332,10 +359,10 @@ impl<A: Copy> Program<A> {
         }
         match step {
             Step::Action(action) => Outcome::Run(action, input),
-            Step::Help => Outcome::Print(self.explain(&root, &input.args)),
+            Step::Help => Outcome::Print(self.explain(root, &input.args)),
             Step::Complete => {
                 let bare = find::called_as_bare(words);
-                Outcome::Print(complete::complete(self, &root, &input.args, bare))
+                Outcome::Print(complete::complete(self, root, &input.args, bare))
             }
         }
     }

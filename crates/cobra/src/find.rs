@@ -4,6 +4,7 @@
 use crate::command::{COMPLETE, COMPLETE_BARE, Found, Node};
 use crate::flag::{Flag, Kind};
 use crate::go;
+use crate::spelling::distance;
 use crate::usage;
 
 /// Descends from the root as long as a word names a subcommand.
@@ -144,33 +145,42 @@ fn child<'p, A: Copy>(node: &'p Node<A>, word: &[u8]) -> Option<&'p Node<A>> {
     }
 }
 
-fn suggestions<A: Copy>(root: &Node<A>, typed: &str) -> String {
-    let typed = typed.to_lowercase();
-    let near = |child: &&Node<A>| {
-        let name = child.command.name().to_lowercase();
-        child.is_available() && (distance(&typed, &name) <= 2 || name.starts_with(&typed))
-    };
-    let mut text = String::new();
-    for child in root.children.iter().filter(near) {
-        if text.is_empty() {
-            text.push_str("\n\nDid you mean this?\n");
-        }
-        text.push_str(&format!("\t{}\n", child.command.name()));
+/// The word that stands where a subcommand is needed and names none.
+pub(crate) fn unknown_subcommand<'f, A: Copy>(found: &'f Found<'_, A>) -> Option<&'f [u8]> {
+    if found.last().command.action.is_some() {
+        return None;
     }
-    text
+    first_name(&found.words, &known_flags(&found.path)).map(|at| found.words[at].as_slice())
 }
 
-/// The Levenshtein distance in bytes.
-fn distance(left: &str, right: &str) -> usize {
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (i, a) in left.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, b) in right.bytes().enumerate() {
-            let above = row[j + 1];
-            row[j + 1] = if a == b { diagonal } else { diagonal.min(above).min(row[j]) + 1 };
-            diagonal = above;
-        }
+/// Says what to type instead of an unknown subcommand of the last command in the path.
+pub(crate) fn advice<A: Copy>(path: &[&Node<A>], word: &[u8]) -> String {
+    let parent = *path.last().expect("a path has its root");
+    let typed = String::from_utf8_lossy(word);
+    let line = usage::path_text(path);
+    if let Some((_, command)) = parent.command.moved.iter().find(|(name, _)| *name == typed) {
+        return format!("use `{command}`");
     }
-    row[right.len()]
+    let names: Vec<String> =
+        similar(parent, &typed).map(|name| format!("`{line} {name}`")).collect();
+    match names.is_empty() {
+        true => format!("`{line} --help` lists the commands"),
+        false => format!("did you mean {}?", names.join(" or ")),
+    }
+}
+
+/// cobra's paragraph of suggestions; empty if there are none.
+fn suggestions<A: Copy>(root: &Node<A>, typed: &str) -> String {
+    let lines: String = similar(root, typed).map(|name| format!("\t{name}\n")).collect();
+    if lines.is_empty() { lines } else { format!("\n\nDid you mean this?\n{lines}") }
+}
+
+/// The names of the subcommands that cobra takes for similar to `typed`.
+fn similar<A: Copy>(parent: &Node<A>, typed: &str) -> impl Iterator<Item = &'static str> {
+    let typed = typed.to_lowercase();
+    let available = parent.children.iter().filter(|child| child.is_available());
+    available.map(|child| child.command.name()).filter(move |name| {
+        let name = name.to_lowercase();
+        distance(&typed, &name) <= 2 || name.starts_with(&typed)
+    })
 }

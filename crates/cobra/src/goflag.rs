@@ -3,6 +3,9 @@
 
 use crate::go;
 
+/// The error about an unknown flag, up to its name.
+pub const UNDEFINED: &str = "flag provided but not defined: -";
+
 /// A flag of the program.
 pub trait Flag {
     /// The name, without dashes.
@@ -73,7 +76,7 @@ pub fn parse<F: Flag>(
             if name == "h" || name == "help" {
                 return Err(UsageError::Help);
             }
-            return Err(UsageError::Message(format!("flag provided but not defined: -{name}")));
+            return Err(UsageError::Message(format!("{UNDEFINED}{name}")));
         };
         let value = match attached {
             Some(value) => value,

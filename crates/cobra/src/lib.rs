@@ -21,6 +21,7 @@ mod find;
 mod flag;
 pub mod goflag;
 mod script;
+mod spelling;
 mod usage;
 
 pub use command::{Arguments, Command, Outcome, Program, Text};
@@ -28,6 +29,7 @@ pub use gotext as go;
 
 pub use flag::{Flag, FlagError, Input, Kind, Value};
 pub use script::{Shell, script};
+pub use spelling::closest;
 pub use usage::flag_usages;
 
 #[cfg(test)]

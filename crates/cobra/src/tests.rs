@@ -138,7 +138,12 @@ fn help_has_groups_flags_and_a_footer() {
         ("-h", root),
         ("help", root),
         ("member", member),
-        ("member nope", member),
+        (
+            "member nope",
+            &format!(
+                "{member}Warning: unknown command \"nope\" for \"tool member\", so nothing was done; `tool member --help` lists the commands|"
+            ),
+        ),
         ("help member", member),
         ("member -h", member),
         ("member -h list", member),

@@ -1,8 +1,12 @@
 //! Parses the server's command line, in the syntax of Go's `flag` package.
 
+mod advice;
+
 use cobra::go;
 use cobra::goflag::{self, Parsed, UsageError, number, unsigned};
 use settings::{Declaration, Given, Kind, Source, Values, table};
+
+pub(crate) use advice::{Place, advice};
 
 /// A setting as the parser of command lines sees it.
 struct Flag(&'static Declaration);
@@ -24,7 +28,19 @@ impl goflag::Flag for Flag {
 
 /// Parses the arguments after the program's name, and checks the values according to their kinds.
 pub(crate) fn parse(arguments: &[String]) -> Result<Parsed, UsageError> {
-    goflag::parse(arguments, |name| settings::find_flag(name).map(Flag))
+    let parsed = goflag::parse(arguments, |name| settings::find_flag(name).map(Flag));
+    parsed.map_err(|error| match error {
+        UsageError::Message(text) => UsageError::Message(with_advice(text)),
+        UsageError::Help => UsageError::Help,
+    })
+}
+
+/// Adds the [`advice`] to Go's error about an unknown flag.
+fn with_advice(error: String) -> String {
+    match error.strip_prefix(goflag::UNDEFINED).and_then(|name| advice(name, Place::Flag)) {
+        Some(advice) => format!("{error}; {advice}"),
+        None => error,
+    }
 }
 
 /// The values of the flags that [`parse`] has found.

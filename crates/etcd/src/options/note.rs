@@ -4,6 +4,8 @@ use std::net::IpAddr;
 
 use tracing::{info, warn};
 
+use crate::commandline::{Place, advice};
+
 /// A line for the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Note {
@@ -51,7 +53,8 @@ impl Note {
                 "loaded server configuration, other configuration command line flags and environment variables will be ignored if provided"
             ),
             Self::UnknownKey { key, line } => {
-                warn!(key, line, "unrecognized key in the configuration file");
+                let advice = advice(key, Place::Key);
+                warn!(key, line, advice, "unrecognized key in the configuration file");
             }
             Self::Variable { name, value } => info!(
                 "variable-name" = name.as_str(),
@@ -60,6 +63,7 @@ impl Note {
             ),
             Self::UnknownVariable(variable) => warn!(
                 "environment-variable" = variable.as_str(),
+                advice = variable.split_once('=').and_then(|(name, _)| advice(name, Place::Variable)),
                 "unrecognized environment variable"
             ),
             Self::SpecialVariable { name, value } => {

@@ -1,0 +1,73 @@
+//! Finds the name that a user has misspelt.
+
+/// The most mistakes in a name that is still recognised.
+const MISTAKES_MAX: usize = 3;
+/// A name may have one mistake for each so many bytes. With more, short names would resemble each other.
+const BYTES_PER_MISTAKE: usize = 4;
+
+/// The candidate whose name is closest to `typed`, if it is close enough to be meant. Of equally close ones, it is the
+/// first.
+pub fn closest<N: AsRef<str>, T>(
+    typed: &str,
+    candidates: impl IntoIterator<Item = (N, T)>,
+) -> Option<T> {
+    let limit = (typed.len() / BYTES_PER_MISTAKE).min(MISTAKES_MAX);
+    let rate = |(name, candidate): (N, T)| {
+        let name = name.as_ref();
+        // This spares comparing a long text byte by byte.
+        if name.len().abs_diff(typed.len()) > limit {
+            return None;
+        }
+        let mistakes = if has_swap(typed, name) { 1 } else { distance(typed, name) };
+        (mistakes <= limit).then_some((mistakes, candidate))
+    };
+    let best = candidates.into_iter().filter_map(rate).min_by_key(|(mistakes, _)| *mistakes);
+    best.map(|(_, candidate)| candidate)
+}
+
+/// Whether the texts differ only in the order of two neighbouring bytes.
+fn has_swap(left: &str, right: &str) -> bool {
+    let same = left.bytes().zip(right.bytes()).take_while(|(a, b)| a == b).count();
+    match (&left.as_bytes()[same..], &right.as_bytes()[same..]) {
+        ([a, b, left @ ..], [c, d, right @ ..]) => a == d && b == c && left == right,
+        _ => false,
+    }
+}
+
+/// The Levenshtein distance in bytes.
+pub(crate) fn distance(left: &str, right: &str) -> usize {
+    let mut row: Vec<usize> = (0..=right.len()).collect();
+    for (i, a) in left.bytes().enumerate() {
+        let mut diagonal = row[0];
+        row[0] = i + 1;
+        for (j, b) in right.bytes().enumerate() {
+            let above = row[j + 1];
+            row[j + 1] = if a == b { diagonal } else { diagonal.min(above).min(row[j]) + 1 };
+            diagonal = above;
+        }
+    }
+    row[right.len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::closest;
+
+    #[test]
+    fn longer_names_may_have_more_mistakes() {
+        let names = ["name", "cors", "data-dir", "wal-dir", "listen-client-urls"];
+        for (typed, expected) in [
+            ("nmae", Some("name")),
+            ("nope", None),
+            ("port", None),
+            ("datadir", Some("data-dir")),
+            ("data-dri", Some("data-dir")),
+            ("listen-clients-url", Some("listen-client-urls")),
+            ("listen-urls", None),
+            ("näme", None),
+            ("", None),
+        ] {
+            assert_eq!(closest(typed, names.map(|name| (name, name))), expected, "{typed}");
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Says what to write instead of the name of a setting that is misspelt, or that only an earlier release of etcd has.
+//!
+//! DIFF(etcd): etcd only says that it does not know the name.
+
+use settings::{Declaration, Sources, table};
+
+/// Where a user has written the name of a setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// On the command line. The name has no leading dashes.
+    Flag,
+    /// In the environment. The name begins with `ETCD_`.
+    Variable,
+    /// In the configuration file. The name follows those of its sections and dots.
+    Key,
+    /// In a change of a running member.
+    Change,
+}
+
+/// What has become of a flag.
+#[derive(Clone, Copy)]
+enum Successor {
+    /// The feature gate of this name.
+    Gate(&'static str),
+    /// The flag of this name.
+    Flag(&'static str),
+    /// This value of `--log-level`.
+    LogLevel(&'static str),
+    /// Nothing, for this reason.
+    None(&'static str),
+}
+
+const V2_API: Successor = Successor::None("the v2 API is gone, so its clients must use the v3 API");
+const V2_PROXY: Successor =
+    Successor::None("the v2 proxy is gone, and `etcd grpc-proxy` or `etcd gateway` take its place");
+const V2_DISCOVERY: Successor = Successor::None(
+    "v2 discovery is gone; a member with data needs none, and a new cluster can use discovery-token and discovery-endpoints",
+);
+
+/// The flags of etcd 3.4 to 3.6 that are gone, except those that have only lost the prefix `experimental-`.
+#[rustfmt::skip]
+const REMOVED: [(&str, Successor); 20] = [
+    ("debug", Successor::LogLevel("debug")),
+    ("discovery", V2_DISCOVERY),
+    ("discovery-proxy", V2_DISCOVERY),
+    ("enable-v2", V2_API),
+    ("experimental-compact-hash-check-enabled", Successor::Gate("CompactHashCheck")),
+    ("experimental-enable-lease-checkpoint", Successor::Gate("LeaseCheckpoint")),
+    ("experimental-enable-lease-checkpoint-persist", Successor::Gate("LeaseCheckpointPersist")),
+    ("experimental-enable-v2v3", V2_API),
+    ("experimental-initial-corrupt-check", Successor::Gate("InitialCorruptCheck")),
+    ("experimental-stop-grpc-service-on-defrag", Successor::Gate("StopGRPCServiceOnDefrag")),
+    ("experimental-txn-mode-write-with-shared-buffer", Successor::Gate("TxnModeWriteWithSharedBuffer")),
+    ("log-output", Successor::Flag("log-outputs")),
+    ("log-package-levels", Successor::None("all parts have the same level, that of log-level")),
+    ("next-cluster-version-compatible", Successor::None("only etcd 3.4 needs it, for a downgrade from 3.5")),
+    ("proxy", V2_PROXY),
+    ("proxy-dial-timeout", V2_PROXY),
+    ("proxy-failure-wait", V2_PROXY),
+    ("proxy-read-timeout", V2_PROXY),
+    ("proxy-refresh-interval", V2_PROXY),
+    ("proxy-write-timeout", V2_PROXY),
+];
+
+/// Says what to do about a name that is not accepted in this place; `None` if it resembles no setting.
+pub(crate) fn advice(name: &str, place: Place) -> Option<String> {
+    let name = match place {
+        Place::Variable => name.strip_prefix("ETCD_")?,
+        Place::Flag | Place::Key | Place::Change => name,
+    };
+    let name = name.to_ascii_lowercase().replace('_', "-");
+    if let Some((_, successor)) = REMOVED.iter().find(|(removed, _)| *removed == name) {
+        return successor.advice(place);
+    }
+    if let Some(stable) = name.strip_prefix("experimental-") {
+        return Some(place.renamed(resembling(stable)?));
+    }
+    let setting = resembling(&name)?;
+    Some(match place.spell(setting) {
+        Some(spelt) => format!("did you mean {spelt}?"),
+        None => elsewhere(setting),
+    })
+}
+
+/// The setting whose name or key is closest to `name`.
+fn resembling(name: &str) -> Option<&'static Declaration> {
+    let settings = || settings::all().filter(|setting| !setting.is_ignored());
+    let names = settings().map(|setting| (setting.name.to_owned(), setting));
+    let keys = settings().filter_map(|setting| Some((setting.file_key()?, setting)));
+    cobra::closest(name, names.chain(keys))
+}
+
+/// Says where to give a setting that not all places accept.
+fn elsewhere(setting: &Declaration) -> String {
+    match setting.file_key() {
+        Some(key) => format!("this is only a key of the configuration file: {key}"),
+        None => format!("the configuration file cannot set --{}; remove the key", setting.name),
+    }
+}
+
+impl Successor {
+    fn advice(self, place: Place) -> Option<String> {
+        Some(match self {
+            Self::Gate(gate) => {
+                let gates = place.assign(&table::FEATURE_GATES, &format!("{gate}=true"))?;
+                format!("it is now a feature gate: {gates} turns it on")
+            }
+            Self::Flag(name) => place.renamed(settings::find(name)?),
+            Self::LogLevel(level) => {
+                format!("it was replaced by {}", place.assign(&table::LOG_LEVEL, level)?)
+            }
+            Self::None(why) => format!("remove it: {why}"),
+        })
+    }
+}
+
+impl Place {
+    /// The name of a setting in this place; `None` if it cannot be given here.
+    fn spell(self, setting: &Declaration) -> Option<String> {
+        match self {
+            Self::Flag | Self::Variable if setting.sources == Sources::FileOnly => None,
+            Self::Flag => Some(format!("--{}", setting.name)),
+            Self::Variable => Some(setting.variable()),
+            Self::Key => setting.file_key(),
+            Self::Change => Some(setting.name.to_owned()),
+        }
+    }
+
+    /// A setting with a value, as it is written in this place.
+    fn assign(self, setting: &Declaration, value: &str) -> Option<String> {
+        let separator = if self == Self::Key { ": " } else { "=" };
+        Some(format!("{}{separator}{value}", self.spell(setting)?))
+    }
+
+    fn renamed(self, setting: &Declaration) -> String {
+        let spelt = self.spell(setting);
+        spelt.map_or_else(|| elsewhere(setting), |spelt| format!("it is now called {spelt}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The flags that the last releases of etcd 3.4, 3.5 and 3.6 have with the prefix `experimental-`, and 3.7 without it.
+    const STABILISED: &str = "backend-bbolt-freelist-type bootstrap-defrag-threshold-megabytes compact-hash-check-time \
+        compaction-batch-limit compaction-sleep-interval corrupt-check-time distributed-tracing-address \
+        distributed-tracing-instance-id distributed-tracing-sampling-rate distributed-tracing-service-name \
+        downgrade-check-time enable-distributed-tracing memory-mlock peer-skip-client-san-verification \
+        snapshot-catchup-entries warning-apply-duration warning-unary-request-duration watch-progress-notify-interval";
+
+    #[test]
+    fn every_flag_of_an_earlier_release_has_a_successor_that_works() {
+        for name in STABILISED.split_whitespace() {
+            let found = advice(&format!("experimental-{name}"), Place::Flag);
+            assert_eq!(found, Some(format!("it is now called --{name}")));
+        }
+        for (name, _) in REMOVED {
+            assert!(settings::find(name).is_none(), "{name} exists");
+            let found = advice(name, Place::Flag).expect(name);
+            if let Some(flag) = found.split(' ').find(|word| word.starts_with("--")) {
+                let line = [flag.to_owned(), "value".to_owned()];
+                crate::commandline::parse(&line).expect(name);
+            }
+        }
+    }
+
+    #[test]
+    fn advice_is_spelt_as_its_place_needs_it() {
+        #[rustfmt::skip]
+        let table = [
+            (Place::Flag, "data-dri", Some("did you mean --data-dir?")),
+            (Place::Flag, "Data_Dir", Some("did you mean --data-dir?")),
+            (Place::Flag, "peer-server-name", Some("this is only a key of the configuration file: PeerTLSInfo.ServerName")),
+            (Place::Flag, "experimental-nope", None),
+            (Place::Flag, "nope", None),
+            (Place::Variable, "ETCD_DATADIR", Some("did you mean ETCD_DATA_DIR?")),
+            (Place::Variable, "ETCD_DEBUG", Some("it was replaced by ETCD_LOG_LEVEL=debug")),
+            (Place::Variable, "ETCD_EXPERIMENTAL_MEMORY_MLOCK", Some("it is now called ETCD_MEMORY_MLOCK")),
+            // Kubernetes sets these for a service with the name etcd.
+            (Place::Variable, "ETCD_PORT", None),
+            (Place::Variable, "ETCD_SERVICE_HOST", None),
+            (Place::Key, "cert-file", Some("did you mean client-transport-security.cert-file?")),
+            (Place::Key, "peer-transport-security.keyfile", Some("did you mean peer-transport-security.key-file?")),
+            (Place::Key, "config-file", Some("the configuration file cannot set --config-file; remove the key")),
+            (Place::Key, "experimental-snapshot-catch-up-entries", Some("it is now called snapshot-catchup-entries")),
+            (Place::Key, "experimental-initial-corrupt-check", Some("it is now a feature gate: feature-gates: InitialCorruptCheck=true turns it on")),
+            (Place::Change, "log-levle", Some("did you mean log-level?")),
+        ];
+        for (place, name, expected) in table {
+            assert_eq!(advice(name, place).as_deref(), expected, "{name}");
+        }
+    }
+}
