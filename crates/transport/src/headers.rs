@@ -1,6 +1,7 @@
 //! The headers by which members identify themselves, and the checks of these headers.
 
 use std::fmt;
+use std::time::Instant;
 
 use cluster::Version;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -8,6 +9,7 @@ use tracing::warn;
 
 use crate::Config;
 use crate::hex;
+use crate::mismatch::{Mismatch, Mismatches};
 
 pub(crate) const SERVER_FROM: HeaderName = HeaderName::from_static("x-server-from");
 pub(crate) const SERVER_VERSION: HeaderName = HeaderName::from_static("x-server-version");
@@ -105,7 +107,11 @@ fn version(headers: &HeaderMap, name: &HeaderName) -> Option<Version> {
 }
 
 /// Checks the sender of a request as etcd does: first its version, then its cluster.
-pub(crate) fn check(config: &Config, headers: &HeaderMap) -> Result<(), Incompatible> {
+pub(crate) fn check(
+    config: &Config,
+    mismatches: &Mismatches,
+    headers: &HeaderMap,
+) -> Result<(), Incompatible> {
     let local = Version::parse(&config.version).unwrap_or_default();
     let server = version(headers, &SERVER_VERSION);
     let minimum = version(headers, &MIN_CLUSTER_VERSION);
@@ -132,7 +138,11 @@ pub(crate) fn check(config: &Config, headers: &HeaderMap) -> Result<(), Incompat
         return Err(Incompatible::Version);
     }
     let cluster = text(headers, &CLUSTER_ID);
-    if cluster != hex(config.cluster_id) {
+    if cluster == hex(config.cluster_id) {
+        return Ok(());
+    }
+    let mismatch = Mismatch::Request { sender: parse_id(text(headers, &SERVER_FROM)) };
+    if mismatches.take_turn(mismatch, Instant::now()) {
         warn!(
             "local-member-id" = hex(config.id),
             "local-member-cluster-id" = hex(config.cluster_id),
@@ -140,11 +150,11 @@ pub(crate) fn check(config: &Config, headers: &HeaderMap) -> Result<(), Incompat
             "remote-peer-server-name" = text(headers, &SERVER_FROM),
             "remote-peer-server-version" = text(headers, &SERVER_VERSION),
             "remote-peer-cluster-id" = cluster,
+            "remote-peer-urls" = text(headers, &PEER_URLS),
             "request cluster ID mismatch"
         );
-        return Err(Incompatible::Cluster);
     }
-    Ok(())
+    Err(Incompatible::Cluster)
 }
 
 /// Whether the server that sent these headers has the streams.

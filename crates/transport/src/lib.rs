@@ -32,6 +32,7 @@ mod headers;
 mod incoming;
 mod io;
 mod metrics;
+mod mismatch;
 mod outsider;
 mod pages;
 mod peer;

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
@@ -18,6 +18,7 @@ use crate::event::Event;
 use crate::headers::{self, RefusedByPeer};
 use crate::hex;
 use crate::incoming::read_answer;
+use crate::mismatch::Mismatch;
 use crate::shared::Shared;
 use crate::status::{Failure, Status};
 use crate::url::{PeerUrl, Picker};
@@ -146,7 +147,7 @@ impl Pipeline {
         let answer = within(POST_TIMEOUT, async { Ok(open.try_send(request).await) }).await??;
         let (head, mut body) = answer.into_parts();
         let text = read_answer(&mut body, config).await?;
-        check_answer(config, self.to, url, "/raft", head.status, &head.headers, &text)
+        check_answer(&self.shared, self.to, url, "/raft", head.status, &head.headers, &text)
     }
 }
 
@@ -167,7 +168,7 @@ pub(crate) fn post_request(
 
 /// Checks the answer to a [`post_request`].
 pub(crate) fn check_answer(
-    config: &Config,
+    shared: &Shared,
     to: u64,
     url: &PeerUrl,
     path: &str,
@@ -183,16 +184,22 @@ pub(crate) fn check_answer(
         }
         StatusCode::PRECONDITION_FAILED => {
             let refused = RefusedByPeer::from_precondition(text);
+            let cluster = headers::text(answer, &headers::CLUSTER_ID);
+            let mismatch = Mismatch::Post { cluster: headers::parse_id(cluster) };
             match refused {
                 RefusedByPeer::IncompatibleVersion => {
                     error!("remote-peer-id" = hex(to), "request sent was ignored by peer");
                 }
-                RefusedByPeer::ClusterIdMismatch => error!(
-                    "remote-peer-id" = hex(to),
-                    "remote-peer-cluster-id" = headers::text(answer, &headers::CLUSTER_ID),
-                    "local-member-cluster-id" = hex(config.cluster_id),
-                    "request sent was ignored due to cluster ID mismatch"
-                ),
+                RefusedByPeer::ClusterIdMismatch
+                    if shared.mismatches.take_turn(mismatch, Instant::now()) =>
+                {
+                    error!(
+                        "remote-peer-id" = hex(to),
+                        "remote-peer-cluster-id" = cluster,
+                        "local-member-cluster-id" = hex(shared.config.cluster_id),
+                        "request sent was ignored due to cluster ID mismatch"
+                    );
+                }
                 _ => {}
             }
             Err(refused.into())

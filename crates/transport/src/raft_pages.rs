@@ -22,7 +22,7 @@ use crate::stream_writer::StreamType;
 
 /// Checks the version and the cluster of the sender. Remembers the URLs of a sender that is not known yet.
 fn check(shared: &Arc<Shared>, headers: &HeaderMap) -> Result<(), Early> {
-    headers::check(&shared.config, headers)
+    headers::check(&shared.config, &shared.mismatches, headers)
         .map_err(|why| early(StatusCode::PRECONDITION_FAILED, &why.to_string()))?;
     if let Some(id) = headers::parse_id(headers::text(headers, &headers::SERVER_FROM))
         && let Some(urls) = headers::peer_urls(headers)
@@ -127,7 +127,7 @@ pub(crate) fn stream(
 
 fn open_stream(shared: &Arc<Shared>, headers: &HeaderMap, rest: &str) -> Result<Page, Early> {
     let local = hex(shared.config.id);
-    headers::check(&shared.config, headers)
+    headers::check(&shared.config, &shared.mismatches, headers)
         .map_err(|why| early(StatusCode::PRECONDITION_FAILED, &why.to_string()))?;
     let (stream, from) = match rest.split_once('/') {
         Some(("msgapp", from)) if !from.contains('/') => (StreamType::Append, from),

@@ -14,6 +14,7 @@ use crate::Config;
 use crate::event::{Event, Owner};
 use crate::hex;
 use crate::metrics::Metrics;
+use crate::mismatch::Mismatches;
 use crate::peer::{Peer, Remote};
 use crate::snapshot::Store;
 use crate::snapshot::resume::Latest;
@@ -36,6 +37,7 @@ pub(crate) struct Shared {
     pub(crate) snapshots: Handle,
     pub(crate) latest_transfer: Latest,
     pub(crate) members: RwLock<Members>,
+    pub(crate) mismatches: Mismatches,
     /// Becomes true at the stop.
     pub(crate) stopped: watch::Sender<bool>,
 }

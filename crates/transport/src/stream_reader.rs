@@ -17,6 +17,7 @@ use crate::event::Event;
 use crate::headers::{self, RefusedByPeer};
 use crate::hex;
 use crate::incoming::{next_part, read_answer};
+use crate::mismatch::{self, Mismatch};
 use crate::peer::Peer;
 use crate::shared::MessageOutcome;
 use crate::status::Failure;
@@ -158,15 +159,18 @@ impl Reader {
             StatusCode::PRECONDITION_FAILED => {
                 let text = read_answer(&mut body, config).await?;
                 let refused = RefusedByPeer::from_precondition(&text);
-                self.log_refused(&refused, headers::text(&head.headers, &headers::CLUSTER_ID));
+                let their_cluster = headers::text(&head.headers, &headers::CLUSTER_ID);
+                self.log_refused(&refused, url, their_cluster).await;
                 Err(refused.into())
             }
             other => Err(DialError::Status(other.as_u16())),
         }
     }
 
-    fn log_refused(&self, refused: &RefusedByPeer, their_cluster: &str) {
+    async fn log_refused(&self, refused: &RefusedByPeer, url: &PeerUrl, their_cluster: &str) {
         let config = self.peer.config();
+        let mismatches = &self.peer.shared().mismatches;
+        let mismatch = Mismatch::Stream { cluster: headers::parse_id(their_cluster) };
         match refused {
             RefusedByPeer::IncompatibleVersion => warn!(
                 "local-member-id" = hex(config.id),
@@ -174,14 +178,21 @@ impl Reader {
                 error = refused.to_string(),
                 "request sent was ignored by remote peer due to server version incompatibility"
             ),
-            RefusedByPeer::ClusterIdMismatch => warn!(
-                "remote-peer-id" = hex(self.peer.id),
-                "remote-peer-cluster-id" = their_cluster,
-                "local-member-id" = hex(config.id),
-                "local-member-cluster-id" = hex(config.cluster_id),
-                error = refused.to_string(),
-                "request sent was ignored by remote peer due to cluster ID mismatch"
-            ),
+            RefusedByPeer::ClusterIdMismatch
+                if mismatches.take_turn(mismatch, Instant::now().into_std()) =>
+            {
+                let advice = mismatch::advice(config, url).await;
+                warn!(
+                    "remote-peer-id" = hex(self.peer.id),
+                    "remote-peer-cluster-id" = their_cluster,
+                    "local-member-id" = hex(config.id),
+                    "local-member-cluster-id" = hex(config.cluster_id),
+                    error = refused.to_string(),
+                    "remote-peer-url" = %url,
+                    advice,
+                    "request sent was ignored by remote peer due to cluster ID mismatch"
+                );
+            }
             _ => {}
         }
     }

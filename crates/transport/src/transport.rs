@@ -21,6 +21,7 @@ use crate::handler;
 use crate::hex;
 use crate::io::Connection;
 use crate::metrics::Metrics;
+use crate::mismatch::Mismatches;
 use crate::peer::Peer;
 use crate::shared::{Members, Shared};
 use crate::snapshot::resume::Latest;
@@ -69,6 +70,7 @@ impl Transport {
             snapshots: snapshots.handle().clone(),
             latest_transfer: Latest::default(),
             members: RwLock::new(Members::default()),
+            mismatches: Mismatches::default(),
             stopped: watch::Sender::new(false),
         });
         let (served, mut ended) = mpsc::channel(1);

@@ -136,7 +136,7 @@ fn founders_who_disagree_about_the_third_found_two_clusters() {
     assert!(!even.kill().log().contains("ready to serve client requests"));
     // The third member decides which of the two clusters gets a majority.
     found(&mut cluster, &[(0, &[]), (2, &[])]);
-    odd.wait_for(MISMATCH);
+    odd.wait_for_text(&format!("\"remote-peer-server-name\":\"{:x}\"", cluster.id(2)));
     for number in [0, 2] {
         cluster.put(number, &format!("without {number}"));
     }

@@ -234,5 +234,5 @@ async fn post(
     let mut connection = opening.await.map_err(PostError::Unsent)?;
     let (head, mut body) = connection.send(request).await?.into_parts();
     let text = read_answer(&mut body, config).await?;
-    check_answer(config, peer.id, url, path, head.status, &head.headers, &text)
+    check_answer(peer.shared(), peer.id, url, path, head.status, &head.headers, &text)
 }

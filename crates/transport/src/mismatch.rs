@@ -1,0 +1,103 @@
+//! Reports members that belong to another cluster: seldom, and with the likely cause.
+//!
+//! DIFF(etcd): etcd logs each refused request, dozens a second, and names no cause.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use cluster::Member;
+use parking_lot::Mutex;
+
+use crate::Config;
+use crate::client::Call;
+use crate::url::PeerUrl;
+
+/// The time before the same mismatch is logged again.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+/// The most mismatches that are logged in that time. Their ids come from the network.
+const LOGGED_MAX: usize = 32;
+
+/// How a mismatch has shown. Each kind has its own line in etcd's log. An id that cannot be read is `None`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Mismatch {
+    /// This cluster has refused a stream.
+    Stream { cluster: Option<u64> },
+    /// This cluster has refused a message or a snapshot.
+    Post { cluster: Option<u64> },
+    /// This member has sent a request that was refused here.
+    Request { sender: Option<u64> },
+}
+
+/// The mismatches that were logged lately, with the time of each.
+#[derive(Debug, Default)]
+pub(crate) struct Mismatches(Mutex<BTreeMap<Mismatch, Instant>>);
+
+impl Mismatches {
+    /// Whether the caller is to log this mismatch. If so, it counts as logged from now on.
+    pub(crate) fn take_turn(&self, mismatch: Mismatch, now: Instant) -> bool {
+        let mut logged = self.0.lock();
+        logged.retain(|_, at| now.duration_since(*at) < REPEAT_INTERVAL);
+        let is_due = logged.len() < LOGGED_MAX && !logged.contains_key(&mismatch);
+        if is_due {
+            logged.insert(mismatch, now);
+        }
+        is_due
+    }
+}
+
+/// Asks the member at `url` about its cluster, and says why this member is not part of it, and what to do.
+pub(crate) async fn advice(config: &Config, url: &PeerUrl) -> &'static str {
+    let call = Call::get(url.clone(), "/members", config.dial_timeout);
+    let answer = call.with_tls(config.tls.as_ref()).send().await;
+    let members = answer.ok().and_then(|answer| cluster::members_from_json(&answer.body).ok());
+    advice_for(&config.urls, &members.unwrap_or_default())
+}
+
+/// The advice for the member with these peer URLs, given the members of the other cluster.
+fn advice_for(own_urls: &[String], theirs: &[Member]) -> &'static str {
+    // A member publishes its client URLs once its cluster has a leader.
+    let has_served = |member: &Member| !member.client_urls.is_empty();
+    if !theirs.iter().any(has_served) {
+        return "the two members differ in --initial-cluster-token or --initial-cluster, or the other one was added and \
+                started without --initial-cluster-state=existing. These flags count only with an empty data directory: \
+                stop the member that has the wrong ones, correct them, move its data directory away, and start it again";
+    }
+    match theirs.iter().find(|member| member.peer_urls.iter().any(|url| own_urls.contains(url))) {
+        Some(own) if own.name.is_empty() => {
+            "the other cluster has added this member, which has founded a cluster of its own instead of joining. Stop \
+             this member, move its data directory away, and start it with --initial-cluster-state=existing"
+        }
+        Some(own) if !has_served(own) => {
+            "the other members were founded with another --initial-cluster-token or --initial-cluster. Stop this \
+             member, give it their values, move its data directory away, and start it again"
+        }
+        Some(_) => {
+            "this member has served in the other cluster, but its data directory is now that of a new one. If you are \
+             restoring a snapshot, restore all members from it. Otherwise replace this member: `etcdctl member remove`, \
+             `etcdctl member add`, move its data directory away, and start it with --initial-cluster-state=existing"
+        }
+        None => {
+            "the other cluster has no member with this member's peer URLs. To join it, run `etcdctl member add` there, \
+             move this member's data directory away, and start it with --initial-cluster-state=existing. Otherwise a \
+             member of an unrelated cluster listens at the peer's URL"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mismatch_is_logged_once_in_a_while_and_many_cannot_flood_the_log() {
+        let mismatches = Mismatches::default();
+        let begun = Instant::now();
+        let logged = |now| {
+            let senders = (0..1000).map(|id| Mismatch::Request { sender: Some(id / 2) });
+            senders.filter(|mismatch| mismatches.take_turn(*mismatch, now)).count()
+        };
+        assert_eq!(logged(begun), LOGGED_MAX);
+        assert_eq!(logged(begun + REPEAT_INTERVAL / 2), 0);
+        assert_eq!(logged(begun + REPEAT_INTERVAL), LOGGED_MAX);
+    }
+}
