@@ -29,12 +29,12 @@ pub(crate) enum Scheme {
 }
 
 impl Scheme {
-    /// Reads the scheme at the beginning of an endpoint.
+    /// Reads the scheme at the beginning of an endpoint. As in Go, `http` and `https` may be in any letter case.
     pub(crate) fn of(endpoint: &str) -> Self {
-        match endpoint.split_once(':') {
-            Some(("http", rest)) if rest.starts_with("//") => Self::Plain,
-            Some(("https", rest)) if rest.starts_with("//") => Self::Tls,
-            Some(("unixs", _)) => Self::Tls,
+        match endpoint.split_once("://") {
+            Some((scheme, _)) if scheme.eq_ignore_ascii_case("http") => Self::Plain,
+            Some((scheme, _)) if scheme.eq_ignore_ascii_case("https") => Self::Tls,
+            _ if endpoint.starts_with("unixs:") => Self::Tls,
             _ => Self::Any,
         }
     }
@@ -54,7 +54,7 @@ impl Target {
             return Ok(Self::Unix(path.to_owned()));
         }
         let rest = match endpoint.split_once("://") {
-            Some(("http" | "https", rest)) => rest,
+            Some((_, rest)) if Scheme::of(endpoint) != Scheme::Any => rest,
             None => endpoint,
             _ => return Ok(Self::Nowhere(endpoint.to_owned(), "too many colons in address")),
         };

@@ -83,7 +83,8 @@ impl Access {
 
     /// The server at an endpoint, for the log.
     pub(crate) fn peer(&self, endpoint: &str) -> Peer {
-        let is = |schemes: [&str; 2]| schemes.iter().any(|scheme| endpoint.starts_with(scheme));
+        let lowercase = endpoint.to_ascii_lowercase();
+        let is = |schemes: [&str; 2]| schemes.iter().any(|scheme| lowercase.starts_with(scheme));
         let speaks_tls = is(["https://", "unixs:"]) || self.tls.is_some() && !is(["http://"; 2]);
         Peer { endpoint: endpoint.to_owned(), speaks_tls }
     }

@@ -45,6 +45,8 @@ fn endpoints_determine_tls_and_the_server_name() {
     for (endpoint, scheme, host) in [
         ("http://a:1", Scheme::Plain, "a"),
         ("https://[::1]:2379/x", Scheme::Tls, "[::1]"),
+        ("HTTP://a:1", Scheme::Plain, "a"),
+        ("Https://a:1", Scheme::Tls, "a"),
         ("10.0.0.1:2379", Scheme::Any, "10.0.0.1"),
         ("https:2379", Scheme::Any, "https"),
         ("unix://localhost:20010", Scheme::Any, "localhost"),
