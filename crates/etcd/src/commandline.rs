@@ -86,5 +86,11 @@ pub(crate) fn check(flag: &Declaration, value: &str) -> Result<(), String> {
     }
 }
 
+/// Converts whole days, such as `7d`, to a duration in hours. Go's durations have no days.
+pub(crate) fn days_as_hours(text: &str) -> Option<String> {
+    let days: u32 = text.strip_suffix('d')?.parse().ok()?;
+    Some(format!("{}h", u64::from(days) * 24))
+}
+
 #[cfg(test)]
 mod tests;

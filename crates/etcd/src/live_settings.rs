@@ -14,11 +14,12 @@ use server::settings::{
 };
 use server::settings::{SettingChange, SettingValue, SettingsAction, SettingsAnswer};
 use settings::types::Optional;
-use settings::{Declaration, Given, Setting, Source, Values, table};
+use settings::{Declaration, Given, Kind, Setting, Source, Values, table};
 use tracing::{info, warn};
 
+use crate::commandline::{self, Place};
 use crate::options::{self, Note};
-use crate::{commandline, file, size};
+use crate::{file, size};
 
 /// The most requests that wait. Further ones are told to try again.
 pub(crate) const REQUESTS_MAX: usize = 16;
@@ -90,9 +91,13 @@ impl LiveSettings {
     }
 
     fn list(&self) -> SettingsAnswer {
-        let value = |setting: &Declaration| SettingValue {
-            name: setting.name,
-            value: self.values.text(setting).to_owned(),
+        let value = |setting: &Declaration| {
+            let value = match self.member.config().quota() {
+                // The setting's value 0 stands for the default.
+                Some(quota) if setting.is(&table::QUOTA_BACKEND_BYTES) => quota.to_string(),
+                _ => plain(setting, self.values.text(setting)),
+            };
+            SettingValue { name: setting.name, value }
         };
         SettingsAnswer::List {
             settings: settings::changeable().into_iter().map(value).collect(),
@@ -167,7 +172,7 @@ impl LiveSettings {
         let mut changed = Vec::new();
         for (name, value) in wanted {
             let given = check(name, value)?;
-            let from = self.values.text(given.setting).to_owned();
+            let from = plain(given.setting, self.values.text(given.setting));
             if from != given.text {
                 let name = given.setting.name;
                 changed.push(SettingChange { name, from, to: given.text.clone() });
@@ -229,17 +234,23 @@ fn needing_restart() -> impl Iterator<Item = &'static Declaration> {
     })
 }
 
-/// Checks that a setting exists and can change, and that the value is of its kind. A size with a unit becomes bytes.
+/// Checks that a setting exists and can change, and that the value is of its kind. A size with a unit becomes bytes,
+/// and days become hours, so that the answer shows a value that also works as a flag.
 fn check(name: &str, value: &str) -> Result<Given, String> {
     let advice = "`etcdctl settings list` shows the settings that can change";
-    let setting =
-        settings::find(name).ok_or_else(|| format!("unknown setting {name:?}; {advice}"))?;
+    let setting = settings::find(name).ok_or_else(|| {
+        let meant = commandline::advice(name, Place::Change);
+        format!("unknown setting {name:?}; {}", meant.as_deref().unwrap_or(advice))
+    })?;
     if !setting.is_changeable() {
         return Err(format!("changing {name} needs a restart; {advice}"));
     }
     let is_size = setting.is_size();
     let text = match commandline::check(setting, value) {
-        Ok(()) => value.to_owned(),
+        Ok(()) if setting.is(&table::AUTO_COMPACTION_RETENTION) => {
+            commandline::days_as_hours(value).unwrap_or_else(|| value.to_owned())
+        }
+        Ok(()) => plain(setting, value),
         Err(why) => {
             let bytes = size::parse(value).filter(|_| is_size).ok_or_else(|| {
                 let expected = if is_size { size::EXPECTED.to_owned() } else { setting.expected() };
@@ -249,4 +260,16 @@ fn check(name: &str, value: &str) -> Result<Given, String> {
         }
     };
     Ok(Given { setting, text, source: Source::CommandLine })
+}
+
+/// Writes a valid number or boolean in its plain form, which shows how it was read: `010` is 8.
+fn plain(setting: &Declaration, text: &str) -> String {
+    let plain = match setting.kind {
+        Kind::Bool => server::parse_bool(text).map(|value| value.to_string()),
+        Kind::Int | Kind::Uint | Kind::Uint32 => {
+            cobra::goflag::number::<i128>(text).ok().map(|number| number.to_string())
+        }
+        _ => None,
+    };
+    plain.unwrap_or_else(|| text.to_owned())
 }

@@ -104,7 +104,8 @@ const COMMANDS: &[Command<Action>] = &[
     Command::parent("snapshot <subcommand>", "Manages etcd node snapshots", &[
         command("save <filename>", "Stores an etcd node backend snapshot to a given file", snapshot::save)
             .example(SNAPSHOT_EXAMPLE),
-    ]).example(SNAPSHOT_EXAMPLE).group(CLUSTER),
+    ]).moved(&[("restore", "etcdutl snapshot restore"), ("status", "etcdutl snapshot status")])
+        .example(SNAPSHOT_EXAMPLE).group(CLUSTER),
     command("make-mirror [options] <destination>", "Makes a mirror at the destination etcd cluster", mirror::run)
         .flags(mirror::FLAGS).group(UTILITY),
     command("lock <lockname> [exec-command arg1 arg2 ...]", "Acquires a named lock", concurrency::lock)
@@ -159,6 +160,7 @@ const ENDPOINT: &[Command<Action>] = &[
 const SETTINGS: &[Command<Action>] = &[
     command("list", "Lists the settings that can change at run time, with their values", settings::list)
         .flags(settings::LIST_FLAGS),
+    command("get <name>...", "Prints the values of settings that can change at run time", settings::get),
     command("set <name=value>...", "Changes settings until the member restarts", settings::set)
         .flags(settings::CHANGE_FLAGS)
         .example("  etcdctl settings set --cluster log-level=debug\n  etcdctl settings set -- --log-level=debug"),

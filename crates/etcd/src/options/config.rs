@@ -122,10 +122,11 @@ fn auto_compaction(values: &Values) -> Result<Option<AutoCompaction>, String> {
     // Like etcd, this accepts a duration in revision mode, too, and uses its nanoseconds as the number of revisions.
     let amount = match number {
         Some(number) => number.checked_mul(unit),
-        None => Some(
-            go::parse_duration(retention)
-                .map_err(|why| format!("error parsing CompactionRetention: {why}"))?,
-        ),
+        None => Some(go::parse_duration(retention).map_err(|why| {
+            let hours = crate::commandline::days_as_hours(retention);
+            let advice = hours.map(|hours| format!("; write the days as hours: {hours}"));
+            format!("error parsing CompactionRetention: {why}{}", advice.unwrap_or_default())
+        })?),
     };
     match amount {
         Some(0) => Ok(None),

@@ -323,6 +323,10 @@ fn retention_is_hours_a_duration_or_revisions() {
     }
     for (retention, expected) in [
         ("-1", "error parsing CompactionRetention: time: missing unit in duration \"-1\""),
+        (
+            "7d",
+            "error parsing CompactionRetention: time: unknown unit \"d\" in duration \"7d\"; write the days as hours: 168h",
+        ),
         ("-1h", "error parsing CompactionRetention: \"-1h\" is out of range"),
         ("9999999999", "error parsing CompactionRetention: \"9999999999\" is out of range"),
     ] {

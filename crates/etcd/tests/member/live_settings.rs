@@ -81,12 +81,30 @@ fn a_raised_quota_makes_room_at_once() {
 }
 
 #[test]
+fn values_are_shown_as_they_take_effect() {
+    let scratch = Scratch::new("live-forms");
+    let flags = ["--compaction-batch-limit=0x10", "--access-log-reads=T"];
+    let server = logging(Launch::new(&scratch.data()), &scratch).flags(&flags).start();
+    assert_eq!(value(&server, "quota-backend-bytes"), "2147483648");
+    assert_eq!(value(&server, "compaction-batch-limit"), "16");
+    assert_eq!(value(&server, "access-log-reads"), "true");
+    let wanted = json!({"compaction-batch-limit": "010", "access-log-reads": "True", "auto-compaction-retention": "7d"});
+    let answer: Value =
+        serde_json::from_str(&post(&server, &json!({"set": wanted})).1).expect("JSON");
+    let changed = json!([
+        {"name": "auto-compaction-retention", "from": "0", "to": "168h"},
+        {"name": "compaction-batch-limit", "from": "16", "to": "8"},
+    ]);
+    assert_eq!(answer["changed"], changed);
+}
+
+#[test]
 fn a_change_with_a_mistake_changes_nothing_and_says_why() {
     let scratch = Scratch::new("live-mistakes");
     let server = Launch::new(&scratch.data()).start();
     for (name, text, expected) in [
         ("data-dir", "x", "changing data-dir needs a restart"),
-        ("log-levle", "x", r#"unknown setting "log-levle""#),
+        ("log-levle", "x", r#"unknown setting "log-levle"; did you mean log-level?"#),
         ("quota-backend-bytes", "8 gigs", "expected a whole number"),
         ("quota-backend-bytes", "1kB", "--force"),
         ("compaction-batch-limit", "1k", "expected a whole number"),

@@ -31,6 +31,8 @@ const PAGE: DebugPage = DebugPage {
     alternative: "change its flags and restart it",
 };
 
+const SEE_LIST: &str = "`etcdctl settings list` shows the names";
+
 const LASTS_UNTIL_RESTART: &str = "The change lasts until the member restarts. To keep it, also change the member's flags or configuration file.";
 
 /// A member's answer to GET.
@@ -40,6 +42,12 @@ struct Listing {
     /// The names of all other settings.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     need_restart: Vec<String>,
+}
+
+impl Listing {
+    fn names(&self) -> impl Iterator<Item = &String> {
+        self.settings.iter().map(|setting| &setting.name).chain(&self.need_restart)
+    }
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -71,6 +79,30 @@ pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
     let (mut answers, result) = ask_each::<Listing>(session, &PAGE, None)?;
     if !session.input.bool("all") {
         answers.iter_mut().for_each(|answer| answer.page.need_restart.clear());
+    }
+    output::stdout(view::listings(&answers, session.printer.format).as_bytes());
+    result
+}
+
+pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
+    let names: Vec<String> = (0..session.args().len()).map(|at| session.arg(at)).collect();
+    if names.is_empty() {
+        return Err(Exit::arguments(format!("settings get command needs a NAME; {SEE_LIST}")));
+    }
+    let (mut answers, result) = ask_each::<Listing>(session, &PAGE, None)?;
+    let is_known =
+        |name: &&String| answers.iter().any(|answer| answer.page.names().any(|it| it == *name));
+    if let Some(name) = names.iter().find(|name| !is_known(name)) {
+        result?;
+        let known = answers.iter().flat_map(|answer| answer.page.names());
+        let meant = cobra::closest(name, known.map(|known| (known, known)));
+        let advice =
+            meant.map_or_else(|| SEE_LIST.to_owned(), |meant| format!("did you mean {meant}?"));
+        return Err(Exit::arguments(format!("unknown setting {name:?}; {advice}")).printable());
+    }
+    for answer in &mut answers {
+        answer.page.settings.retain(|setting| names.contains(&setting.name));
+        answer.page.need_restart.retain(|name| names.contains(name));
     }
     output::stdout(view::listings(&answers, session.printer.format).as_bytes());
     result
@@ -109,7 +141,7 @@ fn change_body(session: &Session, mut change: Value) -> String {
 fn assignments(args: &[Vec<u8>]) -> Result<BTreeMap<&str, &str>, Exit> {
     if args.is_empty() {
         let what = "settings set command needs at least one NAME=VALUE";
-        return Err(Exit::arguments(format!("{what}; `etcdctl settings list` shows the names")));
+        return Err(Exit::arguments(format!("{what}; {SEE_LIST}")));
     }
     let mut values = BTreeMap::new();
     for arg in args {

@@ -41,6 +41,22 @@ fn list_shows_each_member_in_each_format() {
 }
 
 #[test]
+fn get_shows_the_named_settings_or_the_name_that_was_meant() {
+    let member = listing("info");
+    let a = &member.endpoint;
+    assert_eq!(at(&[a], "settings get log-level").stdout, format!("{a}: log-level=info\n"));
+    assert_eq!(
+        at(&[a], "settings get data-dir").stdout,
+        format!("{a}: data-dir (needs a restart)\n")
+    );
+    let run = at(&[a], "settings get log-level log-levle");
+    assert_eq!((run.code, run.stdout.as_str()), (128, ""));
+    assert_eq!(run.stderr, "Error: unknown setting \"log-levle\"; did you mean log-level?\n");
+    let run = at(&[&down()], "settings get log-level");
+    assert!(run.code == 1 && !run.stderr.contains("unknown setting"), "{run:?}");
+}
+
+#[test]
 fn set_accepts_both_spellings_and_says_how_long_the_change_lasts() {
     let member = changing("debug", &[]);
     let a = &member.endpoint;
