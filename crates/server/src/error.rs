@@ -1,5 +1,7 @@
 //! Why a member does not start.
 
+mod advice;
+
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use settings::{Values, table};
 use tracing::{info, warn};
 
 use crate::commandline::{Place, advice};
@@ -41,6 +42,32 @@ impl Note {
         Self::UnknownKey { key: key.to_owned(), line }
     }
 
+    /// The warning about flags and variables that are given beside a configuration file, if there are any.
+    ///
+    /// DIFF(etcd): etcd does not name them.
+    pub(crate) fn ignored_beside_file(
+        flags: &Values,
+        environment: &[(String, String)],
+    ) -> Option<Self> {
+        let is_set = |variable: &String| {
+            environment.iter().any(|(name, value)| name == variable && !value.is_empty())
+        };
+        let mut names = Vec::new();
+        // Container images set `ETCD_VERSION` for their own use.
+        for setting in
+            settings::flags().filter(|it| !it.is(&table::CONFIG_FILE) && !it.is(&table::VERSION))
+        {
+            names.extend(flags.given(setting).map(|_| format!("--{}", setting.name)));
+            names.extend(Some(setting.variable()).filter(is_set));
+        }
+        (!names.is_empty()).then(|| {
+            Self::Warning(format!(
+                "the configuration file replaces all flags and variables, so these are ignored: {}; set them in the file",
+                names.join(", ")
+            ))
+        })
+    }
+
     /// Writes the log line, with etcd's message and fields if etcd has the same line.
     pub(crate) fn log(&self) {
         match self {
@@ -63,7 +90,8 @@ impl Note {
             ),
             Self::UnknownVariable(variable) => warn!(
                 "environment-variable" = variable.as_str(),
-                advice = variable.split_once('=').and_then(|(name, _)| advice(name, Place::Variable)),
+                advice =
+                    variable.split_once('=').and_then(|(name, _)| advice(name, Place::Variable)),
                 "unrecognized environment variable"
             ),
             Self::SpecialVariable { name, value } => {

@@ -3,6 +3,7 @@
 #![expect(clippy::print_stderr, reason = "tells of what is skipped")]
 
 mod activity;
+mod advice;
 mod auth;
 mod corruption;
 mod crash;

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use cluster::{Cluster, InitialCluster, Member, Version};
+use daemon::log::List;
 use tracing::{error, info, warn};
 use transport::{Call, PeerUrl, Tls};
 
@@ -44,6 +45,7 @@ pub(crate) fn join(
     })?;
     let names = resolve::look_up(cluster.names_to_resolve(&existing));
     cluster.assign_ids(&existing, &names).map_err(|err| {
+        log_other_members(config, &existing);
         StartError::Join(format!("error validating peerURLs {}: {err}", describe(&existing)))
     })?;
     let local = cluster.member_by_name(&config.name).expect("verified above").id;
@@ -57,6 +59,21 @@ pub(crate) fn join(
         cluster_id: existing.id(),
         others: others.map(|member| (member.id, member.peer_urls.clone())).collect(),
     })
+}
+
+/// Says in plain words how the members of the running cluster differ from those that the flags name.
+fn log_other_members(config: &Config, existing: &Cluster) {
+    let own: Vec<String> = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
+    let theirs: Vec<&String> = existing.members().flat_map(|member| &member.peer_urls).collect();
+    let message = match theirs.iter().any(|url| own.contains(url)) {
+        true => "--initial-cluster does not list the members of the running cluster",
+        false => "this member has not been added to the running cluster",
+    };
+    error!(
+        "initial-advertise-peer-urls" = ?List::new(&own),
+        "cluster-peer-urls" = ?List::new(&theirs),
+        "{message}"
+    );
 }
 
 /// Whether a founder was started before and has lost its data: another member knows it with client URLs.

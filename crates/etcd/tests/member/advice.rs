@@ -1,0 +1,172 @@
+//! After a common mistake, the log names the cause and the next step, and that step works.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+
+use api::etcdserverpb as pb;
+use serde_json::Value;
+use testkit::etcd::{Cluster, Launch};
+use testkit::{End, Scratch};
+
+const MISMATCH: &str = "request sent was ignored by remote peer due to cluster ID mismatch";
+
+/// The lines of the log that have this message.
+fn lines(end: &End, message: &str) -> Vec<Value> {
+    let lines = end.lines.iter().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    lines.filter(|line| line["msg"] == message).collect()
+}
+
+/// Checks the advice in the first line with this message.
+#[track_caller]
+fn assert_advice(end: &End, message: &str, expected: &str) {
+    let lines = lines(end, message);
+    let advice = lines.first().and_then(|line| line["advice"].as_str());
+    assert!(advice.is_some_and(|advice| advice.contains(expected)), "{expected}:\n{}", end.log());
+}
+
+/// Runs a member until it has met another cluster.
+fn until_mismatch(launch: &Launch) -> End {
+    let mut member = launch.start_waiting();
+    member.wait_for(MISMATCH);
+    member.kill()
+}
+
+#[test]
+fn a_founder_with_another_token_is_told_so_once() {
+    let mut cluster = Cluster::start("advice-token", 0, &[]);
+    let wrong = cluster.launch(2, 3, "new").flags(&["--initial-cluster-token=other"]);
+    let alone = cluster.launch(0, 3, "new").start_waiting();
+    assert_advice(
+        &until_mismatch(&wrong),
+        MISMATCH,
+        "the two members differ in --initial-cluster-token",
+    );
+    drop(alone.kill());
+
+    cluster.start_together([0, 1], |cluster, number| cluster.launch(number, 3, "new"));
+    let mut member = wrong.start_waiting();
+    member.wait_for(MISMATCH);
+    // Each attempt to be elected takes at least ten refused requests for each stream.
+    for _ in 0..2 {
+        member.wait_for_text("is starting a new election");
+    }
+    let end = member.kill();
+    assert_advice(&end, MISMATCH, "founded with another --initial-cluster-token");
+    // The three kinds of lines; that about incoming requests is there for each of the two senders.
+    let all = end.lines.iter().filter(|line| line.contains("cluster ID mismatch")).count();
+    assert!(lines(&end, MISMATCH).len() == 1 && all <= 4, "{}", end.log());
+
+    fs::remove_dir_all(cluster.data(2)).expect("its data");
+    cluster.run(2, 3);
+    cluster.put(2, "k");
+    assert_eq!(cluster.agree(), 1);
+
+    drop(cluster.take(2).kill());
+    fs::remove_dir_all(cluster.data(2)).expect("a disk that is lost");
+    assert_advice(&cluster.launch(2, 3, "new").end(), "discovery failed", "replace the member");
+    assert_advice(&until_mismatch(&wrong), MISMATCH, "has served in the other cluster");
+}
+
+#[test]
+fn a_new_member_is_led_through_the_steps_of_joining() {
+    let cluster = Cluster::start("advice-join", 1, &[]);
+    let forget = || fs::remove_dir_all(cluster.data(1)).expect("its data");
+    let joining = cluster.launch(1, 2, "existing");
+    let founding = cluster.launch(1, 2, "new");
+    let end = joining.end();
+    assert_eq!(lines(&end, "this member has not been added to the running cluster").len(), 1);
+    assert_advice(&end, "discovery failed", "etcdctl member add");
+    assert_advice(&until_mismatch(&founding), MISMATCH, "etcdctl member add");
+    forget();
+
+    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: true };
+    let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
+    let end = cluster.launch(1, 3, "existing").end();
+    let message = "--initial-cluster does not list the members of the running cluster";
+    assert_eq!(lines(&end, message).len(), 1, "{}", end.log());
+    // The right flag alone does not help any more, and the advice stays.
+    for launch in [&founding, &joining] {
+        let expected = "has added this member, which has founded a cluster of its own";
+        assert_advice(&until_mismatch(launch), MISMATCH, expected);
+    }
+    forget();
+    joining.start().terminate();
+}
+
+#[test]
+fn a_refused_start_says_what_to_change() {
+    let scratch = Scratch::new("advice-start");
+    let server = Launch::new(&scratch.data()).start();
+    let taken = format!("--listen-client-urls=http://{}", server.address);
+    let closed = testkit::Port::reserve();
+    let nobody =
+        format!("--initial-cluster=default=http://localhost:2380,b=http://{}", closed.address());
+    for (flags, expected) in [
+        (&[taken.as_str()][..], "another process listens at this address"),
+        (&["--name=q", "--initial-cluster=n=http://127.0.0.1:1"], "Set --name"),
+        (&["--initial-cluster=default=http://127.0.0.1:1"], "write the same URLs"),
+        (&[&nobody, "--initial-cluster-state=existing"], "needs a running member"),
+    ] {
+        let end = Launch::new(&scratch.join("other")).flags(flags).end();
+        assert_advice(&end, "discovery failed", expected);
+    }
+}
+
+#[test]
+fn files_that_the_member_may_not_use_lead_to_their_owner() {
+    let scratch = Scratch::new("advice-owner");
+    let mut launch = Launch::new(&scratch.data());
+    launch.start().terminate();
+    let user = rustix::process::geteuid();
+    if user.is_root() {
+        let rights = "-dac_override,-dac_read_search";
+        let without = [format!("--bounding-set={rights}"), format!("--inh-caps={rights}")];
+        launch = launch.under(&["setpriv", &without[0], &without[1]]);
+    }
+    for file in ["", "member/snap/db", "member/wal/0000000000000000-0000000000000000.wal"] {
+        let path = scratch.data().join(file);
+        let before = fs::metadata(&path).expect("a file").permissions();
+        fs::set_permissions(&path, Permissions::from_mode(0o000)).expect("no permissions");
+        let end = launch.end();
+        fs::set_permissions(&path, before).expect("the old permissions");
+        assert_advice(&end, "discovery failed", &format!("chown -R {} ", user.as_raw()));
+    }
+}
+
+#[test]
+fn a_directory_in_use_is_a_warning() {
+    const IN_USE: &str = "another process uses the data directory; waiting until it ends";
+    let scratch = Scratch::new("advice-lock");
+    let _first = Launch::new(&scratch.data()).start();
+    let mut second = Launch::new(&scratch.data()).flags(&["--log-level=warn"]).start_waiting();
+    second.wait_for(IN_USE);
+    assert_advice(&second.kill(), IN_USE, "its own --data-dir");
+}
+
+#[test]
+fn settings_that_have_no_effect_are_named() {
+    let scratch = Scratch::new("advice-ignored");
+    let end = Launch::new(&scratch.data()).env("ETCD_ENABLE_V2", "true").start().terminate();
+    assert_advice(&end, "unrecognized environment variable", "the v2 API is gone");
+
+    let urls = "listen-client-urls: http://127.0.0.1:0\nlisten-peer-urls: http://127.0.0.1:0";
+    fs::write(scratch.join("etcd.yml"), format!("{urls}\nquota-backend-byte: 1\n"))
+        .expect("a file");
+    let launch =
+        Launch::bare(scratch.path()).flags(&["--config-file=etcd.yml"]).env("ETCD_VERSION", "3");
+    let end = launch.start().terminate();
+    assert_advice(
+        &end,
+        "unrecognized key in the configuration file",
+        "did you mean quota-backend-bytes?",
+    );
+    assert!(!end.log().contains("these are ignored"), "{}", end.log());
+    let launch =
+        launch.flags(&["--self-heal", "--discovery-password=secret"]).env("ETCD_NAME", "a");
+    let log = launch.start().terminate().log();
+    assert!(
+        log.contains("these are ignored: ETCD_NAME, --discovery-password, --self-heal;"),
+        "{log}"
+    );
+    assert!(!log.contains("secret"), "{log}");
+}
