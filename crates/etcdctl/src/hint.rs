@@ -4,11 +4,12 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
+use api::page::PeerPage;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
-use crate::log::authority;
+use crate::log::{Peer, authority};
 use crate::output;
 use crate::terminal::{Paint, Style};
 
@@ -26,46 +27,64 @@ const KNOWN: [(&str, &str); 13] = [
     ("no leader", "`etcdctl endpoint status --cluster` shows which members are up; a majority is required"),
     ("revision has been compacted", "older revisions are gone: `etcdctl get KEY -w fields` shows the current one"),
     ("no available endpoints", "name one with --endpoints, such as 127.0.0.1:2379"),
-    ("wants TLS", SPEAKS_TLS),
     ("look like a TLS handshake", "the server speaks no TLS there: --endpoints http://HOST:PORT, without --cacert, --cert and --key"),
     ("unknown authority", "give the CA bundle that the server's certificate was signed with: --cacert FILE"),
     ("has expired or is not yet valid", "the server's certificate is not valid now: check it and the clocks of both machines"),
     ("failed to verify certificate", "the certificate is for other names: use one of them in --endpoints"),
     ("certificate required", "the server wants a certificate: --cert FILE --key FILE"),
+    ("no application protocol", "the server has no gRPC there: is it the port for clients, that of --listen-client-urls, and not the one for peers?"),
     ("remote error: tls", "the server rejects the certificate of --cert: its log says why"),
 ];
 
-const SPEAKS_TLS: &str = "the server speaks TLS: --endpoints https://HOST:PORT --cacert FILE, and --cert and --key if it asks for them";
+/// What a probe has found at an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Found {
+    /// A server that wants TLS.
+    Tls,
+    /// A member's port for clients, without TLS.
+    ClientPort,
+    /// A member's port for peers, without TLS.
+    PeerPort,
+    WebServer,
+    /// A port that takes connections and sends nothing that is known.
+    Silence,
+}
 
 /// Writes the hint for an error, if standard error is a terminal.
-pub(crate) fn write(message: &str, reason: &str, endpoints: &[String]) {
+pub(crate) fn write(message: &str, reason: &str, peers: &[Peer]) {
     if !io::stderr().is_terminal() {
         return;
     }
-    for line in hints(message, reason, endpoints) {
+    for line in hints(message, reason, peers) {
         let line = Paint::stderr().on(Style::Faint, &format!("Hint: {line}"));
         output::stderr(&format!("{line}\n"));
     }
 }
 
-fn hints(message: &str, reason: &str, endpoints: &[String]) -> Vec<String> {
+fn hints(message: &str, reason: &str, peers: &[Peer]) -> Vec<String> {
     let known = KNOWN.iter().find(|(text, _)| message.contains(text) || reason.contains(text));
     if let Some((_, hint)) = known {
         return vec![(*hint).to_owned()];
     }
-    let is_unreachable = ["deadline exceeded", "connection", "Unavailable", "transport"];
+    let is_unreachable =
+        ["deadline exceeded", "connection", "Unavailable", "transport", "wants TLS"];
     if !is_unreachable.iter().any(|text| message.contains(text)) {
         return Vec::new();
     }
-    let probed = endpoints.iter().take(PROBED_MAX).filter(|name| !name.starts_with("unix"));
-    probed.map(|endpoint| look_at(authority(endpoint))).collect()
+    peers
+        .iter()
+        .take(PROBED_MAX)
+        .filter(|peer| !peer.endpoint.starts_with("unix"))
+        .map(look_at)
+        .collect()
 }
 
-/// Probes an address with a simple HTTP request.
-fn look_at(address: &str) -> String {
+/// Probes an endpoint, and says what is there.
+fn look_at(peer: &Peer) -> String {
+    let address = authority(&peer.endpoint);
     let runtime = Builder::new_current_thread().enable_all().build();
     match runtime.and_then(|runtime| runtime.block_on(probe(address))) {
-        Ok(bytes) => format!("{address} {}", judge(&bytes)),
+        Ok(found) => format!("{address} {}", found.hint(peer.speaks_tls)),
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             format!(
                 "nothing listens at {address}: is the server running, and is this the address? See --endpoints"
@@ -75,47 +94,94 @@ fn look_at(address: &str) -> String {
     }
 }
 
-async fn probe(address: &str) -> io::Result<Vec<u8>> {
-    let mut stream = dial::connect(address, PROBE_TIMEOUT).await?;
-    stream.write_all(b"GET /version HTTP/1.0\r\n\r\n").await?;
-    let mut bytes = Vec::new();
-    // On a timeout, the bytes received so far are enough.
-    let _ = timeout(PROBE_TIMEOUT, stream.take(1 << 10).read_to_end(&mut bytes)).await;
-    Ok(bytes)
+/// Determines the kind of server with plain HTTP requests.
+async fn probe(address: &str) -> io::Result<Found> {
+    let found =
+        get(address, PeerPage::Version.path()).await?.map_or(Found::Silence, |it| judge(&it));
+    if found != Found::ClientPort {
+        return Ok(found);
+    }
+    // Both ports of a member have the page with the versions, and only that for peers has this one.
+    let answer = get(address, PeerPage::Probe.path()).await?.unwrap_or_default();
+    let status = answer.split(|byte| *byte == b' ').nth(1);
+    Ok(if status == Some(b"200") { Found::PeerPort } else { Found::ClientPort })
 }
 
-/// Determines the kind of server from its answer to a plain HTTP request.
-fn judge(answer: &[u8]) -> &'static str {
+/// The beginning of the answer to a request, as far as it arrives in time. It is empty if the server has closed the
+/// connection instead, and `None` if nothing has happened.
+async fn get(address: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
+    let mut stream = dial::connect(address, PROBE_TIMEOUT).await?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
+    let mut bytes = Vec::new();
+    let ended = timeout(PROBE_TIMEOUT, stream.take(1 << 10).read_to_end(&mut bytes)).await;
+    Ok((ended.is_ok() || !bytes.is_empty()).then_some(bytes))
+}
+
+/// Determines the kind of server from its answer to a request for the versions.
+fn judge(answer: &[u8]) -> Found {
     /// The first byte of a TLS alert record.
     const TLS_ALERT: u8 = 21;
     let text = String::from_utf8_lossy(answer);
-    if answer.first() == Some(&TLS_ALERT) || text.contains("HTTPS server") {
-        "speaks TLS: --endpoints https://HOST:PORT --cacert FILE, and --cert and --key if it asks for them"
+    // A member's port with TLS closes the connection without an answer.
+    if matches!(answer.first(), None | Some(&TLS_ALERT)) || text.contains("HTTPS server") {
+        Found::Tls
     } else if text.contains("etcdserver") {
-        "is a member, and did not answer in time: does the cluster have a leader? See `etcdctl endpoint status`, --command-timeout"
+        Found::ClientPort
     } else if text.starts_with("HTTP/") {
-        "is a web server, not a cluster member"
+        Found::WebServer
     } else {
-        "accepts connections, and does not answer: is it the port for clients?"
+        Found::Silence
+    }
+}
+
+impl Found {
+    /// The text after the address. `used_tls` is how the failed call has connected.
+    fn hint(self, used_tls: bool) -> &'static str {
+        match self {
+            Self::Tls if used_tls => {
+                "speaks TLS, and did not answer in time: is it the port for clients, and does the cluster have a leader? See `etcdctl endpoint status`, --command-timeout"
+            }
+            Self::Tls => {
+                "speaks TLS: --endpoints https://HOST:PORT --cacert FILE, and --cert and --key if it asks for them"
+            }
+            Self::ClientPort if used_tls => {
+                "speaks no TLS: --endpoints http://HOST:PORT, without --cacert, --cert and --key"
+            }
+            Self::ClientPort => {
+                "is a member, and did not answer in time: does the cluster have a leader? See `etcdctl endpoint status`, --command-timeout"
+            }
+            Self::PeerPort => {
+                "is a member's port for peers: use that of its --listen-client-urls, which is 2379 by default"
+            }
+            Self::WebServer => "is a web server, not a cluster member",
+            Self::Silence => {
+                "accepts connections, and does not answer. A member does that from its start until its cluster has a leader: start a majority of the members, and look for \"cluster ID mismatch\" in their logs. If it is no member, correct --endpoints"
+            }
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{hints, judge};
+    use super::{Found, Peer, hints, judge};
     use std::io::{Read, Write};
     use std::net::TcpListener;
+
+    fn plain(endpoint: &str) -> [Peer; 1] {
+        [Peer { endpoint: endpoint.to_owned(), speaks_tls: false }]
+    }
 
     #[test]
     fn probe_responses_identify_the_kind_of_server() {
         for (answer, expected) in [
-            (&b"\x15\x03\x01\0\x02\x02\x46"[..], "speaks TLS"),
-            (b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n", "speaks TLS"),
-            (b"HTTP/1.0 200 OK\r\n\r\n{\"etcdserver\":\"3.7.4\"}", "is a member"),
-            (b"HTTP/1.0 404 Not Found\r\n\r\n", "is a web server"),
-            (b"", "accepts connections"),
+            (&b"\x15\x03\x01\0\x02\x02\x46"[..], Found::Tls),
+            (b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n", Found::Tls),
+            (b"HTTP/1.0 200 OK\r\n\r\n{\"etcdserver\":\"3.7.4\"}", Found::ClientPort),
+            (b"HTTP/1.0 404 Not Found\r\n\r\n", Found::WebServer),
+            (b"", Found::Tls),
+            (b"SSH-2.0", Found::Silence),
         ] {
-            assert!(judge(answer).starts_with(expected), "{answer:?}");
+            assert_eq!(judge(answer), expected, "{answer:?}");
         }
     }
 
@@ -123,9 +189,9 @@ mod tests {
     fn errors_say_what_to_do() {
         let full = hints("etcdserver: mvcc: database space exceeded", "", &[]);
         assert!(full.iter().any(|hint| hint.contains("alarm disarm")), "{full:?}");
-        assert!(hints("key not found", "", &["127.0.0.1:1".to_owned()]).is_empty());
+        assert!(hints("key not found", "", &plain("127.0.0.1:1")).is_empty());
         let why = "a:1: authentication handshake failed: tls: failed to verify certificate: x509: certificate signed by unknown authority";
-        let stranger = hints("context deadline exceeded", why, &["a:1".to_owned()]);
+        let stranger = hints("context deadline exceeded", why, &plain("a:1"));
         assert!(stranger.len() == 1 && stranger[0].contains("--cacert"), "{stranger:?}");
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
@@ -138,12 +204,13 @@ mod tests {
         });
         // On a busy machine, the answer may come after the probe has given up.
         testkit::eventually("the hint for TLS", || {
-            let found = hints("context deadline exceeded", "", &[format!("http://{address}")]);
-            (found == [format!("{address} {}", judge(b"\x15"))]).then_some(())
+            let found =
+                hints("context deadline exceeded", "", &plain(&format!("http://{address}")));
+            (found == [format!("{address} {}", Found::Tls.hint(false))]).then_some(())
         });
         let closed = testkit::Port::reserve();
         let address = closed.address();
-        let found = hints("context deadline exceeded", "", std::slice::from_ref(&address));
+        let found = hints("context deadline exceeded", "", &plain(&address));
         assert_eq!(found.len(), 1);
         assert!(found[0].starts_with(&format!("nothing listens at {address}")), "{found:?}");
     }

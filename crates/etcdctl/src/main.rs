@@ -7,7 +7,7 @@
 //! A command is a function that takes a session and may return an [`exit::Exit`]. It reads its flags and arguments,
 //! calls the server through `client`, and passes the result as an [`answer::Answer`] to one of five printers.
 //!
-//! Features that etcd's tool lacks only appear on a terminal, so that scripts read the same output.
+//! Colours, progress and hints only appear on a terminal, so that scripts read the same output as from etcd's tool.
 
 mod access;
 mod answer;
@@ -45,8 +45,9 @@ fn main() -> ExitCode {
     }
     match table::PROGRAM.interpret(arguments) {
         Outcome::Print(Text { stdout, stderr, code, .. }) => {
-            output::stderr(&stderr);
+            // A warning comes after the help, where it is seen.
             output::stdout(stdout.as_bytes());
+            output::stderr(&stderr);
             code.into()
         }
         Outcome::Run(action, input) => {
@@ -57,7 +58,7 @@ fn main() -> ExitCode {
                     if let Some(message) = message {
                         let error = Paint::stderr().on(Style::Bad, &format!("Error: {message}"));
                         output::stderr(&format!("{error}\n"));
-                        hint::write(&message, &session.reason(), session.endpoints());
+                        hint::write(&message, &session.reason(), &session.peers());
                     }
                     code.into()
                 }

@@ -171,6 +171,11 @@ impl Session {
         &self.endpoints
     }
 
+    /// The configured endpoints, each with whether it is reached over TLS.
+    pub(crate) fn peers(&self) -> Vec<Peer> {
+        self.endpoints.iter().map(|endpoint| self.access.peer(endpoint)).collect()
+    }
+
     /// Reads the configuration and connects to the cluster.
     pub(crate) fn client(&mut self) -> Result<Client, Exit> {
         self.configure(&[])?;

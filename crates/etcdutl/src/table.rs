@@ -33,7 +33,7 @@ const COMMANDS: &[Command<Action>] = &[
     Command::parent("snapshot <subcommand>", "Manages etcd node snapshots", &[
         leaf("restore <filename> --data-dir {output dir} [options]", "Restores an etcd member snapshot to an etcd directory", restore::run).flags(RESTORE),
         leaf("status <filename>", "Gets backend snapshot status of a given file", inspect::status),
-    ]),
+    ]).moved(&[("save", "etcdctl snapshot save")]),
     Command {
         arguments: Arguments::One,
         ..leaf("hashkv <filename>", "Prints the KV history hash of a given file", inspect::hash_kv).flags(HASH_KV)
@@ -42,10 +42,10 @@ const COMMANDS: &[Command<Action>] = &[
     Command::completion(Action::Plain(command::completion)),
     leaf("migrate", "Migrates schema of etcd data dir files to make them compatible with different etcd version", migrate::run).flags(MIGRATE),
     // DIFF(etcd): etcd has no point-in-time backups.
-    Command { extra: true, ..backup::BACKUP },
+    backup::BACKUP.extra(),
     // DIFF(etcd): these are separate programs in etcd.
-    Command { extra: true, ..inspection::BBOLT },
-    Command { extra: true, ..inspection::DUMP_DB },
+    inspection::BBOLT.extra(),
+    inspection::DUMP_DB.extra(),
     Command { extra: true, single_dash: true, ..inspection::DUMP_LOGS },
     Command { extra: true, single_dash: true, ..inspection::DUMP_METRICS },
 ];

@@ -39,8 +39,8 @@ pub(super) struct Step {
 }
 
 pub(super) struct Answer {
-    stdout: String,
-    stderr: String,
+    pub(super) stdout: String,
+    pub(super) stderr: String,
     code: i32,
 }
 

@@ -1,8 +1,12 @@
 //! Part `ctl`: compares our etcdctl with the official one. Both run the same scripts against our server,
-//! each with a new member. Standard output, standard error and exit code of each command must be equal.
+//! each with a new member. Standard output, standard error and exit code of each command must be equal,
+//! except for our [`additions`].
 //!
 //! The scripts are the commands of etcdctl in `conformance/cli.txt`, `conformance/ctl.txt`, `conformance/ctl-formats.txt`,
 //! `conformance/ctl-auth.txt` and, against the real server, `conformance/ctl-downgrade.txt`.
+
+mod additions;
+mod hints;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -41,12 +45,15 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
         let cast = Cast { tools, etcdctl: &official, server };
         let expected = cli::play(cast, &member, work, &steps)?;
         let actual = cli::play(Cast { etcdctl, ..cast }, &member, work, &steps)?;
-        for (step, (want, got)) in steps.iter().zip(expected.iter().zip(&actual)) {
+        for (step, (want, got)) in steps.iter().zip(expected.iter().zip(actual)) {
+            let got = additions::remove(step, got);
             let name = format!("ctl {script}:{}: {}", step.line, step.text);
-            outcome.case(&name, cli::compare(want, got));
+            outcome.case(&name, cli::compare(want, &got));
         }
     }
     at_a_terminal(server, etcdctl, work, outcome)?;
+    hints::run(server, etcdctl, &work.join("hints"), "ours", outcome)?;
+    hints::run(&etcd, etcdctl, &work.join("hints"), "etcd", outcome)?;
     outcome.case("ctl an interrupted snapshot", interrupted_snapshot(server, etcdctl, work));
     for (name, flags) in MIRRORS {
         let theirs = mirror(server, &official, &official, flags, &work.join("theirs"));
@@ -60,8 +67,15 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     Ok(())
 }
 
-/// Checks what etcdctl shows only at a terminal: colours, progress, hints, and `top`. The program
-/// `script` is the terminal.
+/// Runs a line of the shell, with the program `script` as its terminal.
+fn run_at_terminal(line: &str, work: &Path, typed: &str) -> Result<process::Output, String> {
+    let mut command = Command::new("script");
+    command.args(["--quiet", "--return", "--command", line, "/dev/null"]);
+    command.env("TERM", "xterm").env_remove("NO_COLOR").current_dir(work);
+    process::run(&mut command, typed.as_bytes(), Duration::from_secs(20))
+}
+
+/// Checks what etcdctl shows only at a terminal: colours, progress, hints, and `top`.
 fn at_a_terminal(
     server: &Path,
     etcdctl: &Path,
@@ -71,12 +85,8 @@ fn at_a_terminal(
     let server = Server::start(server, &Member::new(work.join("terminal")), &[])?;
     let endpoint = server.endpoint();
     let run = |line: &str, variable: &str, typed: &str| {
-        let mut command = Command::new("script");
         let at = if line.contains("--endpoints") { "" } else { &format!("--endpoints {endpoint}") };
-        let line = format!("{variable} {} {at} {line}", etcdctl.display());
-        command.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
-        command.env("TERM", "xterm").env_remove("NO_COLOR").current_dir(work);
-        process::run(&mut command, typed.as_bytes(), Duration::from_secs(20))
+        run_at_terminal(&format!("{variable} {} {at} {line}", etcdctl.display()), work, typed)
     };
     let check = |output: &process::Output, code, has: &[&str], not: &[&str]| {
         let text = output.text();

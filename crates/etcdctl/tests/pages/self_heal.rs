@@ -88,11 +88,8 @@ fn a_member_cannot_control_the_terminal() {
 }
 
 #[test]
-fn the_command_leaves_the_help_and_the_abbreviations_of_etcd_alone() {
+fn the_command_leaves_the_abbreviations_of_etcd_alone() {
     let help = |word| etcdctl(&["endpoint", word, "--help"]).stdout;
     assert_eq!(help("s"), help("status"));
     assert!(help("self-heal").contains("etcdctl endpoint self-heal"));
-    for args in [&["--help"][..], &["endpoint", "--help"], &["__complete", "endpoint", ""]] {
-        assert!(!etcdctl(args).stdout.contains("self-heal"), "{args:?}");
-    }
 }

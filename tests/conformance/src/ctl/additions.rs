@@ -1,0 +1,47 @@
+//! Removes what our etcdctl adds on purpose to help, completion and errors. The official tool's output is left as it is,
+//! so removing too much fails the comparison, too.
+
+use crate::cli::{Answer, Step};
+
+/// The commands that the official tool lacks.
+const OWN_COMMANDS: [&str; 9] =
+    ["apply", "doctor", "migrate", "scale", "self-heal", "settings", "top", "ui", "usage"];
+
+const LIST_TITLE: &str = "Additional Commands:\n";
+const SUGGESTIONS_TITLE: &str = "\n\nDid you mean this?\n";
+
+/// Our answer to a step, without the additions.
+pub(super) fn remove(step: &Step, mut answer: Answer) -> Answer {
+    if step.words.iter().any(|word| word.starts_with("__complete")) {
+        answer.stdout = without_lines(&answer.stdout, names_own_command);
+    }
+    answer.stdout = without_list(&answer.stdout);
+    let is_warning = |line: &str| line.starts_with("Warning: unknown command ");
+    answer.stderr = without_suggestions(&without_list(&without_lines(&answer.stderr, is_warning)));
+    answer
+}
+
+fn names_own_command(line: &str) -> bool {
+    line.split_whitespace().next().is_some_and(|name| OWN_COMMANDS.contains(&name))
+}
+
+fn without_lines(text: &str, is_addition: impl Fn(&str) -> bool) -> String {
+    text.split_inclusive('\n').filter(|line| !is_addition(line)).collect()
+}
+
+/// Removes the paragraph of the usage that lists our commands, unless it has others.
+fn without_list(text: &str) -> String {
+    let is_list = |paragraph: &str| {
+        let list = paragraph.strip_prefix(LIST_TITLE);
+        list.is_some_and(|list| list.trim_end().lines().all(names_own_command))
+    };
+    text.split_inclusive("\n\n").filter(|paragraph| !is_list(paragraph)).collect()
+}
+
+/// Removes our commands from the suggestions, and the title if no others are left.
+fn without_suggestions(text: &str) -> String {
+    let Some((before, after)) = text.split_once(SUGGESTIONS_TITLE) else { return text.to_owned() };
+    let after = without_lines(after, names_own_command);
+    let title = if after.starts_with('\t') { SUGGESTIONS_TITLE } else { "" };
+    format!("{before}{title}{after}")
+}
