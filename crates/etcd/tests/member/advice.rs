@@ -162,11 +162,11 @@ fn settings_that_have_no_effect_are_named() {
     );
     assert!(!end.log().contains("these are ignored"), "{}", end.log());
     let launch =
-        launch.flags(&["--self-heal", "--discovery-password=secret"]).env("ETCD_NAME", "a");
+        launch.flags(&["--self-heal", "--discovery-password=hunter2"]).env("ETCD_NAME", "a");
     let log = launch.start().terminate().log();
     assert!(
         log.contains("these are ignored: ETCD_NAME, --discovery-password, --self-heal;"),
         "{log}"
     );
-    assert!(!log.contains("secret"), "{log}");
+    assert!(!log.contains("hunter2"), "{log}");
 }
