@@ -223,7 +223,12 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
             if !matches!(err, server::StartError::Corrupt(_)) {
                 error!(error = text.as_str(), "bootstrap failed");
             }
-            error!(level = "fatal", error = text.as_str(), "discovery failed");
+            error!(
+                level = "fatal",
+                error = text.as_str(),
+                advice = err.advice(),
+                "discovery failed"
+            );
             return ExitCode::from(err.exit_code());
         }
     };

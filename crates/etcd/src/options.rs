@@ -93,6 +93,7 @@ pub(crate) fn read(
     let file = file.or(variable.map(|(_, path)| path.as_str()).filter(|path| !path.is_empty()));
     if let Some(path) = file.map(str::to_owned) {
         // A configuration file replaces all flags and variables.
+        options.notes.extend(Note::ignored_beside_file(&values, environment));
         values = Values::default();
         options.notes.push(Note::File(path.clone()));
         options.file = Some(path.clone());

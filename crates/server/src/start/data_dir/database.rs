@@ -13,6 +13,8 @@ use crate::{Config, StartError};
 /// The time between two attempts to lock the database, and how long they may take before that is logged, as in etcd.
 const LOCK_INTERVAL: Duration = Duration::from_millis(50);
 const LOCK_TIME_USUAL: Duration = Duration::from_secs(10);
+/// How long a process that is ending may hold the lock without a warning.
+const LOCK_TIME_QUIET: Duration = Duration::from_secs(1);
 
 /// Opens the database. If it is damaged and there is no log, the first start was interrupted before the database was
 /// ever used, and it is created anew.
@@ -45,11 +47,20 @@ fn wait_for_lock<T>(
     mut open: impl FnMut() -> Result<T, backend::Error>,
 ) -> Result<T, backend::Error> {
     let begun = Instant::now();
+    let mut has_warned = false;
     let mut has_logged = false;
     loop {
         match open() {
             Err(backend::Error::Bolt(bolt::Error::Locked(_))) => thread::sleep(LOCK_INTERVAL),
             other => return other,
+        }
+        if !has_warned && begun.elapsed() > LOCK_TIME_QUIET {
+            warn!(
+                path = %db.display(),
+                advice = "stop that process, which `fuser` shows for this path, or give this member its own --data-dir",
+                "another process uses the data directory; waiting until it ends"
+            );
+            has_warned = true;
         }
         if !has_logged && begun.elapsed() > LOCK_TIME_USUAL {
             let took = format!("{:?}", begun.elapsed());
