@@ -12,6 +12,7 @@ use wal::snap::Snapshotter;
 use crate::config::options;
 use crate::config::reconfigure::{Reconfigurer, StartPipes};
 use crate::config::security::Security;
+use crate::config::version_hold::VersionHold;
 use crate::ports::{Acceptors, Ports};
 use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
@@ -47,6 +48,7 @@ struct Launch<'a> {
     options: &'a LaunchOptions,
     resources: Resources,
     security: Security,
+    hold: VersionHold,
     pipes: StartPipes,
     notices: Notices,
     report: StartReport,
@@ -121,6 +123,7 @@ impl Member {
         options: &LaunchOptions,
         settings: Option<SyncSender<SettingsRequest>>,
     ) -> Result<Self, StartError> {
+        let hold = VersionHold::read(&options.extra).map_err(StartError::Unsupported)?;
         let mut config = config.clone().with_defaults();
         // The host's limits can change, and all parts must see the same.
         let resources = Resources::read();
@@ -146,6 +149,7 @@ impl Member {
             options,
             resources,
             security,
+            hold,
             pipes,
             notices,
             report,
@@ -168,8 +172,9 @@ impl Member {
         start: &Start,
         record: Option<Arc<HealRecord>>,
     ) -> Result<Self, StartError> {
-        let Launch { ref config, resources, ref security, ref report, is_initialized, .. } =
-            *launch;
+        let Launch {
+            ref config, resources, ref security, ref report, hold, is_initialized, ..
+        } = *launch;
         match is_initialized {
             true => report.working("reading the data directory"),
             false => report.waiting("looking for the other members"),
@@ -195,13 +200,14 @@ impl Member {
         let extra = &launch.options.extra;
         let (shared, events, inputs) =
             Shared::new(config, extra, resources, clock, state, launch.notices.clone(), record);
+        hold.show(&shared.metrics);
         let access_log =
             access_log.map(|file| AccessLogWriter::start(file, &shared.metrics)).transpose()?;
         let access_lines = access_log.as_ref().map(|writer| Arc::clone(&writer.queue));
         let certificate_check = CertificateCheck::start(security.certificates(), &shared.metrics)?;
         announce::starting(config, &loaded.cluster, loaded.member_id);
         let Restored { applier, hub, replica, committer, mut writer, wal_dir, forced, peers } =
-            restore(&shared, &security.peers, loaded, start)?;
+            restore(&shared, &security.peers, loaded, start, hold)?;
         let reader = applier.reader();
         let backend_options = applier.backend().options().clone();
         let (ready, became_ready) = mpsc::channel();
@@ -221,6 +227,7 @@ impl Member {
             unmetered,
             &peers,
             access_lines.clone(),
+            hold,
         )?;
         let start_monitor = |record| {
             heal::monitor::start(&shared, &peers.requests, record, start, published, ready.clone())

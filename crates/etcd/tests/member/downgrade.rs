@@ -1,8 +1,9 @@
-//! Tests of the method `Downgrade` on clusters of this release. The conformance run has those with etcd 3.6.
+//! Tests of the method `Downgrade` and of `--max-cluster-version` on clusters of this release. The conformance run has
+//! those with etcd 3.5 and 3.6.
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::downgrade_request::DowngradeAction::{self, Cancel, Enable, Validate};
-use testkit::etcd::{Cluster, Failure, Launch, Server};
+use testkit::etcd::{Cluster, Failure, Launch, Server, refused};
 use testkit::{Scratch, eventually};
 
 /// The cluster version in the response, or the code and text of the error.
@@ -71,4 +72,47 @@ fn a_downgrade_waits_for_a_member_that_is_down_and_can_be_cancelled() {
     wait_for_version(&cluster, "3.7.0");
     assert_eq!(cluster.agree(), 2);
     assert!(cluster.take(down).terminate().log().contains("The server is ready to downgrade"));
+}
+
+#[test]
+fn one_member_holds_the_version_under_a_leader_without_the_setting() {
+    let mut cluster = Cluster::start("hold", 0, &[]);
+    cluster.start_together(0..3, |cluster, number| {
+        let launch = cluster.launch(number, 3, "new");
+        match number {
+            // It does not campaign before the others have a leader.
+            0 => launch.flags(&["--max-cluster-version=3.6", "--election-timeout=50000"]),
+            _ => launch,
+        }
+    });
+    wait_for_version(&cluster, "3.6.0");
+    assert_ne!(cluster.leader(), 0);
+    cluster.take(0).terminate();
+    cluster.run(0, 3);
+    wait_for_version(&cluster, "3.7.0");
+}
+
+#[test]
+fn the_version_follows_the_limit_up_but_not_down() {
+    let scratch = Scratch::new("limit");
+    let launch = |limit| Launch::new(&scratch.data()).flags(&["--max-cluster-version", limit]);
+    for (limit, version) in [("3.5", "3.5.0"), ("3.6", "3.6.0"), ("", "3.7.0")] {
+        let server = launch(limit).start();
+        let page =
+            format!(r#"{{"etcdserver":"3.7.4","etcdcluster":"{version}","storage":"{version}"}}"#);
+        eventually(&page, || (server.page("/version") == page).then_some(()));
+        server.terminate();
+    }
+    let server = launch("3.5").start();
+    assert!(server.page("/version").contains(r#""etcdcluster":"3.7.0""#));
+    server.client().put(b"a", b"b").expect("put");
+    assert!(server.terminate().log().contains("is above --max-cluster-version"));
+}
+
+#[test]
+fn an_invalid_limit_is_refused_before_anything_is_written() {
+    let scratch = Scratch::new("bad-limit");
+    let end = Launch::new(&scratch.data()).flags(&["--max-cluster-version=3.4"]).end();
+    assert!(refused(&end).contains("must be a version from 3.5 to 3.7"));
+    assert!(!scratch.data().exists());
 }

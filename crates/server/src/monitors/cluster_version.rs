@@ -1,5 +1,6 @@
 //! The leader maintains the cluster version. It raises it to the lowest version of all members once it knows them all,
-//! lowers it when a downgrade is requested, and ends the downgrade when all members have the lower version.
+//! lowers it when a downgrade is requested, and ends the downgrade when all members have the lower version. A member
+//! with a [`VersionHold`] counts as one of that version.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,6 +13,7 @@ use tracing::{info, warn};
 use transport::{Call, PeerUrl, Tls};
 
 use crate::VERSION;
+use crate::config::version_hold::VersionHold;
 use crate::peers::requests::PeerRequests;
 use crate::peers::version_page;
 
@@ -25,7 +27,9 @@ const SHORT_INTERVALS: u32 = 100;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks the cluster version while this member leads. Runs as long as the runtime.
-pub(crate) async fn run(requests: Arc<PeerRequests>) {
+pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
+    let highest = hold.highest();
+    let mut has_warned = false;
     let mut term = 0;
     let mut checks_in_term = 0;
     let mut proposed = None;
@@ -36,16 +40,24 @@ pub(crate) async fn run(requests: Arc<PeerRequests>) {
         checks_in_term = if now == term { checks_in_term + 1 } else { 0 };
         term = now;
         let cluster = requests.state.cluster();
+        if let Some(version) = cluster.version().filter(|it| *it > highest && !has_warned) {
+            has_warned = true;
+            warn!(
+                "cluster-version" = version.major_minor(),
+                "max-cluster-version" = highest.major_minor(),
+                "the cluster's version is above --max-cluster-version, which cannot lower it; that release cannot start on this data without a downgrade"
+            );
+        }
         // Apply sets the first version. At the beginning of a term, other members may still be starting, so they are
         // asked only if the version may have to change.
         if !requests.state.is_leader()
             || cluster.version().is_none()
-            || is_new_term && !may_change(&cluster)
+            || is_new_term && !may_change(&cluster, highest)
         {
             continue;
         }
         let versions = versions(&cluster, &requests.tls, !is_new_term).await;
-        if let Some(version) = decide(&cluster, &versions) {
+        if let Some(version) = decide(&cluster, &versions, highest) {
             let proposal = Some((term, version));
             if is_new_term && proposed == proposal {
                 // The same proposal is already under way.
@@ -82,13 +94,13 @@ pub(crate) async fn end_downgrades(requests: Arc<PeerRequests>, interval: Durati
 }
 
 /// Whether the version may have to change. Otherwise a check only shows whether all members answer.
-fn may_change(cluster: &Cluster) -> bool {
-    cluster.downgrade().enabled || cluster.version().is_some_and(|it| it < VERSION.cluster())
+fn may_change(cluster: &Cluster, highest: Version) -> bool {
+    cluster.downgrade().enabled || cluster.version().is_some_and(|it| it < highest)
 }
 
 /// The version that the cluster should have, if that is another one. `versions` has those of all members, or is empty
-/// if one is unknown.
-fn decide(cluster: &Cluster, versions: &[Version]) -> Option<Version> {
+/// if one is unknown. The version does not rise above `highest`.
+fn decide(cluster: &Cluster, versions: &[Version], highest: Version) -> Option<Version> {
     let current = cluster.version()?;
     let lowest = versions.iter().min()?.cluster();
     let downgrade = cluster.downgrade();
@@ -97,7 +109,8 @@ fn decide(cluster: &Cluster, versions: &[Version]) -> Option<Version> {
         let is_valid = current.is_valid_downgrade(target) && lowest.is_valid_downgrade(target);
         return is_valid.then_some(target);
     }
-    (current < lowest && current.is_valid_change(lowest)).then_some(lowest)
+    let next = lowest.min(highest);
+    (current < next && current.is_valid_change(next)).then_some(next)
 }
 
 /// Whether all members have the version to which the cluster is being downgraded.
@@ -170,7 +183,7 @@ mod tests {
     fn the_version_goes_up_to_the_lowest() {
         let mut backend = backend();
         let mut cluster = Cluster::from_members(1, []);
-        assert_eq!(decide(&cluster, &[v(7, 3)]), None, "undecided is apply's matter");
+        assert_eq!(decide(&cluster, &[v(7, 3)], v(7, 0)), None, "undecided is apply's matter");
         let cases: [(Version, &[Version], Option<Version>); 7] = [
             (v(0, 0), &[v(7, 3)], Some(v(7, 0))),
             (v(5, 0), &[v(7, 4)], Some(v(7, 0))),
@@ -182,8 +195,20 @@ mod tests {
         ];
         for (current, versions, expected) in cases {
             cluster.set_version(current, &mut backend);
-            assert_eq!(decide(&cluster, versions), expected, "{current} {versions:?}");
+            assert_eq!(decide(&cluster, versions, v(7, 0)), expected, "{current} {versions:?}");
             assert!(!is_downgraded(&cluster, versions));
+        }
+    }
+
+    #[test]
+    fn a_limit_stops_the_version_but_does_not_lower_it() {
+        let mut backend = backend();
+        let mut cluster = Cluster::from_members(1, []);
+        for (current, expected) in [(0, Some(6)), (5, Some(6)), (6, None), (7, None)] {
+            cluster.set_version(v(current, 0), &mut backend);
+            let decided = decide(&cluster, &[v(7, 4)], v(6, 0));
+            assert_eq!(decided.map(|version| version.minor), expected, "3.{current}");
+            assert_eq!(may_change(&cluster, v(6, 0)), expected.is_some(), "3.{current}");
         }
     }
 
@@ -206,11 +231,15 @@ mod tests {
             cluster.set_version(current, &mut backend);
             let downgrade = Downgrade { target_version: target.to_owned(), enabled: true };
             cluster.set_downgrade(downgrade, &mut backend);
-            assert!(may_change(&cluster));
-            assert_eq!(decide(&cluster, &versions), expected, "{target} {current} {versions:?}");
+            assert!(may_change(&cluster, v(7, 0)));
+            assert_eq!(
+                decide(&cluster, &versions, v(7, 0)),
+                expected,
+                "{target} {current} {versions:?}"
+            );
             assert_eq!(is_downgraded(&cluster, &versions), is_over, "{target} {versions:?}");
         }
         cluster.set_downgrade(Downgrade::default(), &mut backend);
-        assert!(!may_change(&cluster));
+        assert!(!may_change(&cluster, v(7, 0)));
     }
 }

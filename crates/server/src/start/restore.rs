@@ -16,11 +16,12 @@ use transport::Tls;
 use super::announce;
 use super::data_dir::Loaded;
 use super::force_new_cluster::Forced;
+use crate::StartError;
 use crate::config::options;
+use crate::config::version_hold::VersionHold;
 use crate::monitors::corruption;
 use crate::shared::Shared;
 use crate::storage::Storage;
-use crate::{StartError, VERSION};
 
 /// The parts of a member, ready to be given to their threads.
 pub(crate) struct Restored<D: Disk> {
@@ -42,6 +43,7 @@ pub(crate) fn restore<D: Disk>(
     tls: &Tls,
     loaded: Loaded<D>,
     start: &Start,
+    hold: VersionHold,
 ) -> Result<Restored<D>, StartError> {
     let Shared { config, extra, resources, clock, .. } = *shared;
     let Loaded { member_id, cluster, storage, boot, peers, forced, .. } = loaded;
@@ -52,7 +54,7 @@ pub(crate) fn restore<D: Disk>(
     let first_request_id = RequestIds::new(member_id, SERVER_CORE, clock.unix_time()).next_id();
     // With several members, the version is raised once the versions of all of them are known.
     let is_alone = peers.is_empty() && cluster.members().len() < 2;
-    let first_version = if is_alone { VERSION.cluster() } else { Version::CLUSTER_MIN };
+    let first_version = if is_alone { hold.highest() } else { Version::CLUSTER_MIN };
     let (applier, hub) = Applier::restore(
         backend,
         options::apply(config, resources, member_id, first_request_id, first_version, clock),

@@ -1,0 +1,96 @@
+//! `--max-cluster-version`, which keeps the cluster at the version of an older release, so that this release can be
+//! replaced by that one again. The storage version follows the cluster's, so nothing else has to be held.
+
+use cluster::Version;
+use metrics::Metrics;
+use prometheus::{IntGauge, Opts};
+use settings::ExtraSettings;
+
+use crate::VERSION;
+
+/// The highest cluster version that this member allows, if it has a limit.
+// DIFF(etcd): etcd always raises the cluster's version to that of its oldest member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct VersionHold(Option<Version>);
+
+impl VersionHold {
+    /// Reads the setting. A patch number is accepted and ignored.
+    ///
+    /// # Errors
+    /// If it is not a version whose data this release can write.
+    pub(crate) fn read(extra: &ExtraSettings) -> Result<Self, String> {
+        let text = extra.max_cluster_version();
+        if text.is_empty() {
+            return Ok(Self(None));
+        }
+        let (oldest, newest) = (Version::STORAGE_MIN, VERSION.cluster());
+        match Version::parse_downgrade_target(&text) {
+            Some(version) if (oldest..=newest).contains(&version) => Ok(Self(Some(version))),
+            _ => Err(format!(
+                "--max-cluster-version must be a version from {} to {}, or empty for no limit (set to {text:?})",
+                oldest.major_minor(),
+                newest.major_minor(),
+            )),
+        }
+    }
+
+    /// The highest version that this member proposes for the cluster.
+    pub(crate) fn highest(self) -> Version {
+        self.0.unwrap_or(VERSION.cluster())
+    }
+
+    /// The server version that other members are told, in a cluster of version `current`.
+    ///
+    /// Every leader, also one of etcd or one without the setting, raises the cluster's version no higher than the lowest
+    /// that it is told. So one member with a limit holds the whole cluster. The result is not below `current`, because a
+    /// leader refuses a downgrade while a member seems to be older than the cluster.
+    pub(crate) fn version_for_peers(self, current: Option<Version>) -> Version {
+        let held = self.highest().max(current.unwrap_or_default());
+        if held < VERSION.cluster() { held } else { VERSION }
+    }
+
+    /// Adds the metric `etcd_server_max_cluster_version`, if there is a limit. `etcdctl migrate plan` reads it.
+    pub(crate) fn show(self, metrics: &Metrics) {
+        let Some(version) = self.0 else { return };
+        let help =
+            "1 for the highest version to which this member lets the cluster's version rise.";
+        let options = Opts::new("etcd_server_max_cluster_version", help)
+            .const_label("cluster_version", version.major_minor());
+        let gauge = IntGauge::with_opts(options).expect("the name and the label are valid");
+        gauge.set(1);
+        metrics.show(vec![Box::new(gauge)]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Result<VersionHold, String> {
+        VersionHold::read(&ExtraSettings::default().with_max_cluster_version(text.to_owned()))
+    }
+
+    #[test]
+    fn only_versions_of_known_formats_are_accepted() {
+        for (text, minor) in [("", 7), ("3.5", 5), ("3.5.21", 5), ("3.6.0", 6), ("3.7", 7)] {
+            assert_eq!(read(text).map(VersionHold::highest), Ok(Version::new(3, minor, 0)));
+        }
+        for text in ["3.4", "3.8", "3.50", "4.5", "3", "v3.5", "3,5", " ", "latest"] {
+            assert!(read(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn peers_are_told_the_limit_unless_the_cluster_is_beyond_it() {
+        let told = |text, minor: Option<u64>| {
+            let current = minor.map(|minor| Version::new(3, minor, 0));
+            read(text).expect("valid").version_for_peers(current).to_string()
+        };
+        assert_eq!([None, Some(0), Some(5)].map(|minor| told("3.5", minor)), ["3.5.0"; 3]);
+        assert_eq!(told("3.6", Some(5)), "3.6.0");
+        assert_eq!(told("3.5", Some(6)), "3.6.0");
+        for (text, minor) in [("3.5", 7), ("3.7", 5), ("", 5)] {
+            assert_eq!(told(text, Some(minor)), crate::ETCD_VERSION);
+        }
+    }
+}
