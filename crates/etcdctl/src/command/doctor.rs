@@ -4,4 +4,5 @@ use cobra::Command;
 
 use crate::session::Action;
 
-pub(crate) const COMMAND: Command<Action> = Command::<Action>::new("doctor", "", |_| Ok(())).extra();
+pub(crate) const COMMAND: Command<Action> =
+    Command::<Action>::new("doctor", "", |_| Ok(())).extra();

@@ -1,7 +1,55 @@
-//! The command `migrate`.
+//! The commands `migrate shadow` and `migrate plan`, for the move from etcd and back. etcd's tool does not have them.
+//!
+//! Both begin with a [`survey`] of the members, and compare their [`hashes`].
 
-use cobra::Command;
+mod hashes;
+mod plan;
+mod readings;
+mod shadow;
+mod survey;
 
-use crate::session::Action;
+use std::time::Duration;
 
-pub(crate) const COMMAND: Command<Action> = Command::<Action>::new("migrate", "", |_| Ok(())).extra();
+use cobra::{Command, Flag, Kind};
+
+use crate::exit::{BAD_FEATURE, Exit};
+use crate::printer::Format;
+use crate::session::{Action, Session};
+
+pub(crate) const COMMAND: Command<Action> = Command::parent(
+    "migrate <subcommand>",
+    "Tries quorate in a cluster of etcd, and guides the replacement of its members",
+    &[shadow::COMMAND, plan::COMMAND],
+)
+.persistent(FLAGS)
+.extra();
+
+#[rustfmt::skip]
+const FLAGS: &[Flag] = &[
+    Flag::new("max-hash-bytes", Kind::Uint, "268435456", "largest database whose hash is compared; etcd applies no writes while it computes one (0 is no limit)"),
+    Flag::new("metrics-urls", Kind::List, "[]", "NAME=URL for each member that does not serve /metrics at its client URL"),
+];
+
+/// The pause between two questions whether something has happened.
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+
+/// Reads the global flags. Returns whether the result is printed as JSON.
+fn configure(session: &mut Session) -> Result<bool, Exit> {
+    session.configure(&[])?;
+    match session.printer.format {
+        Format::Json => Ok(true),
+        Format::Simple | Format::Table => Ok(false),
+        Format::Fields | Format::Protobuf => Err(Exit::new(
+            BAD_FEATURE,
+            "only simple, table and json are supported as output formats",
+        )),
+    }
+}
+
+/// The value of a flag with a duration.
+fn duration(session: &Session, flag: &str) -> Result<Duration, Exit> {
+    let nanos = u64::try_from(session.input.nanos(flag));
+    nanos
+        .map(Duration::from_nanos)
+        .map_err(|_| Exit::arguments(format!("--{flag} must not be negative")))
+}

@@ -1,0 +1,202 @@
+//! Compares the hashes of members that are being written to.
+//!
+//! A hash covers the history from the last compaction up to a revision. Two hashes say something only if both revisions
+//! are the same, so a compaction between two answers makes the comparison start again.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::POLL_PAUSE;
+
+/// The time limit of one hash, for which a member reads its whole database.
+pub(super) const HASH_TIMEOUT: Duration = Duration::from_secs(120);
+/// How often a comparison is made before compactions are reported as the obstacle.
+const ATTEMPTS_MAX: usize = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Hash {
+    pub(super) value: u32,
+    pub(super) revision: i64,
+    pub(super) compact_revision: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum HashError {
+    Compacted,
+    /// The member does not have the revision yet.
+    Future,
+    Failed(String),
+}
+
+/// A member, or the shadow.
+pub(super) trait Replica {
+    fn name(&self) -> String;
+
+    async fn applied_index(&self) -> Result<u64, String>;
+
+    /// The hash at a revision; 0 is the current one.
+    async fn hash(&self, revision: i64) -> Result<Hash, HashError>;
+}
+
+/// The result for one member. The texts are sentences that name it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Equal,
+    Differs(String),
+    /// A compaction came between the two hashes.
+    Overtaken,
+    Unknown(String),
+}
+
+pub(super) struct Comparison {
+    pub(super) revision: i64,
+    /// In the order of the members.
+    pub(super) verdicts: Vec<Verdict>,
+}
+
+/// Compares `others` with `reference`, at its current revision. They hash one after the other, so that a quorum is never
+/// busy with it. Each has `patience` to reach the revision.
+pub(super) async fn compare(
+    reference: &impl Replica,
+    others: &[&impl Replica],
+    patience: Duration,
+) -> Result<Comparison, String> {
+    let mut attempts = 0;
+    loop {
+        let expected = reference.hash(0).await.map_err(|error| no_hash(reference, &error))?;
+        let mut verdicts = Vec::new();
+        for other in others {
+            verdicts.push(judge(reference, expected, *other, patience).await);
+        }
+        attempts += 1;
+        let differs = verdicts.iter().any(|verdict| matches!(verdict, Verdict::Differs(_)));
+        if differs || attempts == ATTEMPTS_MAX || !verdicts.contains(&Verdict::Overtaken) {
+            return Ok(Comparison { revision: expected.revision, verdicts });
+        }
+        sleep(POLL_PAUSE).await;
+    }
+}
+
+async fn judge(
+    reference: &impl Replica,
+    expected: Hash,
+    other: &impl Replica,
+    patience: Duration,
+) -> Verdict {
+    let Hash { revision, compact_revision, .. } = expected;
+    // At the revision of a compaction, etcd 3.5 refuses the request, and later releases return the hash from before the
+    // compaction. Both compute the current hash if no revision is named.
+    let asked = if revision == compact_revision { 0 } else { revision };
+    let deadline = Instant::now() + patience;
+    let found = loop {
+        match other.hash(asked).await {
+            Ok(found) => break found,
+            Err(HashError::Compacted) => return Verdict::Overtaken,
+            Err(HashError::Future) if Instant::now() < deadline => sleep(POLL_PAUSE).await,
+            Err(HashError::Future) => return judge_missing(reference, other, revision).await,
+            Err(error) => return Verdict::Unknown(no_hash(other, &error)),
+        }
+    };
+    if found == expected {
+        Verdict::Equal
+    } else if found.revision != revision || found.compact_revision != compact_revision {
+        Verdict::Overtaken
+    } else {
+        Verdict::Differs(format!(
+            "at revision {revision}, {} has the hash {} and {} has {}",
+            other.name(),
+            found.value,
+            reference.name(),
+            expected.value
+        ))
+    }
+}
+
+/// Judges a member that does not reach `revision`: it is slow, or the same log has had another effect on it.
+async fn judge_missing(reference: &impl Replica, other: &impl Replica, revision: i64) -> Verdict {
+    let name = other.name();
+    if let (Ok(wanted), Ok(applied)) =
+        (reference.applied_index().await, other.applied_index().await)
+        && applied >= wanted
+        && other.hash(revision).await == Err(HashError::Future)
+    {
+        let reference = reference.name();
+        return Verdict::Differs(format!(
+            "{name} has applied the same log as {reference}, but lacks revision {revision}"
+        ));
+    }
+    Verdict::Unknown(format!("{name} has not reached revision {revision}"))
+}
+
+fn no_hash(replica: &impl Replica, error: &HashError) -> String {
+    let why = match error {
+        HashError::Compacted => "the revision is compacted",
+        HashError::Future => "it does not have the revision",
+        HashError::Failed(why) => why,
+    };
+    format!("{} gives no hash: {why}", replica.name())
+}
+
+impl Verdict {
+    /// Why `name` is not known to be equal; `None` if it is.
+    pub(super) fn complaint(&self, name: &str) -> Option<String> {
+        match self {
+            Self::Equal => None,
+            Self::Differs(text) | Self::Unknown(text) => Some(text.clone()),
+            Self::Overtaken => Some(format!("compactions overtook the comparison with {name}")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    /// Gives these answers in turn, and then repeats the last one.
+    struct Scripted {
+        applied: u64,
+        answers: RefCell<Vec<Result<Hash, HashError>>>,
+    }
+
+    impl Replica for Scripted {
+        fn name(&self) -> String {
+            "n".to_owned()
+        }
+
+        async fn applied_index(&self) -> Result<u64, String> {
+            Ok(self.applied)
+        }
+
+        async fn hash(&self, _: i64) -> Result<Hash, HashError> {
+            let mut answers = self.answers.borrow_mut();
+            if answers.len() > 1 { answers.remove(0) } else { answers[0].clone() }
+        }
+    }
+
+    fn hash(value: u32, compact_revision: i64) -> Result<Hash, HashError> {
+        Ok(Hash { value, revision: 9, compact_revision })
+    }
+
+    async fn verdict(applied: u64, answers: &[Result<Hash, HashError>]) -> Verdict {
+        let reference = Scripted { applied: 20, answers: vec![hash(1, 5)].into() };
+        let other = Scripted { applied, answers: answers.to_vec().into() };
+        compare(&reference, &[&other], Duration::ZERO).await.expect("a hash").verdicts.remove(0)
+    }
+
+    #[tokio::test]
+    async fn only_hashes_after_the_same_compaction_can_differ() {
+        assert!(matches!(verdict(20, &[hash(2, 5)]).await, Verdict::Differs(_)));
+        assert_eq!(verdict(20, &[hash(2, 7)]).await, Verdict::Overtaken);
+        let answers = [hash(2, 3), Err(HashError::Compacted), hash(1, 5)];
+        assert_eq!(verdict(20, &answers).await, Verdict::Equal);
+    }
+
+    #[tokio::test]
+    async fn a_missing_revision_is_a_difference_only_after_the_same_log() {
+        assert!(matches!(verdict(19, &[Err(HashError::Future)]).await, Verdict::Unknown(_)));
+        assert!(matches!(verdict(20, &[Err(HashError::Future)]).await, Verdict::Differs(_)));
+    }
+}

@@ -1,0 +1,202 @@
+//! The command `migrate plan`: checks the cluster, and says which member to replace next. It only reads, and keeps no
+//! state: what each member runs shows which steps are done.
+
+mod checks;
+mod steps;
+
+use std::time::Duration;
+
+use client::Client;
+use cluster::Version;
+use cobra::{Command, Flag, Kind};
+use gotext::json;
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use self::checks::Check;
+use self::steps::{Goal, Server, Step};
+use super::hashes::Replica as _;
+use super::survey::{self, MetricsUrls, Node, OLDEST, Roster, SHADOW_NAME};
+use crate::exit::{ERROR, Exit};
+use crate::printable::{escape, escape_json};
+use crate::session::{Action, Session};
+use crate::{output, terminal};
+
+pub(super) const COMMAND: Command<Action> =
+    Command::<Action>::new("plan", "Checks the cluster, and names the next member to replace", run)
+        .long(LONG)
+        .flags(FLAGS);
+
+const LONG: &str = "Prints the order in which to replace the members by quorate, and which of them are done. Run it before
+each replacement and after the last one. It changes nothing.
+
+The exit code is 0 if all checks pass, so that you can go on, and otherwise not 0.
+";
+
+#[rustfmt::skip]
+const FLAGS: &[Flag] = &[
+    Flag::new("back-to", Kind::Text, "", "plan the way back to this release of etcd, such as 3.5"),
+    Flag::switch("close", "plan for members without --max-cluster-version, which closes the way back"),
+    Flag::new("wait", Kind::Duration, "0s", "repeat the checks for this long until they pass"),
+];
+
+/// The pause before the checks are repeated.
+const REPEAT_PAUSE: Duration = Duration::from_secs(1);
+
+/// The result, with the field names of the JSON output.
+#[derive(Serialize)]
+struct Plan {
+    cluster_id: String,
+    cluster_version: Option<String>,
+    steps: Vec<Step>,
+    checks: Vec<Check>,
+    go_on: bool,
+    /// The name of the member to replace now; `None` if a check has failed or all are done.
+    next: Option<String>,
+    advice: String,
+}
+
+fn run(session: &mut Session) -> Result<(), Exit> {
+    session.expect_args(0, "migrate plan command accepts no arguments")?;
+    let goal = read_goal(session)?;
+    let deadline = Instant::now() + super::duration(session, "wait")?;
+    let metrics_urls = MetricsUrls::read(session)?;
+    let is_json = super::configure(session)?;
+    let client = survey::connect(session).map_err(Exit::printable)?;
+    let spinner = terminal::spinner("Checking the members".to_owned());
+    let plan = session.wait(Box::pin(async {
+        loop {
+            let plan = make(session, &client, &metrics_urls, goal).await;
+            if plan.as_ref().is_ok_and(|plan| plan.go_on) || Instant::now() >= deadline {
+                return plan;
+            }
+            sleep(REPEAT_PAUSE).await;
+        }
+    }));
+    spinner.finish_and_clear();
+    let plan = plan.map_err(Exit::printable)?;
+    match is_json {
+        true => output::line(&escape_json(&json::to_string(&plan, json::Style::Html))),
+        false => output::stdout(plan.to_text().as_bytes()),
+    }
+    if plan.go_on { Ok(()) } else { Err(Exit::silent(ERROR)) }
+}
+
+fn read_goal(session: &Session) -> Result<Goal, Exit> {
+    let text = session.input.text("back-to");
+    match (session.input.changed("back-to"), session.input.bool("close")) {
+        (false, false) => Ok(Goal::Move),
+        (false, true) => Ok(Goal::Close),
+        (true, true) => Err(Exit::arguments("--back-to and --close exclude each other")),
+        (true, false) => Version::parse_downgrade_target(&text)
+            .filter(|version| (OLDEST..=steps::NEWEST).contains(version))
+            .map(Goal::Back)
+            .ok_or_else(|| {
+                let (oldest, newest) = (OLDEST.major_minor(), steps::NEWEST.major_minor());
+                Exit::arguments(format!(
+                    "--back-to must be a release from {oldest} to {newest}, not {text:?}"
+                ))
+            }),
+    }
+}
+
+async fn make(
+    session: &Session,
+    client: &Client,
+    metrics_urls: &MetricsUrls,
+    goal: Goal,
+) -> Result<Plan, Exit> {
+    let Roster { cluster_id, members } = Roster::read(client).await?;
+    let (shadows, members): (Vec<_>, Vec<_>) =
+        members.into_iter().partition(|member| member.name == SHADOW_NAME);
+    let mut nodes = Vec::new();
+    let mut servers = Vec::new();
+    let mut silent = Vec::new();
+    let mut version = None;
+    for member in &members {
+        let mut server = Server::Unknown;
+        match Node::reach(session, client, member, metrics_urls).await {
+            Ok(node) => {
+                match identify(&node).await {
+                    Ok((found, cluster_version)) => {
+                        server = found;
+                        version = version.max(cluster_version);
+                    }
+                    Err(why) => silent.push(why),
+                }
+                nodes.push(node);
+            }
+            Err(why) => silent.push(why),
+        }
+        servers.push((member, server));
+    }
+    let leader = nodes.iter().find(|node| node.status.leader == node.member.id);
+    let steps = steps::order(servers, leader.map(|node| node.member.id), goal);
+    let checks = vec![
+        Check::new("all members answer", silent),
+        checks::leader(&nodes, leader),
+        checks::alarms(&nodes),
+        checks::caught_up(&nodes, session.timeout()).await,
+        checks::hashes(session, &nodes).await,
+        Check::new("no shadow is left", shadows.iter().map(survey::about_other_shadow)),
+        checks::version(&nodes, &steps, version, goal),
+    ];
+    let go_on = checks.iter().all(|check| check.problems.is_empty());
+    let next = steps.iter().find(|step| go_on && !step.done);
+    let advice = match version {
+        Some(version) if go_on => steps::advice(&steps, next, version, goal),
+        _ => "Do not replace a member until these problems are solved.".to_owned(),
+    };
+    Ok(Plan {
+        cluster_id: format!("{cluster_id:x}"),
+        cluster_version: version.map(Version::major_minor),
+        next: next.map(|step| step.name.clone()),
+        steps,
+        checks,
+        go_on,
+        advice,
+    })
+}
+
+/// The server that a member runs, and the cluster version that it knows.
+async fn identify(node: &Node) -> Result<(Server, Option<Version>), String> {
+    let unknown = |why: &str| {
+        let name = node.name();
+        format!("cannot read the metrics of {name}: {why}; name their URL with --metrics-urls")
+    };
+    let readings = node.readings().await.map_err(|why| unknown(&why))?;
+    let server = match readings.is_quorate {
+        Some(true) => Server::Quorate { max_cluster_version: readings.max_cluster_version },
+        Some(false) => Server::Etcd { release: node.status.version.clone() },
+        None => return Err(unknown("they are not those of a member")),
+    };
+    Ok((server, readings.cluster_version))
+}
+
+impl Plan {
+    fn to_text(&self) -> String {
+        let version = self.cluster_version.as_deref().unwrap_or("unknown");
+        let mut text = format!("Cluster {}, version {version}\n", self.cluster_id);
+        let row = |(number, step): (usize, &Step)| {
+            let state = if step.done { "done" } else { "to do" };
+            let server = step.server.to_string();
+            let cells: [&str; 6] =
+                [&number.to_string(), &step.name, &step.id, step.role.name(), &server, state];
+            cells.map(escape).to_vec()
+        };
+        let rows: Vec<_> = (1..).zip(&self.steps).map(row).collect();
+        text += &gotext::table(&["step", "member", "id", "role", "runs", "state"], &rows);
+        for Check { name, problems, skipped } in &self.checks {
+            let verdict = match skipped {
+                Some(_) => "skipped",
+                None if problems.is_empty() => "ok",
+                None => "FAILED",
+            };
+            text += &format!("{verdict:<7} {name}\n");
+            for problem in problems.iter().chain(skipped) {
+                text += &format!("        - {}\n", escape(problem));
+            }
+        }
+        text + &escape(&self.advice) + "\n"
+    }
+}

@@ -1,0 +1,146 @@
+//! What must hold before a member is stopped.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cluster::Version;
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use super::steps::{Goal, NEWEST, Server, Step};
+use crate::command::migrate::POLL_PAUSE;
+use crate::command::migrate::hashes::{self, Replica as _};
+use crate::command::migrate::survey::{Node, too_large_to_hash};
+use crate::session::Session;
+
+/// A condition. It holds if there are no problems.
+#[derive(Debug, Serialize)]
+pub(super) struct Check {
+    pub(super) name: &'static str,
+    pub(super) problems: Vec<String>,
+    /// Why it was not checked.
+    pub(super) skipped: Option<String>,
+}
+
+impl Check {
+    pub(super) fn new(name: &'static str, problems: impl IntoIterator<Item = String>) -> Self {
+        Self { name, problems: problems.into_iter().collect(), skipped: None }
+    }
+}
+
+pub(super) fn leader(nodes: &[Node], leader: Option<&Node>) -> Check {
+    const NAME: &str = "all follow one leader";
+    let Some(leader) = leader else {
+        return Check::new(NAME, ["no member that answers is the leader".to_owned()]);
+    };
+    let strays = nodes.iter().filter(|node| node.status.leader != leader.member.id);
+    Check::new(
+        NAME,
+        strays.map(|node| format!("{} does not follow {}", node.name(), leader.name())),
+    )
+}
+
+pub(super) fn alarms(nodes: &[Node]) -> Check {
+    let errors = nodes.iter().flat_map(|node| &node.status.errors);
+    // Go's text format puts one space or two between fields, at random.
+    let alarms: BTreeSet<String> = errors
+        .filter(|text| !text.ends_with("no leader"))
+        .map(|text| text.split_whitespace().collect::<Vec<_>>().join(" "))
+        .collect();
+    let explained =
+        alarms.iter().map(|alarm| format!("{alarm}; `etcdctl doctor` names the remedy"));
+    Check::new("no alarm is raised", explained)
+}
+
+/// Each member must apply, within `patience`, all that was committed when the members were reached.
+pub(super) async fn caught_up(nodes: &[Node], patience: Duration) -> Check {
+    let committed = nodes.iter().map(|node| node.status.raft_index).max().unwrap_or_default();
+    let deadline = Instant::now() + patience;
+    let mut problems = Vec::new();
+    for node in nodes {
+        let problem = loop {
+            match node.applied_index().await {
+                Ok(applied) if applied >= committed => break None,
+                Ok(_) if Instant::now() < deadline => sleep(POLL_PAUSE).await,
+                Ok(applied) => break Some(format!("is {} entries behind", committed - applied)),
+                Err(why) => break Some(format!("does not answer: {why}")),
+            }
+        };
+        problems.extend(problem.map(|problem| format!("{} {problem}", node.name())));
+    }
+    Check::new("all have caught up", problems)
+}
+
+/// Compares the voters. A learner gives clients no hash.
+pub(super) async fn hashes(session: &Session, nodes: &[Node]) -> Check {
+    const NAME: &str = "the hashes are equal";
+    if let Some(why) = too_large_to_hash(session, nodes) {
+        return Check { skipped: Some(why), ..Check::new(NAME, []) };
+    }
+    let voters: Vec<&Node> = nodes.iter().filter(|node| !node.member.is_learner).collect();
+    let Some((reference, others)) = voters.split_first() else {
+        return Check::new(NAME, ["no voter answers".to_owned()]);
+    };
+    match hashes::compare(*reference, others, session.timeout()).await {
+        Ok(comparison) => {
+            let verdicts = others.iter().zip(&comparison.verdicts);
+            Check::new(NAME, verdicts.filter_map(|(node, verdict)| verdict.complaint(&node.name())))
+        }
+        Err(why) => Check::new(NAME, [why]),
+    }
+}
+
+pub(super) fn version(
+    nodes: &[Node],
+    steps: &[Step],
+    version: Option<Version>,
+    goal: Goal,
+) -> Check {
+    let name = match goal {
+        Goal::Move => "the version is held",
+        Goal::Close | Goal::Back(_) => "the version fits",
+    };
+    let mut problems: Vec<String> =
+        nodes.iter().filter_map(|node| node.check_release().err()).collect();
+    match version {
+        Some(version) => problems.extend(version_problems(steps, version, goal)),
+        None => problems.push("no member reports the cluster's version".to_owned()),
+    }
+    Check::new(name, problems)
+}
+
+fn version_problems(steps: &[Step], version: Version, goal: Goal) -> Vec<String> {
+    let shown = version.major_minor();
+    match goal {
+        // One member would hold the version, but only until it is replaced or removed.
+        Goal::Move => {
+            let problem = |step: &Step| {
+                let Server::Quorate { max_cluster_version } = step.server else { return None };
+                let name = &step.name;
+                let limit = max_cluster_version.unwrap_or(NEWEST);
+                match limit.cmp(&version) {
+                    std::cmp::Ordering::Equal => None,
+                    std::cmp::Ordering::Greater => Some(format!(
+                        "{name} does not hold the version; restart it with --max-cluster-version={shown}, or give up the way back with --close"
+                    )),
+                    std::cmp::Ordering::Less => Some(format!(
+                        "{name} has --max-cluster-version={}, but the cluster has version {shown} already; correct or remove the setting",
+                        limit.major_minor()
+                    )),
+                }
+            };
+            steps.iter().filter_map(problem).collect()
+        }
+        Goal::Back(release) if release < version => {
+            let release_shown = release.major_minor();
+            let remedy = match version.is_valid_downgrade(release) {
+                true => format!("run `etcdctl downgrade enable {release_shown}` first"),
+                false => "a downgrade goes back one release at a time".to_owned(),
+            };
+            vec![format!(
+                "the cluster has version {shown}, on which etcd {release_shown} does not start; {remedy}"
+            )]
+        }
+        Goal::Back(_) | Goal::Close => Vec::new(),
+    }
+}

@@ -1,0 +1,165 @@
+//! The order of the replacements, and the instruction for the next one.
+
+use std::fmt;
+
+use client::cluster::Member;
+use cluster::Version;
+use serde::{Serialize, Serializer};
+
+use crate::command::migrate::survey::label;
+
+/// The version that a cluster of quorate has unless it is held.
+pub(super) const NEWEST: Version = Version::STORAGE_MAX;
+
+/// What the members should run in the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Goal {
+    /// quorate, with the cluster's version held.
+    Move,
+    /// quorate, without a limit for the version.
+    Close,
+    /// This release of etcd.
+    Back(Version),
+}
+
+/// What a member runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Server {
+    Etcd { release: String },
+    Quorate { max_cluster_version: Option<Version> },
+    Unknown,
+}
+
+/// In the order of replacement. A learner risks no vote, and with the leader last the leadership moves only once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Role {
+    Learner,
+    Follower,
+    Leader,
+}
+
+/// The replacement of one member.
+#[derive(Debug, Serialize)]
+pub(super) struct Step {
+    pub(super) name: String,
+    pub(super) id: String,
+    pub(super) role: Role,
+    pub(super) server: Server,
+    pub(super) done: bool,
+}
+
+/// Orders the members: those that are done come first.
+pub(super) fn order(servers: Vec<(&Member, Server)>, leader: Option<u64>, goal: Goal) -> Vec<Step> {
+    let step = |(member, server): (&Member, Server)| {
+        let role = match member.is_learner {
+            true => Role::Learner,
+            false if Some(member.id) == leader => Role::Leader,
+            false => Role::Follower,
+        };
+        let done = match (goal, &server) {
+            (Goal::Move, Server::Quorate { .. }) | (Goal::Back(_), Server::Etcd { .. }) => true,
+            (Goal::Close, Server::Quorate { max_cluster_version }) => {
+                max_cluster_version.is_none_or(|version| version >= NEWEST)
+            }
+            _ => false,
+        };
+        Step { name: label(member), id: format!("{:x}", member.id), role, server, done }
+    };
+    let mut steps: Vec<Step> = servers.into_iter().map(step).collect();
+    steps.sort_by_key(|step| (!step.done, step.role, step.name.clone()));
+    steps
+}
+
+/// What to do in a healthy cluster of this version.
+pub(super) fn advice(steps: &[Step], next: Option<&Step>, version: Version, goal: Goal) -> String {
+    let shown = version.major_minor();
+    let Some(next) = next else {
+        return match goal {
+            Goal::Back(_) => "Done: all members run etcd.".to_owned(),
+            Goal::Move if version < NEWEST => format!(
+                "Done: all members run quorate, and the way back to etcd {shown} is open. `etcdctl migrate plan --close` plans its end."
+            ),
+            Goal::Move | Goal::Close => "Done: all members run quorate.".to_owned(),
+        };
+    };
+    let start = match goal {
+        Goal::Back(release) => {
+            format!("etcd {} with the flags that it had before", release.major_minor())
+        }
+        Goal::Close => "quorate without --max-cluster-version".to_owned(),
+        Goal::Move if version < NEWEST => {
+            format!("quorate with the same flags and --max-cluster-version={shown}")
+        }
+        Goal::Move => "quorate with the same flags".to_owned(),
+    };
+    let mut text = format!(
+        "Next: stop {} with SIGTERM, and on its data directory start {start}. Then run this command again.",
+        next.name
+    );
+    if next.role != Role::Learner && steps.iter().filter(|it| it.role != Role::Learner).count() < 3
+    {
+        text += " With fewer than three voters, the cluster does not serve meanwhile.";
+    }
+    if goal == Goal::Close && version < NEWEST && steps.iter().filter(|it| !it.done).count() == 1 {
+        text += &format!(" This step closes the way back to etcd {shown}.");
+    }
+    text
+}
+
+impl Role {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Learner => "learner",
+            Self::Follower => "follower",
+            Self::Leader => "leader",
+        }
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Etcd { release } => write!(f, "etcd {release}"),
+            Self::Quorate { max_cluster_version: None } => f.write_str("quorate"),
+            Self::Quorate { max_cluster_version: Some(version) } => {
+                write!(f, "quorate, holds {}", version.major_minor())
+            }
+            Self::Unknown => f.write_str("unknown"),
+        }
+    }
+}
+
+impl Serialize for Server {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn learners_go_first_and_the_leader_last() {
+        let old = Version::new(3, 5, 0);
+        let member = |id: u64, name: &str| Member {
+            id,
+            name: name.to_owned(),
+            is_learner: id == 4,
+            ..Member::default()
+        };
+        let members = [member(1, "a"), member(2, "b"), member(3, "c"), member(4, "d")];
+        let names = |goal| {
+            let server = |member: &Member| match member.id {
+                3 => Server::Quorate { max_cluster_version: Some(old) },
+                _ => Server::Etcd { release: "3.5.1".to_owned() },
+            };
+            let steps = order(members.iter().map(|it| (it, server(it))).collect(), Some(1), goal);
+            steps.into_iter().filter(|step| !step.done).map(|step| step.name).collect::<String>()
+        };
+        assert_eq!(names(Goal::Move), "dba");
+        assert_eq!(names(Goal::Close), "dbca");
+        assert_eq!(names(Goal::Back(old)), "c");
+    }
+}

@@ -1,0 +1,222 @@
+//! The command `migrate shadow`: runs quorate as a learner of a cluster, compares it with the members, and removes it.
+//!
+//! The order of the steps leaves nothing unrecorded when the command is killed: the [`folder`] with its record comes
+//! first, then the [`learner`], then the [`server`]. At the end the learner goes first, and the folder last.
+
+mod folder;
+mod interrupts;
+mod learner;
+mod options;
+mod ranges;
+mod report;
+mod server;
+mod trial;
+
+use std::io::{self, Write as _};
+use std::net::TcpListener;
+
+use client::Client;
+use client::cluster::Member;
+use cobra::Command;
+
+use self::folder::{Folder, Record};
+use self::interrupts::Interrupts;
+use self::options::Options;
+use self::ranges::Login;
+use self::report::Report;
+use self::server::Server;
+use self::trial::Trial;
+use super::survey::{self, MetricsUrls, Node, Roster, SHADOW_NAME, label};
+use crate::exit::{BAD_FEATURE, ERROR, Exit};
+use crate::output;
+use crate::printable::escape;
+use crate::session::{Action, Session};
+
+pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
+    "shadow --peer-url=<url> [options] [-- <flags of the server>]",
+    "Runs quorate as a learner of the cluster, and compares it with the members",
+    run,
+)
+.long(LONG)
+.flags(options::FLAGS);
+
+const LONG: &str = "Adds a learner to the cluster, and runs quorate for it on this machine. Compares its hashes and samples of its
+keys with those of the members, and reports lag, CPU and memory. At the end, also after Ctrl-C, it removes the learner
+and its copy of the data.
+
+After \"--\", give the flags for TLS between members as --NAME=VALUE, such as --peer-cert-file=peer.crt.
+The exit code is 0 if the data was compared and is equal.
+";
+
+fn run(session: &mut Session) -> Result<(), Exit> {
+    if !platform::is_unix() {
+        return Err(Exit::new(BAD_FEATURE, "a shadow needs Unix sockets, which this system lacks"));
+    }
+    let result = match session.input.bool("clean-up") {
+        true => clean_up(session),
+        false => shadow(session),
+    };
+    result.map_err(Exit::printable)
+}
+
+fn clean_up(session: &mut Session) -> Result<(), Exit> {
+    session.expect_args(0, "migrate shadow --clean-up accepts no arguments")?;
+    let path = options::folder(session)?;
+    super::configure(session)?;
+    let client = survey::connect(session)?;
+    session.wait(Box::pin(async {
+        if !learner::remove_leftover(&client, &path).await? {
+            say(&format!("No shadow has left anything in {}.", path.display()));
+        }
+        refuse_other_shadow(&Roster::read(&client).await?.members)
+    }))
+}
+
+fn shadow(session: &mut Session) -> Result<(), Exit> {
+    let options = Options::read(session)?;
+    let metrics_urls = MetricsUrls::read(session)?;
+    let is_json = super::configure(session)?;
+    let client = survey::connect(session)?;
+    let mut report = Report::default();
+    let result =
+        session.wait(Box::pin(try_out(session, &client, &options, &metrics_urls, &mut report)));
+    if report.has_rounds() {
+        output::stdout(report.print(is_json).as_bytes());
+    }
+    report.conclude(result?)
+}
+
+/// How a shadow without an error has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum End {
+    Finished,
+    Interrupted,
+}
+
+async fn try_out(
+    session: &Session,
+    client: &Client,
+    options: &Options,
+    metrics_urls: &MetricsUrls,
+    report: &mut Report,
+) -> Result<End, Exit> {
+    learner::remove_leftover(client, &options.folder).await?;
+    let roster = Roster::read(client).await?;
+    check_room(&roster.members, options)?;
+    let voters = reach_voters(session, client, &roster.members, metrics_urls).await?;
+    let login = Login::choose(client, session.access()).await?;
+    let without_hashes = survey::too_large_to_hash(session, &voters);
+    // While the port is taken, no other server can be the one that a learner with this URL was added for.
+    let address = options.listen_url.address();
+    let port = TcpListener::bind(address).map_err(|error| {
+        failure(format!("cannot listen on {address}: {error}; choose another --peer-url"))
+    })?;
+
+    let mut interrupts = Interrupts::catch().map_err(failure)?;
+    let peer_url = options.peer_url.to_string();
+    let mut record = Record { cluster_id: roster.cluster_id, peer_url, member_id: None };
+    let folder = Folder::create(&options.folder, &record)?;
+    let (id, members) = match learner::add(client, &record.peer_url).await {
+        Ok(added) => added,
+        Err(learner::NotAdded::Refused(why)) => return folder.remove().and(Err(failure(why))),
+        Err(learner::NotAdded::InDoubt(why)) => return Err(left_behind(&why)),
+    };
+    say(&format!("Added the learner {id:x} at {}.", record.peer_url));
+    record.member_id = Some(id);
+
+    let mut server = None;
+    let work = async {
+        folder.write(&record)?;
+        learner::wait_until_known(&voters).await;
+        drop(port);
+        let server = server.insert(Server::start(options, &folder, &login, id, &members)?);
+        say(&format!("Started quorate as process {}.", server.process_id()));
+        let trial = Trial { options, server, voters: &voters, login: &login, without_hashes };
+        tokio::select! {
+            result = trial.run(session.timeout(), report) => result.map(|()| End::Finished),
+            why = server.wait_for_end() => Err(failure(why)),
+        }
+    };
+    let result = tokio::select! {
+        result = Box::pin(work) => result,
+        () = interrupts.wait() => Ok(End::Interrupted),
+    };
+
+    // The server runs until then: if another program has promoted it, the removal may need its vote.
+    let clients = std::iter::once(client).chain(voters.iter().map(|voter| &voter.client));
+    let removed = learner::remove(&clients.collect::<Vec<_>>(), id).await;
+    drop(server);
+    let cleaned = match removed {
+        Ok(()) => folder.remove(),
+        Err(why) => folder.remove_data().and(Err(left_behind(&why))),
+    };
+    match (&result, &cleaned) {
+        (_, Ok(())) => say(&format!("Removed the learner {id:x} and its copy of the data.")),
+        (Err(first), Err(_)) => say(first.message.as_deref().unwrap_or_default()),
+        (Ok(_), Err(_)) => {}
+    }
+    cleaned.and(result)
+}
+
+/// Refuses a cluster that would refuse the learner. Even a refused request stays in its log.
+fn check_room(members: &[Member], options: &Options) -> Result<(), Exit> {
+    refuse_other_shadow(members)?;
+    let url = options.peer_url.as_str();
+    if let Some(owner) = members.iter().find(|it| it.peer_urls.iter().any(|other| other == url)) {
+        let owner = label(owner);
+        return Err(failure(format!("{url} belongs to {owner}; choose another --peer-url")));
+    }
+    let learners: Vec<String> = members.iter().filter(|it| it.is_learner).map(label).collect();
+    if learners.len() >= options.max_learners {
+        return Err(failure(format!(
+            "the cluster has no room for another learner beside {}. Promote or remove that one; or, if the members allow more, give their --max-learners",
+            learners.join(", ")
+        )));
+    }
+    Ok(())
+}
+
+fn refuse_other_shadow(members: &[Member]) -> Result<(), Exit> {
+    match members.iter().find(|member| member.name == SHADOW_NAME) {
+        Some(shadow) => Err(failure(survey::about_other_shadow(shadow))),
+        None => Ok(()),
+    }
+}
+
+/// Connects to all voters. A cluster that is in trouble gets no further load.
+async fn reach_voters(
+    session: &Session,
+    client: &Client,
+    members: &[Member],
+    metrics_urls: &MetricsUrls,
+) -> Result<Vec<Node>, Exit> {
+    let unhealthy = |why: &str| failure(format!("a shadow needs a healthy cluster, but {why}"));
+    let mut voters = Vec::new();
+    for member in members.iter().filter(|member| !member.is_learner) {
+        let voter = Node::reach(session, client, member, metrics_urls).await;
+        let voter = voter.map_err(|why| unhealthy(&why))?;
+        voter.check_release().map_err(failure)?;
+        if let Some(error) = voter.status.errors.first() {
+            return Err(unhealthy(&format!("{} reports: {}", label(member), error.trim())));
+        }
+        voters.push(voter);
+    }
+    voters.sort_by(|a, b| a.member.name.cmp(&b.member.name));
+    Ok(voters)
+}
+
+fn left_behind(why: &str) -> Exit {
+    failure(format!(
+        "{why}. When the cluster is healthy, run `etcdctl migrate shadow --clean-up` with the same --work-dir"
+    ))
+}
+
+fn failure(why: impl std::fmt::Display) -> Exit {
+    Exit::new(ERROR, why)
+}
+
+/// Reports progress. Unlike other output, this does not end the program when its pipe is closed, because Ctrl-C also ends
+/// the reader of the pipe, and the learner must still be removed.
+fn say(line: &str) {
+    let _ = io::stderr().write_all(format!("{}\n", escape(line)).as_bytes());
+}

@@ -1,0 +1,142 @@
+//! The shadow's private folder: the copy of the data, the server's sockets and log, and the record of its learner.
+//!
+//! A running command holds a lock in the folder. So a record in a folder without that lock proves that its learner
+//! belongs to a shadow whose command has ended.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+
+use platform::CreateMode as _;
+use serde::{Deserialize, Serialize};
+
+use super::failure;
+use crate::exit::Exit;
+
+const LOCK: &str = "shadow.lock";
+const RECORD: &str = "learner.json";
+const DATA: &str = "data";
+
+/// The learner of a shadow.
+#[derive(Debug, Deserialize, PartialEq, Eq, Serialize)]
+pub(super) struct Record {
+    pub(super) cluster_id: u64,
+    pub(super) peer_url: String,
+    /// `None` until the cluster has answered the request to add it.
+    pub(super) member_id: Option<u64>,
+}
+
+/// A folder that this process has locked.
+#[derive(Debug)]
+pub(super) struct Folder {
+    path: PathBuf,
+    _lock: File,
+}
+
+impl Folder {
+    /// Makes a new folder that only this user can enter.
+    pub(super) fn create(path: &Path, record: &Record) -> Result<Self, Exit> {
+        match DirBuilder::new().mode(0o700).create(path) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => return Err(in_use(path)),
+            result => result.map_err(|error| cannot("create", path, &error))?,
+        }
+        let lock = File::create_new(path.join(LOCK));
+        let folder = Self::lock(path, lock.map_err(|error| cannot("write to", path, &error))?)?;
+        folder.write(record)?;
+        Ok(folder)
+    }
+
+    /// Opens the folder of a shadow that has ended without removing it; `None` if there is no folder.
+    pub(super) fn open_leftover(path: &Path) -> Result<Option<Self>, Exit> {
+        let metadata = match fs::symlink_metadata(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            result => result.map_err(|error| cannot("read", path, &error))?,
+        };
+        match File::options().write(true).open(path.join(LOCK)) {
+            Ok(lock) if metadata.is_dir() && is_own(&metadata) => Self::lock(path, lock).map(Some),
+            _ => Err(failure(format!(
+                "{} exists, and is not the folder of a shadow of this user; move it away, or choose another --work-dir",
+                path.display()
+            ))),
+        }
+    }
+
+    fn lock(path: &Path, lock: File) -> Result<Self, Exit> {
+        match lock.try_lock() {
+            Ok(()) => Ok(Self { path: path.to_owned(), _lock: lock }),
+            Err(TryLockError::WouldBlock) => Err(in_use(path)),
+            Err(TryLockError::Error(error)) => Err(cannot("lock", path, &error)),
+        }
+    }
+
+    /// The record; `None` if the shadow ended before it wrote one, and so before it asked for a learner.
+    pub(super) fn read(&self) -> Result<Option<Record>, Exit> {
+        let path = self.file(RECORD);
+        match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+            Ok(record) => Ok(Some(record)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(failure(format!(
+                "cannot read {}: {error}. Look for a shadow with `etcdctl member list`, remove it, and delete the folder",
+                path.display()
+            ))),
+        }
+    }
+
+    /// Replaces the record, so that it survives a crash of the machine.
+    pub(super) fn write(&self, record: &Record) -> Result<(), Exit> {
+        let path = self.file(RECORD);
+        let temporary = path.with_extension("tmp");
+        let write = || {
+            let mut options = File::options();
+            let mut file =
+                options.write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+            file.write_all(&serde_json::to_vec(record)?)?;
+            file.sync_all()?;
+            fs::rename(&temporary, &path)?;
+            platform::open_folder(&self.path)?.sync_all()
+        };
+        write().map_err(|error| cannot("write", &path, &error))
+    }
+
+    pub(super) fn file(&self, name: &str) -> PathBuf {
+        self.path.join(name)
+    }
+
+    /// The server's data directory.
+    pub(super) fn data(&self) -> PathBuf {
+        self.file(DATA)
+    }
+
+    /// Removes the copy of the data, and keeps the record.
+    pub(super) fn remove_data(&self) -> Result<(), Exit> {
+        match fs::remove_dir_all(self.data()) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            result => result.map_err(|error| cannot("remove", &self.data(), &error)),
+        }
+    }
+
+    /// Removes everything. The data goes first, so that the folder is still recognized if that is interrupted.
+    pub(super) fn remove(self) -> Result<(), Exit> {
+        self.remove_data()?;
+        fs::remove_dir_all(&self.path).map_err(|error| cannot("remove", &self.path, &error))
+    }
+}
+
+/// In a shared folder, another user could have written a record that names any learner.
+#[cfg(unix)]
+fn is_own(metadata: &fs::Metadata) -> bool {
+    std::os::unix::fs::MetadataExt::uid(metadata) == rustix::process::geteuid().as_raw()
+}
+
+#[cfg(not(unix))]
+fn is_own(_: &fs::Metadata) -> bool {
+    false
+}
+
+fn in_use(path: &Path) -> Exit {
+    failure(format!("another shadow is running in {}; wait for it, or end it", path.display()))
+}
+
+fn cannot(verb: &str, path: &Path, error: &io::Error) -> Exit {
+    failure(format!("cannot {verb} {}: {error}", path.display()))
+}

@@ -1,0 +1,174 @@
+//! Adds the shadow's learner to the cluster, and removes it. A member is removed only by the id that the cluster has
+//! returned for the shadow. Ids are never used again, so it cannot be another one.
+
+use std::path::Path;
+use std::time::Duration;
+
+use client::cluster::Member;
+use client::{Client, EtcdError};
+use tokio::time::{Instant, sleep};
+
+use super::folder::{Folder, Record};
+use super::{failure, left_behind, say};
+use crate::command::migrate::survey::{Node, Roster, SHADOW_NAME, explain, label};
+use crate::exit::Exit;
+
+/// How long an addition is repeated. etcd refuses it until the members have been connected for five seconds.
+const ADD_PATIENCE: Duration = Duration::from_secs(15);
+/// How long a removal is repeated, which is enough for several elections.
+const REMOVE_PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) enum NotAdded {
+    /// The cluster is as it was.
+    Refused(String),
+    /// The request may still take effect.
+    InDoubt(String),
+}
+
+/// Adds a learner with a URL that no member had, and whose port the caller holds. Returns its id, and all members.
+pub(super) async fn add(client: &Client, peer_url: &str) -> Result<(u64, Vec<Member>), NotAdded> {
+    let deadline = Instant::now() + ADD_PATIENCE;
+    let error = loop {
+        match client.member_add_as_learner([peer_url]).await {
+            Ok(answer) => {
+                let nameless = || NotAdded::InDoubt("the cluster did not name the learner".into());
+                return Ok((answer.member.ok_or_else(nameless)?.id, answer.members));
+            }
+            Err(error) if error.is(EtcdError::Unhealthy) && Instant::now() < deadline => {
+                sleep(RETRY_PAUSE).await;
+            }
+            Err(error) => break error,
+        }
+    };
+    if error.is(EtcdError::TooManyLearners) {
+        return Err(NotAdded::Refused(format!(
+            "the cluster has no room for another learner ({error}); `etcdctl member list` shows those that it has"
+        )));
+    }
+    if !error.may_have_taken_effect() {
+        return Err(NotAdded::Refused(format!("cannot add the learner: {}", explain(&error))));
+    }
+    let members = client.member_list().await.map(|list| list.members).unwrap_or_default();
+    let is_ours = |it: &&Member| it.is_learner && it.name.is_empty() && it.peer_urls == [peer_url];
+    match members.iter().find(is_ours) {
+        Some(learner) => Ok((learner.id, members)),
+        None => Err(NotAdded::InDoubt(format!("the learner may have been added: {error}"))),
+    }
+}
+
+/// Waits until each voter has applied the addition. The server asks any of them for the members, and does not start if
+/// it is not among those.
+pub(super) async fn wait_until_known(voters: &[Node]) {
+    for voter in voters {
+        // The read is linearizable. A voter that fails it will most likely not answer the server either.
+        let _ = voter.client.member_list().await;
+    }
+}
+
+/// Removes the member with this id, through each of `clients` in turn until one succeeds.
+pub(super) async fn remove(clients: &[&Client], id: u64) -> Result<(), String> {
+    let deadline = Instant::now() + REMOVE_PATIENCE;
+    let mut why = String::new();
+    for (attempt, client) in clients.iter().cycle().enumerate() {
+        let Err(error) = client.member_remove(id).await else { return Ok(()) };
+        // An earlier attempt or an operator may have removed it.
+        let list = client.member_list().await;
+        if list.as_ref().is_ok_and(|list| list.members.iter().all(|member| member.id != id)) {
+            return Ok(());
+        }
+        why = format!("cannot remove the learner {id:x}: {}", explain(&error));
+        if Instant::now() >= deadline || error.is(EtcdError::PermissionDenied) {
+            break;
+        }
+        if attempt == 0 {
+            say(&format!("Trying again for {} s: {why}", REMOVE_PATIENCE.as_secs()));
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+    Err(why)
+}
+
+/// Removes the learner and the folder of a shadow that was killed. Returns whether there was one.
+pub(super) async fn remove_leftover(client: &Client, path: &Path) -> Result<bool, Exit> {
+    let Some(folder) = Folder::open_leftover(path)? else { return Ok(false) };
+    if let Some(record) = folder.read()? {
+        let roster = Roster::read(client).await?;
+        let found = find_leftover(&record, &roster).map_err(|why| {
+            failure(format!("an earlier shadow has left {}, but {why}", path.display()))
+        })?;
+        if let Some(id) = found {
+            remove(&[client], id).await.map_err(|why| left_behind(&why))?;
+            let url = &record.peer_url;
+            say(&format!("Removed the learner {id:x} at {url}, which an earlier shadow had left."));
+        }
+    }
+    folder.remove()?;
+    say(&format!("Removed {}, which an earlier shadow had left.", path.display()));
+    Ok(true)
+}
+
+/// The id of the recorded learner, if the cluster still has it. Any doubt is an error.
+fn find_leftover(record: &Record, roster: &Roster) -> Result<Option<u64>, String> {
+    if record.cluster_id != roster.cluster_id {
+        return Err(format!(
+            "it belongs to the cluster {:x}. Use the --endpoints of that one, or delete the folder if that cluster is gone",
+            record.cluster_id
+        ));
+    }
+    let has_url = |member: &Member| member.peer_urls == [record.peer_url.as_str()];
+    let Some(id) = record.member_id else {
+        let may_be_ours = |it: &&Member| it.is_learner && it.name.is_empty() && has_url(it);
+        return match roster.members.iter().find(may_be_ours) {
+            Some(Member { id, .. }) => Err(format!(
+                "it has not recorded its learner. That is probably {id:x} at {}. If you have not added this one yourself, run `etcdctl member remove {id:x}`, and then this command again",
+                record.peer_url
+            )),
+            None => Ok(None),
+        };
+    };
+    let Some(member) = roster.members.iter().find(|member| member.id == id) else {
+        return Ok(None);
+    };
+    if member.is_learner && has_url(member) && ["", SHADOW_NAME].contains(&member.name.as_str()) {
+        return Ok(Some(id));
+    }
+    Err(format!(
+        "its learner {id:x} has been promoted or changed since, and is now {} at {}. If the cluster does not need it, run `etcdctl member remove {id:x}`, and then this command again",
+        label(member),
+        member.peer_urls.join(",")
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const URL: &str = "http://10.0.0.9:2390";
+
+    fn find(member_id: Option<u64>, cluster_id: u64, member: Member) -> Result<Option<u64>, ()> {
+        let record = Record { cluster_id: 1, peer_url: URL.to_owned(), member_id };
+        find_leftover(&record, &Roster { cluster_id, members: vec![member] }).map_err(drop)
+    }
+
+    #[test]
+    fn only_the_recorded_and_unchanged_learner_is_a_leftover() {
+        let learner = || Member {
+            id: 7,
+            is_learner: true,
+            peer_urls: vec![URL.to_owned()],
+            ..Member::default()
+        };
+        let named = |name: &str| Member { name: name.to_owned(), ..learner() };
+        assert_eq!(find(Some(7), 1, learner()), Ok(Some(7)));
+        assert_eq!(find(Some(7), 1, named(SHADOW_NAME)), Ok(Some(7)));
+        assert_eq!(find(Some(8), 1, named(SHADOW_NAME)), Ok(None), "another shadow");
+        assert_eq!(find(None, 1, named("n4")), Ok(None));
+
+        assert_eq!(find(None, 1, learner()), Err(()), "no id was recorded");
+        assert_eq!(find(Some(7), 2, learner()), Err(()), "another cluster");
+        assert_eq!(find(Some(7), 1, named("n4")), Err(()));
+        assert_eq!(find(Some(7), 1, Member { is_learner: false, ..learner() }), Err(()));
+        assert_eq!(find(Some(7), 1, Member { peer_urls: Vec::new(), ..learner() }), Err(()));
+    }
+}

@@ -1,0 +1,186 @@
+//! Reads the same ranges from the shadow and from a member. Hashes cover the stored rows; ranges also cover the index and
+//! the way to the client, and can name a key that differs.
+
+use std::time::Duration;
+
+use client::{Client, Config, GetResponse};
+use gotext::quote;
+
+use super::failure;
+use crate::access::{Access, Credentials};
+use crate::command::migrate::hashes::Replica as _;
+use crate::command::migrate::survey::{Node, explain};
+use crate::exit::Exit;
+
+/// The number of ranges in one comparison. For each, a member counts the keys after its start.
+const RANGES: usize = 8;
+/// The keys of one range. They are few, since each may have a value of megabytes.
+const RANGE_KEYS: i64 = 25;
+
+/// How this command becomes a user of the shadow, which has the cluster's users but, as a learner, no login.
+pub(super) enum Login {
+    /// Authentication is off.
+    Unneeded,
+    /// With a token from a voter.
+    Password {
+        name: String,
+        password: String,
+    },
+    Token(String),
+    /// With the name in the client's certificate.
+    Certificate(tls::Options),
+}
+
+impl Login {
+    /// Also refuses a user without the role root, who could not add a learner.
+    pub(super) async fn choose(cluster: &Client, access: &Access) -> Result<Self, Exit> {
+        let status = cluster.auth_status().await.map_err(|error| {
+            failure(format!("cannot read whether authentication is on: {}", explain(&error)))
+        })?;
+        Ok(match (access.credentials.clone(), &access.tls) {
+            _ if !status.enabled => Self::Unneeded,
+            (Credentials::Password { name, password }, _) => Self::Password { name, password },
+            (Credentials::Token(token), _) => Self::Token(token),
+            (Credentials::Anonymous, Some(tls)) if tls.has_cert() => Self::Certificate(tls.clone()),
+            (Credentials::Anonymous, _) => {
+                return Err(failure(
+                    "authentication is on; give a user with the role root (--user)",
+                ));
+            }
+        })
+    }
+
+    /// The scheme of the shadow's socket for clients.
+    pub(super) fn scheme(&self) -> &'static str {
+        if matches!(self, Self::Certificate(_)) { "unixs" } else { "unix" }
+    }
+
+    /// With a certificate, the shadow presents that same one, and trusts only it.
+    pub(super) fn server_flags(&self) -> Vec<String> {
+        let Self::Certificate(tls::Options { cert: Some(cert), key: Some(key), .. }) = self else {
+            return Vec::new();
+        };
+        vec![
+            format!("--cert-file={}", cert.display()),
+            format!("--key-file={}", key.display()),
+            format!("--trusted-ca-file={}", cert.display()),
+            "--client-cert-auth".to_owned(),
+        ]
+    }
+
+    /// Connects to the shadow's socket.
+    async fn connect(&self, url: &str, voter: &Node, timeout: Duration) -> client::Result<Client> {
+        let config = Config::new([url]).timeout(timeout);
+        let config = match self {
+            Self::Unneeded => config,
+            Self::Password { name, password } => {
+                config.token(voter.client.authenticate(name, password).await?.token)
+            }
+            Self::Token(token) => config.token(token),
+            Self::Certificate(options) => {
+                // The private folder guarantees who listens at the socket.
+                let mut options = options.clone();
+                options.insecure_skip_verify = true;
+                config.tls(options.into())
+            }
+        };
+        Client::connect(config).await
+    }
+}
+
+pub(super) enum Sample {
+    /// This many keys were read from both.
+    Equal(usize),
+    Differs(String),
+}
+
+/// Compares some ranges at a revision that both have. The first begins at the first key, the others at random.
+pub(super) async fn compare(
+    login: &Login,
+    shadow_url: &str,
+    voter: &Node,
+    revision: i64,
+    timeout: Duration,
+) -> Result<Sample, String> {
+    let from = |name: &str, error: client::Error| format!("{name} gives no range: {error}");
+    let shadow = login.connect(shadow_url, voter, timeout).await;
+    let shadow = shadow.map_err(|error| from("the shadow", error))?;
+    let mut start = vec![0];
+    let mut seen = std::collections::BTreeSet::new();
+    for _ in 0..RANGES {
+        let get = |client: &Client| {
+            client.get(start.clone()).from_key().limit(RANGE_KEYS).revision(revision).serializable()
+        };
+        let ours = get(&shadow).await.map_err(|error| from("the shadow", error))?;
+        let theirs = get(&voter.client).await.map_err(|error| from(&voter.name(), error))?;
+        if let Some(what) = difference(&ours, &theirs, &start) {
+            let name = voter.name();
+            let text = format!("at revision {revision}, {name} and the shadow differ in {what}");
+            return Ok(Sample::Differs(text));
+        }
+        seen.extend(ours.kvs.into_iter().map(|kv| kv.key));
+        let mut random = [0; 3];
+        platform::random(&mut random).map_err(|error| error.to_string())?;
+        let Some(known) = seen.iter().nth(usize::from(random[0]) % seen.len().max(1)) else {
+            break;
+        };
+        start = near(known, random[1], random[2]);
+    }
+    Ok(Sample::Equal(seen.len()))
+}
+
+/// A key that shares a prefix with a known one. Keys have long common prefixes, so one that is all random would almost
+/// always lie before the first or after the last.
+fn near(known: &[u8], cut: u8, next: u8) -> Vec<u8> {
+    let mut key = known[..usize::from(cut) % known.len().max(1)].to_vec();
+    key.push(b'/' + next % (b'z' - b'/' + 1));
+    key
+}
+
+/// Names the first difference. Values may be secret, and are not shown.
+fn difference(ours: &GetResponse, theirs: &GetResponse, start: &[u8]) -> Option<String> {
+    if let Some((a, b)) = ours.kvs.iter().zip(&theirs.kvs).find(|(a, b)| a != b) {
+        return Some(if a.key != b.key {
+            format!("the key {}, which only one has", quote((&a.key).min(&b.key)))
+        } else if a.value != b.value {
+            format!("the value of {}", quote(&a.key))
+        } else {
+            format!("the revisions, the version or the lease of {}", quote(&a.key))
+        });
+    }
+    let extent = |range: &GetResponse| (range.kvs.len(), range.count, range.more);
+    (extent(ours) != extent(theirs)).then(|| {
+        format!("the number of keys from {} on: {} and {}", quote(start), theirs.count, ours.count)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use client::KeyValue;
+
+    use super::*;
+
+    #[test]
+    fn a_difference_names_the_key_but_not_its_value() {
+        let range = |key: &'static str, value: &'static str, lease, count| GetResponse {
+            kvs: vec![KeyValue {
+                key: key.into(),
+                value: value.into(),
+                lease,
+                ..KeyValue::default()
+            }],
+            count,
+            ..GetResponse::default()
+        };
+        let differs = |other| difference(&range("b\n", "secret", 0, 1), &other, b"a");
+        assert_eq!(differs(range("b\n", "secret", 0, 1)), None);
+        for (other, expected) in [
+            (range("b\n", "other", 0, 1), r#"the value of "b\n""#),
+            (range("c", "secret", 0, 1), r#"the key "b\n", which only one has"#),
+            (range("b\n", "secret", 7, 1), r#"the revisions, the version or the lease of "b\n""#),
+            (range("b\n", "secret", 0, 2), r#"the number of keys from "a" on: 2 and 1"#),
+        ] {
+            assert_eq!(differs(other).as_deref(), Some(expected));
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! What a shadow has found, as text, as JSON and as an exit code.
+
+use std::time::Instant;
+
+use gotext::json;
+use serde::Serialize;
+
+use super::{End, failure};
+use crate::command::migrate::readings::Readings;
+use crate::exit::{Exit, INTERRUPTED};
+use crate::printable::{escape, escape_json};
+
+/// One comparison of the shadow with all voters.
+#[derive(Debug, Default)]
+pub(super) struct Round {
+    pub(super) revision: i64,
+    /// The voters with the same hash.
+    pub(super) equal: Vec<String>,
+    /// How many keys were equal in ranges, if those were compared.
+    pub(super) keys: Option<usize>,
+    pub(super) differences: Vec<String>,
+    /// Why parts of the comparison could not be made.
+    pub(super) obstacles: Vec<String>,
+}
+
+impl Round {
+    pub(super) fn failed(why: String) -> Self {
+        Self { obstacles: vec![why], ..Self::default() }
+    }
+
+    pub(super) fn to_line(&self) -> String {
+        let mut parts = Vec::new();
+        if !self.equal.is_empty() {
+            parts.push(format!("the same hash as {}", self.equal.join(", ")));
+        }
+        if let Some(keys) = self.keys {
+            parts.push(format!("{keys} sampled keys are equal"));
+        }
+        if !self.differences.is_empty() {
+            parts.push("the data differs".to_owned());
+        }
+        parts.extend(self.obstacles.iter().cloned());
+        match self.revision {
+            0 => format!("No comparison: {}.", parts.join("; ")),
+            revision => format!("Revision {revision}: {}.", parts.join("; ")),
+        }
+    }
+}
+
+/// The measurements of one member, with the field names of the JSON output. What could not be read is `None`.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Usage {
+    name: String,
+    server: String,
+    /// The most entries that were committed, and not yet applied here.
+    lag_entries_max: Option<u64>,
+    /// 100 is one processor.
+    cpu_percent: Option<f64>,
+    resident_bytes_max: Option<u64>,
+    #[serde(skip)]
+    cpu: CpuTime,
+}
+
+#[derive(Debug, Default)]
+struct CpuTime {
+    last: Option<(Instant, f64)>,
+    used_seconds: f64,
+    measured_seconds: f64,
+}
+
+impl Usage {
+    /// `release` is the version in the member's status; empty for the shadow.
+    pub(super) fn new(name: &str, release: &str) -> Self {
+        let server = if release.is_empty() { "quorate".into() } else { format!("etcd {release}") };
+        Self { name: name.to_owned(), server, ..Self::default() }
+    }
+
+    /// Adds readings. The time since the previous ones counts only if `is_continued`.
+    pub(super) fn add(&mut self, readings: Readings, committed: u64, is_continued: bool) {
+        if readings.is_quorate == Some(true) {
+            "quorate".clone_into(&mut self.server);
+        }
+        let lag = readings.applied_index.map(|applied| committed.saturating_sub(applied));
+        self.lag_entries_max = self.lag_entries_max.max(lag);
+        self.resident_bytes_max = self.resident_bytes_max.max(readings.resident_bytes);
+        let now = readings.cpu_seconds.map(|seconds| (Instant::now(), seconds));
+        let before = std::mem::replace(&mut self.cpu.last, now).filter(|_| is_continued);
+        // After a restart, a member counts from zero.
+        if let (Some((then, before)), Some((now, seconds))) = (before, now)
+            && seconds >= before
+        {
+            self.cpu.used_seconds += seconds - before;
+            self.cpu.measured_seconds += (now - then).as_secs_f64();
+            self.cpu_percent = Some(100.0 * self.cpu.used_seconds / self.cpu.measured_seconds);
+        }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let cells = [
+            Some(escape(&self.name)),
+            Some(escape(&self.server)),
+            self.lag_entries_max.map(|entries| entries.to_string()),
+            self.cpu_percent.map(|percent| format!("{percent:.1} %")),
+            self.resident_bytes_max.map(gotext::size),
+        ];
+        cells.map(|cell| cell.unwrap_or_else(|| "unknown".to_owned())).into()
+    }
+}
+
+/// The result, with the field names of the JSON output.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report {
+    pub(super) catch_up_seconds: f64,
+    comparisons: usize,
+    /// Those in which the shadow had the hash or the ranges of at least one voter, and differed from none.
+    equal_comparisons: usize,
+    /// The revision of the last of those.
+    equal_revision: i64,
+    sampled_keys: usize,
+    pub(super) differences: Vec<String>,
+    /// Those of the last comparison.
+    obstacles: Vec<String>,
+    /// The voters, and last the shadow.
+    pub(super) members: Vec<Usage>,
+    #[serde(skip)]
+    is_last_equal: bool,
+}
+
+impl Report {
+    pub(super) fn add(&mut self, round: Round) {
+        self.comparisons += 1;
+        let has_evidence = !round.equal.is_empty() || round.keys.is_some();
+        self.is_last_equal = has_evidence && round.differences.is_empty();
+        if self.is_last_equal {
+            self.equal_comparisons += 1;
+            self.equal_revision = round.revision;
+        }
+        self.sampled_keys += round.keys.unwrap_or(0);
+        self.differences.extend(round.differences);
+        self.obstacles = round.obstacles;
+    }
+
+    pub(super) fn has_rounds(&self) -> bool {
+        self.comparisons > 0
+    }
+
+    pub(super) fn print(&self, is_json: bool) -> String {
+        if is_json {
+            return escape_json(&json::to_string(self, json::Style::Html)) + "\n";
+        }
+        let mut text = String::new();
+        if self.members.iter().any(|usage| usage.lag_entries_max.is_some()) {
+            let rows: Vec<_> = self.members.iter().map(Usage::cells).collect();
+            text += &gotext::table(&["member", "runs", "max lag", "cpu", "max memory"], &rows);
+            text += "The lag is in entries. The shadow serves no clients, so a member has more to do.\n";
+        }
+        if self.equal_comparisons > 0 {
+            text += &format!(
+                "Equal in {} of {} comparisons, up to revision {}, with {} sampled keys.\n",
+                self.equal_comparisons, self.comparisons, self.equal_revision, self.sampled_keys
+            );
+        }
+        for obstacle in &self.obstacles {
+            text += &format!("Not compared: {}\n", escape(obstacle));
+        }
+        for difference in &self.differences {
+            text += &format!("DIFFERENCE: {}\n", escape(difference));
+        }
+        text
+    }
+
+    /// Success needs evidence: the last comparison must have been made, and be equal.
+    pub(super) fn conclude(&self, end: End) -> Result<(), Exit> {
+        if !self.differences.is_empty() {
+            Err(failure(
+                "the data differs; do not replace a member. `etcdctl migrate plan` shows whether the members differ among themselves",
+            ))
+        } else if self.is_last_equal {
+            Ok(())
+        } else if end == End::Interrupted && !self.has_rounds() {
+            Err(Exit::new(INTERRUPTED, "interrupted before the first comparison"))
+        } else {
+            Err(failure("the last comparison could not be made, so the result is open"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::exit::ERROR;
+
+    #[test]
+    fn success_needs_an_equal_last_comparison() {
+        let code = |report: &Report, end| report.conclude(end).err().map(|exit| exit.code);
+        let equal = || Round { revision: 9, equal: vec!["n1".to_owned()], ..Round::default() };
+        let mut report = Report::default();
+        assert_eq!(code(&report, End::Interrupted), Some(INTERRUPTED));
+        report.add(equal());
+        assert_eq!(code(&report, End::Interrupted), None);
+        report.add(Round::failed("it is behind".to_owned()));
+        assert_eq!(code(&report, End::Finished), Some(ERROR));
+        report.add(equal());
+        assert_eq!(code(&report, End::Finished), None);
+        report.add(Round { differences: vec!["n2 differs".to_owned()], ..equal() });
+        assert_eq!(code(&report, End::Finished), Some(ERROR));
+    }
+}

@@ -1,0 +1,180 @@
+//! The shadow's server, as a child process.
+//!
+//! Only its peer port is on the network. This command reaches it through sockets in the private folder: one for ranges,
+//! one for metrics, and one with the peer protocol, because a learner gives its hash only to peers.
+
+use std::cell::RefCell;
+use std::fs::File;
+use std::io::{Read as _, Seek as _, SeekFrom};
+use std::path::PathBuf;
+use std::process::Child;
+use std::time::Duration;
+
+use client::cluster::Member;
+use tokio::time::{sleep, timeout};
+use transport::{Call, HashKv, PeerUrl};
+
+use super::failure;
+use super::folder::Folder;
+use super::options::{self, Options};
+use super::ranges::Login;
+use crate::command::migrate::POLL_PAUSE;
+use crate::command::migrate::hashes::{HASH_TIMEOUT, Hash, HashError, Replica};
+use crate::command::migrate::readings::Readings;
+use crate::command::migrate::survey::SHADOW_NAME;
+use crate::exit::Exit;
+
+const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
+/// How much of the end of the log is searched for the last complaint.
+const LOG_TAIL_BYTES: u64 = 64 << 10;
+
+/// A running server. It is killed when this is dropped; its data is not needed afterwards.
+pub(super) struct Server {
+    child: RefCell<Child>,
+    log: PathBuf,
+    pub(super) client_url: String,
+    metrics_url: String,
+    private_peer_url: PeerUrl,
+}
+
+impl Server {
+    /// Starts the server as the learner `id` among `members`.
+    pub(super) fn start(
+        options: &Options,
+        folder: &Folder,
+        login: &Login,
+        id: u64,
+        members: &[Member],
+    ) -> Result<Self, Exit> {
+        let socket =
+            |scheme: &str, name: &str| format!("{scheme}://{}", folder.file(name).display());
+        let client_url = socket(login.scheme(), "client.sock");
+        let metrics_url = socket("unix", "metrics.sock");
+        let private_peer_url = PeerUrl::parse(&socket("unix", "peer.sock")).map_err(failure)?;
+        let log = folder.file("server.log");
+        let log_file = File::create(&log)
+            .map_err(|error| failure(format!("cannot create {}: {error}", log.display())))?;
+
+        let mut command = options::command(&options.program);
+        command.args([
+            format!("--name={SHADOW_NAME}"),
+            format!("--data-dir={}", folder.data().display()),
+            format!("--initial-cluster={}", initial_cluster(id, members)),
+            "--initial-cluster-state=existing".to_owned(),
+            format!("--initial-advertise-peer-urls={}", options.peer_url),
+            format!("--listen-peer-urls={},{private_peer_url}", options.listen_url),
+            format!("--listen-client-urls={client_url}"),
+            format!("--listen-metrics-urls={metrics_url}"),
+            // Without client URLs, no client finds it in the list of members, and no leader promotes it by itself.
+            "--advertise-client-urls=".to_owned(),
+            // A member that exceeds its own quota raises an alarm that stops the writes of the whole cluster.
+            "--quota-backend-bytes=-1".to_owned(),
+            format!("--max-learners={}", options.max_learners),
+            "--log-level=warn".to_owned(),
+        ]);
+        command.args(login.server_flags()).args(&options.server_flags);
+        command.stdout(std::process::Stdio::null()).stderr(log_file);
+        // Ctrl-C must reach only this command, which removes the learner before it ends the server.
+        #[cfg(unix)]
+        std::os::unix::process::CommandExt::process_group(&mut command, 0);
+        let child = platform::end_with_parent(&mut command).spawn().map_err(|error| {
+            failure(format!("cannot run {}: {error}", options.program.display()))
+        })?;
+        Ok(Self { child: child.into(), log, client_url, metrics_url, private_peer_url })
+    }
+
+    pub(super) fn process_id(&self) -> u32 {
+        self.child.borrow().id()
+    }
+
+    /// Waits until the server ends by itself, and says how.
+    pub(super) async fn wait_for_end(&self) -> String {
+        loop {
+            let ended = self.child.borrow_mut().try_wait();
+            match ended {
+                Ok(None) => sleep(POLL_PAUSE).await,
+                Ok(Some(status)) if status.success() => {
+                    return "another program has removed the shadow from the cluster".to_owned();
+                }
+                Ok(Some(status)) => {
+                    return format!("the shadow's server has ended ({status}){}", self.complaint());
+                }
+                Err(error) => return format!("cannot wait for the shadow's server: {error}"),
+            }
+        }
+    }
+
+    /// The last warning or error in the log, as an addition to a sentence; empty if there is none.
+    pub(super) fn complaint(&self) -> String {
+        let mut tail = Vec::new();
+        let _ = File::open(&self.log).and_then(|mut file| {
+            file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(LOG_TAIL_BYTES)))?;
+            file.take(LOG_TAIL_BYTES).read_to_end(&mut tail)
+        });
+        let tail = String::from_utf8_lossy(&tail);
+        let summary = |line: &str| {
+            let entry: serde_json::Value = serde_json::from_str(line).ok()?;
+            let parts = [&entry["msg"], &entry["error"]].map(serde_json::Value::as_str);
+            Some(parts.into_iter().flatten().collect::<Vec<_>>().join(": "))
+        };
+        // A mistake in the flags is reported in plain text, with the usage after it.
+        let text = tail.lines().rev().find_map(summary).or(tail.lines().next().map(str::to_owned));
+        text.map(|text| format!("; its log says: {text}")).unwrap_or_default()
+    }
+
+    /// The server's metrics, which it serves without a login.
+    pub(super) async fn readings(&self) -> Result<Readings, String> {
+        let tls = client::Tls::default();
+        let page = Box::pin(client::http_get(&self.metrics_url, "/metrics", &tls));
+        let response = timeout(METRICS_TIMEOUT, page).await;
+        Readings::from_response(response.map_err(|_| "no answer in time".to_owned())?)
+    }
+}
+
+impl Replica for Server {
+    fn name(&self) -> String {
+        "the shadow".to_owned()
+    }
+
+    async fn applied_index(&self) -> Result<u64, String> {
+        self.readings().await?.applied_index.ok_or_else(|| "no applied index".to_owned())
+    }
+
+    async fn hash(&self, revision: i64) -> Result<Hash, HashError> {
+        let failed = |why: &dyn std::fmt::Display| HashError::Failed(why.to_string());
+        let call = Call {
+            content: Some(("application/json", format!("{{\"revision\":{revision}}}").into())),
+            ..Call::get(self.private_peer_url.clone(), "/members/hashkv", HASH_TIMEOUT)
+        };
+        let answer = Box::pin(call.send()).await.map_err(|error| failed(&error))?;
+        if answer.status != 200 {
+            return Err(failed(&String::from_utf8_lossy(&answer.body).trim()));
+        }
+        let hash = HashKv::from_json(&answer.body).map_err(|error| failed(&error))?;
+        Ok(Hash {
+            value: hash.hash,
+            revision: hash.hash_revision,
+            compact_revision: hash.compact_revision,
+        })
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let child = self.child.get_mut();
+        let _ = child.kill();
+        let _ = child.wait();
+    }
+}
+
+/// A server that joins recognizes the others by their URLs. They are listed under their ids, because their names may be
+/// empty or equal, or contain a comma.
+fn initial_cluster(own_id: u64, members: &[Member]) -> String {
+    let mut pairs = Vec::new();
+    for member in members {
+        let name =
+            if member.id == own_id { SHADOW_NAME.to_owned() } else { format!("{:x}", member.id) };
+        pairs.extend(member.peer_urls.iter().map(|url| format!("{name}={url}")));
+    }
+    pairs.join(",")
+}

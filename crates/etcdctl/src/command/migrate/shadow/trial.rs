@@ -1,0 +1,185 @@
+//! The time in which the shadow runs: it catches up, and then comparisons alternate with pauses, in which it is measured.
+
+use std::time::Duration;
+
+use gotext::std_duration;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::options::Options;
+use super::ranges::{self, Login, Sample};
+use super::report::{Report, Round, Usage};
+use super::server::Server;
+use super::{failure, say};
+use crate::command::migrate::POLL_PAUSE;
+use crate::command::migrate::hashes::{self, Replica as _, Verdict};
+use crate::command::migrate::survey::{Node, SHADOW_NAME};
+use crate::exit::Exit;
+
+/// The time between two readings of the metrics, and between two lines about the progress.
+const READING_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct Trial<'a> {
+    pub(super) options: &'a Options,
+    pub(super) server: &'a Server,
+    pub(super) voters: &'a [Node],
+    pub(super) login: &'a Login,
+    /// Why only ranges are compared, if so.
+    pub(super) without_hashes: Option<String>,
+}
+
+/// How far the cluster has come.
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    committed: u64,
+    /// The revision of the voter that is furthest behind. All entries up to it are among the committed ones.
+    revision: i64,
+}
+
+impl Trial<'_> {
+    /// Runs until the time is over or a difference is found. The report is up to date whenever this waits, so that the
+    /// future can be dropped. `timeout` is that of one call.
+    pub(super) async fn run(&self, timeout: Duration, report: &mut Report) -> Result<(), Exit> {
+        let begun = Instant::now();
+        self.catch_up(self.options.catch_up_timeout).await.map_err(|why| {
+            failure(format!(
+                "{why}. Check that the members can connect to {} and accept its certificate, or raise --catch-up-timeout{}",
+                self.options.peer_url,
+                self.server.complaint()
+            ))
+        })?;
+        report.catch_up_seconds = begun.elapsed().as_secs_f64();
+        say(&format!("The shadow has caught up after {:.1} s.", report.catch_up_seconds));
+        let voters = self.voters.iter().map(|it| Usage::new(&it.name(), &it.status.version));
+        report.members = voters.chain([Usage::new(SHADOW_NAME, "")]).collect();
+
+        let end = self.options.duration.map(|duration| Instant::now() + duration);
+        for number in 0.. {
+            let round = Box::pin(self.compare(number, timeout)).await.unwrap_or_else(Round::failed);
+            say(&round.to_line());
+            report.add(round);
+            if !report.differences.is_empty() || end.is_some_and(|end| Instant::now() >= end) {
+                break;
+            }
+            let next = Instant::now() + self.options.interval;
+            self.measure(end.map_or(next, |end| end.min(next)), &mut report.members).await?;
+        }
+        Ok(())
+    }
+
+    async fn progress(&self) -> Result<Progress, String> {
+        let mut statuses = Vec::new();
+        for voter in self.voters {
+            statuses.extend(voter.current_status().await);
+        }
+        let committed = statuses.iter().map(|status| status.raft_index).max();
+        let revision = statuses.iter().map(|it| it.header.unwrap_or_default().revision).min();
+        let (committed, revision) = committed.zip(revision).ok_or("no voter answers")?;
+        Ok(Progress { committed, revision })
+    }
+
+    /// Waits until the shadow has applied all that is committed now.
+    async fn catch_up(&self, patience: Duration) -> Result<Progress, String> {
+        let progress = self.progress().await?;
+        let begun = Instant::now();
+        let mut next_line = begun + READING_INTERVAL;
+        loop {
+            // A server that is still starting does not answer.
+            let applied = self.server.applied_index().await.unwrap_or(0);
+            if applied >= progress.committed {
+                return Ok(progress);
+            }
+            let state = format!("has applied {applied} of {} entries", progress.committed);
+            if begun.elapsed() >= patience {
+                return Err(format!("after {}, the shadow {state}", std_duration(patience)));
+            }
+            if Instant::now() >= next_line {
+                next_line += READING_INTERVAL;
+                say(&format!("Waiting for the shadow, which {state}."));
+            }
+            sleep(POLL_PAUSE).await;
+        }
+    }
+
+    async fn compare(&self, number: usize, timeout: Duration) -> Result<Round, String> {
+        // A shadow that has stalled would otherwise be equal at an old revision forever.
+        let progress = self.catch_up(self.options.interval.max(timeout)).await?;
+        let mut round = Round { revision: progress.revision, ..Round::default() };
+        let candidates = match &self.without_hashes {
+            Some(why) => {
+                round.obstacles.push(format!("hashes are left out: {why}"));
+                self.voters.iter().collect()
+            }
+            None => self.compare_hashes(timeout, &mut round).await?,
+        };
+        // The members take turns.
+        if let Some(voter) = number.checked_rem(candidates.len()).map(|turn| candidates[turn]) {
+            let url = &self.server.client_url;
+            match ranges::compare(self.login, url, voter, round.revision, timeout).await {
+                Ok(Sample::Equal(keys)) => round.keys = Some(keys),
+                Ok(Sample::Differs(text)) => round.differences.push(text),
+                Err(why) => round.obstacles.push(why),
+            }
+        }
+        Ok(round)
+    }
+
+    /// Returns the voters whose ranges are worth comparing: those that differ, where a range may name a key, or else
+    /// those that are equal.
+    async fn compare_hashes(
+        &self,
+        timeout: Duration,
+        round: &mut Round,
+    ) -> Result<Vec<&Node>, String> {
+        let voters: Vec<&Node> = self.voters.iter().collect();
+        let comparison = hashes::compare(self.server, &voters, timeout).await?;
+        if comparison.revision < round.revision {
+            round.differences.push(format!(
+                "the shadow has applied the same log as the members, but lacks revision {}",
+                round.revision
+            ));
+        }
+        round.revision = comparison.revision;
+        let mut equal = Vec::new();
+        let mut differing = Vec::new();
+        for (voter, verdict) in voters.into_iter().zip(comparison.verdicts) {
+            match verdict {
+                Verdict::Equal => equal.push(voter),
+                Verdict::Differs(text) => {
+                    round.differences.push(text);
+                    differing.push(voter);
+                }
+                other => round.obstacles.extend(other.complaint(&voter.name())),
+            }
+        }
+        round.equal = equal.iter().map(|voter| voter.name()).collect();
+        Ok(if differing.is_empty() { equal } else { differing })
+    }
+
+    /// Reads the metrics of the voters and the shadow until `end`. The comparisons are left out, since their work is not
+    /// part of the cluster's.
+    async fn measure(&self, end: Instant, usages: &mut [Usage]) -> Result<(), Exit> {
+        let Some((shadow, voters)) = usages.split_last_mut() else { return Ok(()) };
+        let mut is_continued = false;
+        loop {
+            let is_last = Instant::now() >= end;
+            if let Ok(Progress { committed, .. }) = self.progress().await {
+                // The shadow is read first, so that the order does not favour its lag.
+                let readings = self.server.readings().await.unwrap_or_default();
+                if readings.is_learner == Some(false) {
+                    return Err(failure(
+                        "another program has promoted the shadow; turn off what promotes learners before the next one",
+                    ));
+                }
+                shadow.add(readings, committed, is_continued);
+                for (voter, usage) in self.voters.iter().zip(&mut *voters) {
+                    usage.add(voter.readings().await.unwrap_or_default(), committed, is_continued);
+                }
+                is_continued = true;
+            }
+            if is_last {
+                return Ok(());
+            }
+            sleep_until(end.min(Instant::now() + READING_INTERVAL)).await;
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Finds the members of a cluster, and connects to each.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use client::cluster::Member;
+use client::maintenance::StatusResponse;
+use client::{Client, EtcdError};
+use cluster::Version;
+
+use super::hashes::{HASH_TIMEOUT, Hash, HashError, Replica};
+use super::readings::Readings;
+use crate::exit::{BAD_CONNECTION, ERROR, Exit};
+use crate::session::{CLIENT_LOG, Session};
+
+/// The name under which a shadow is a member.
+pub(super) const SHADOW_NAME: &str = "quorate-shadow";
+/// The oldest release whose members can read what quorate writes to the log.
+pub(super) const OLDEST: Version = Version::new(3, 5, 0);
+
+/// The list of members, as confirmed by a quorum.
+pub(super) struct Roster {
+    pub(super) cluster_id: u64,
+    pub(super) members: Vec<Member>,
+}
+
+/// A member that has answered.
+pub(super) struct Node {
+    pub(super) member: Member,
+    /// Its status when it was reached.
+    pub(super) status: StatusResponse,
+    /// Connected to this member alone, unless it is a learner. A learner does not let users log in.
+    pub(super) client: Client,
+    endpoint: String,
+    metrics_url: String,
+}
+
+/// Connects to the configured endpoints.
+pub(super) fn connect(session: &Session) -> Result<Client, Exit> {
+    match session.connect(session.endpoints()) {
+        Ok(client) => Ok(client.with_timeout(session.timeout())),
+        Err(Exit { code: BAD_CONNECTION, message: Some(why) }) => {
+            let advice = "a login needs the right password and a cluster with a quorum";
+            Err(Exit::new(BAD_CONNECTION, format!("cannot log in: {why}; {advice}")))
+        }
+        Err(exit) => Err(exit),
+    }
+}
+
+impl Roster {
+    pub(super) async fn read(client: &Client) -> Result<Self, Exit> {
+        const ADVICE: &str = "`etcdctl endpoint status` shows which members answer";
+        match client.member_list().await {
+            Ok(list) => {
+                let cluster_id = list.header.unwrap_or_default().cluster_id;
+                Ok(Self { cluster_id, members: list.members })
+            }
+            Err(error) if lacks_permission(&error) => Err(Exit::new(ERROR, explain(&error))),
+            Err(error) => Err(match client.member_list_serializable().await {
+                Ok(_) => Exit::new(
+                    ERROR,
+                    format!("the cluster has no quorum ({error}); start its members. {ADVICE}"),
+                ),
+                Err(_) => Exit::new(
+                    BAD_CONNECTION,
+                    format!("no member with a vote answers at --endpoints ({error}). {ADVICE}"),
+                ),
+            }),
+        }
+    }
+}
+
+/// The value of `--metrics-urls`, by the names of members.
+pub(super) struct MetricsUrls(BTreeMap<String, String>);
+
+impl MetricsUrls {
+    pub(super) fn read(session: &Session) -> Result<Self, Exit> {
+        let pair = |text: &String| match text.split_once('=') {
+            Some((name, url)) => Ok((name.to_owned(), url.to_owned())),
+            None => Err(Exit::arguments(format!("--metrics-urls: {text:?} is not NAME=URL"))),
+        };
+        session.input.list("metrics-urls").iter().map(pair).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+impl Node {
+    /// Connects to the first client URL at which this very member answers. The error is a sentence about the member.
+    pub(super) async fn reach(
+        session: &Session,
+        cluster: &Client,
+        member: &Member,
+        metrics_urls: &MetricsUrls,
+    ) -> Result<Self, String> {
+        let name = label(member);
+        let mut why = format!("{name} has never started; start it or remove it");
+        for endpoint in &member.client_urls {
+            let client = match member.is_learner {
+                true => Ok(cluster.clone()),
+                false => log_in(session, endpoint).await,
+            };
+            let answer = async {
+                let client = client?;
+                let status = client.status(endpoint).await.map_err(|error| explain(&error))?;
+                Ok::<_, String>((client, status))
+            };
+            match answer.await {
+                Ok((client, status))
+                    if status.header.unwrap_or_default().member_id == member.id =>
+                {
+                    let metrics_url = metrics_urls.0.get(&member.name).unwrap_or(endpoint).clone();
+                    let endpoint = endpoint.clone();
+                    return Ok(Self {
+                        member: member.clone(),
+                        status,
+                        client,
+                        endpoint,
+                        metrics_url,
+                    });
+                }
+                Ok(_) => {
+                    why = format!(
+                        "{name} advertises {endpoint}, where another member answers; correct its --advertise-client-urls"
+                    );
+                }
+                Err(error) => why = format!("{name} does not answer at {endpoint}: {error}"),
+            }
+        }
+        Err(why)
+    }
+
+    pub(super) async fn current_status(&self) -> Result<StatusResponse, String> {
+        self.client.status(&self.endpoint).await.map_err(|error| explain(&error))
+    }
+
+    pub(super) async fn readings(&self) -> Result<Readings, String> {
+        Readings::from_response(self.client.http(&self.metrics_url, "/metrics", None).await)
+    }
+
+    /// A sentence about the member, if its release is too old for a cluster with quorate.
+    pub(super) fn check_release(&self) -> Result<(), String> {
+        match Version::parse(&self.status.version) {
+            Some(version) if version >= OLDEST => Ok(()),
+            _ => Err(format!(
+                "{} runs etcd {}; upgrade the cluster to etcd {} first",
+                self.name(),
+                self.status.version,
+                OLDEST.major_minor()
+            )),
+        }
+    }
+}
+
+impl Replica for Node {
+    fn name(&self) -> String {
+        label(&self.member)
+    }
+
+    async fn applied_index(&self) -> Result<u64, String> {
+        Ok(self.current_status().await?.raft_applied_index)
+    }
+
+    async fn hash(&self, revision: i64) -> Result<Hash, HashError> {
+        match self.client.with_timeout(HASH_TIMEOUT).hash_kv(&self.endpoint, revision).await {
+            Ok(answer) => Ok(Hash {
+                value: answer.hash,
+                // etcd 3.5 does not say which revision it has hashed.
+                revision: match revision {
+                    0 => answer.header.unwrap_or_default().revision,
+                    revision => revision,
+                },
+                compact_revision: answer.compact_revision,
+            }),
+            Err(error) if error.is(EtcdError::Compacted) => Err(HashError::Compacted),
+            Err(error) if error.is(EtcdError::FutureRev) => Err(HashError::Future),
+            Err(error) => Err(HashError::Failed(explain(&error))),
+        }
+    }
+}
+
+async fn log_in(session: &Session, endpoint: &str) -> Result<Client, String> {
+    let entry = session.entry_of(endpoint).map_err(|exit| exit.message.unwrap_or_default())?;
+    let client = entry.client(CLIENT_LOG).await.map_err(|error| explain(&error))?;
+    Ok(client.with_timeout(session.timeout()))
+}
+
+/// Why hashes are left out, if a database is larger than `--max-hash-bytes`.
+pub(super) fn too_large_to_hash(session: &Session, nodes: &[Node]) -> Option<String> {
+    let limit = session.input.uint("max-hash-bytes");
+    let largest = nodes.iter().map(|node| node.status.db_size_in_use.unsigned_abs()).max()?;
+    (limit != 0 && largest > limit).then(|| {
+        format!(
+            "the database has {}, and etcd applies no writes while it computes a hash; --max-hash-bytes=0 accepts that",
+            gotext::size(largest)
+        )
+    })
+}
+
+/// A member's name, or its id if it has none yet.
+pub(super) fn label(member: &Member) -> String {
+    if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
+}
+
+/// A sentence about a shadow that this run does not own.
+pub(super) fn about_other_shadow(member: &Member) -> String {
+    format!(
+        "the cluster has the shadow {id:x} at {urls}. If its command still runs, wait for it. If not, run `etcdctl migrate shadow --clean-up` on that machine with the same --work-dir, or `etcdctl member remove {id:x}`",
+        id = member.id,
+        urls = member.peer_urls.join(","),
+    )
+}
+
+/// The text of an error, with the remedy if a permission is missing.
+pub(super) fn explain(error: &client::Error) -> String {
+    match lacks_permission(error) {
+        true => format!("{error}; this command needs a user with the role root (--user)"),
+        false => error.to_string(),
+    }
+}
+
+/// For some calls, etcd 3.5 sends these errors with the texts of its internal packages, which the client does not know.
+fn lacks_permission(error: &impl Display) -> bool {
+    let text = error.to_string();
+    text.ends_with(": permission denied") || text.ends_with(": user name is empty")
+}
