@@ -1,9 +1,51 @@
-//! The part `migrate`.
+//! Part `migrate`: `etcdctl migrate` and `--max-cluster-version`, with clusters of etcd's own servers.
+//!
+//! [`journey`] goes from etcd 3.5 and 3.6 to ours and back, as docs/migration.md describes it. [`shadows`] gives the shadow
+//! changed data, TLS and users, and [`mistakes`] gives both commands clusters that they must leave as they are.
 
-use harness::Outcome;
+mod cluster;
+mod journey;
+mod mistakes;
+mod shadows;
 
+use harness::{Outcome, run_parallel};
+
+use self::cluster::{Cluster, Kind};
 use crate::Setup;
 
-pub(crate) fn run(_: &Setup<'_>, _: &mut Outcome) -> Result<(), String> {
+type Story = fn(&mut Cluster<'_>) -> Result<(), String>;
+
+/// The name, the server of the founders, and the story.
+const STORIES: [(&str, Kind, Story); 9] = [
+    ("3.5 and back", Kind::Etcd35, journey::there_and_back),
+    ("3.6 and back", Kind::Etcd36, journey::there_and_back),
+    ("closing", Kind::Etcd36, journey::close_the_way_back),
+    ("leader of 3.7", Kind::Etcd37, journey::hold_under_a_leader_of_etcd),
+    ("mistakes", Kind::Etcd35, mistakes::run),
+    ("difference", Kind::Etcd35, shadows::planted_difference),
+    ("users of 3.5", Kind::Etcd35, shadows::tls_and_users),
+    ("users of 3.7", Kind::Etcd37, shadows::tls_and_users),
+    ("promotion", Kind::Ours, shadows::promotion),
+];
+
+pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
+    setup.tools.last_release()?;
+    let etcdctl = setup.our_tool("etcdctl")?;
+    // The tools report it if 3.5 is missing.
+    let stories = STORIES.into_iter().enumerate().filter(|(_, (name, kind, _))| {
+        name.starts_with(&setup.tools.only) && (*kind != Kind::Etcd35 || setup.tools.has_35())
+    });
+    let tell = |(number, (name, kind, story)): (usize, (&'static str, Kind, Story))| {
+        // The path is short, because the shadow has sockets in it.
+        let mut cluster =
+            Cluster::new(setup, &etcdctl, setup.work.join(number.to_string()), name, kind);
+        if let Err(why) = story(&mut cluster) {
+            cluster.case("the rest", Err(why));
+        }
+        cluster.into_cases()
+    };
+    for (case, result) in run_parallel(stories, 2, tell).into_iter().flatten() {
+        outcome.case(&case, result);
+    }
     Ok(())
 }
