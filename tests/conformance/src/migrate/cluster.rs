@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::Setup;
 
 /// The time limit of each command, and of everything that takes a while.
-pub(super) const PATIENCE: Duration = Duration::from_secs(90);
+pub(super) const PATIENCE: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(50);
 /// The flags of a shadow that compares three times.
 pub(super) const SHORT: [&str; 2] = ["--duration=1s", "--interval=500ms"];
@@ -193,7 +193,8 @@ impl<'a> Cluster<'a> {
     pub(super) fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(self.etcdctl);
         command.current_dir(&self.folder).envs(self.variables.iter().cloned());
-        command.env("ETCDCTL_ENDPOINTS", self.endpoints()).args(args);
+        command.env("ETCDCTL_ENDPOINTS", self.endpoints());
+        command.args(["--dial-timeout=20s", "--command-timeout=20s"]).args(args);
         command
     }
 

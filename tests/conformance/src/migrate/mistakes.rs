@@ -55,6 +55,9 @@ fn wrong_flags(cluster: &mut Cluster<'_>, members: &str) -> Result<(), String> {
 fn two_shadows(cluster: &mut Cluster<'_>, members: &str) -> Result<(), String> {
     let first = cluster.start_shadow()?;
     let with_shadow = cluster.members()?;
+    let is_hidden = |line: &str| line.contains("quorate-shadow") && line.ends_with(", , true");
+    let result = ensure(with_shadow.lines().any(is_hidden), || with_shadow.clone());
+    cluster.case("it is a learner without client URLs", result);
     let mode =
         fs::metadata(cluster.shadow_folder()).map_err(|e| e.to_string())?.permissions().mode();
     cluster.case("the copy is private", ensure(mode & 0o777 == 0o700, || format!("{mode:o}")));

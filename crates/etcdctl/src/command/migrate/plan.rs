@@ -4,20 +4,20 @@
 mod checks;
 mod steps;
 
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use client::Client;
 use cluster::Version;
 use cobra::{Command, Flag, Kind};
 use gotext::json;
 use serde::Serialize;
-use tokio::time::{Instant, sleep};
 
 use self::checks::Check;
 use self::steps::{Goal, Server, Step};
 use super::hashes::Replica as _;
 use super::survey::{self, MetricsUrls, Node, OLDEST, Roster, SHADOW_NAME};
-use crate::exit::{ERROR, Exit};
+use crate::exit::{BAD_ARGUMENTS, ERROR, Exit};
 use crate::printable::{escape, escape_json};
 use crate::session::{Action, Session};
 use crate::{output, terminal};
@@ -62,17 +62,20 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let deadline = Instant::now() + super::duration(session, "wait")?;
     let metrics_urls = MetricsUrls::read(session)?;
     let is_json = super::configure(session)?;
-    let client = survey::connect(session).map_err(Exit::printable)?;
     let spinner = terminal::spinner("Checking the members".to_owned());
-    let plan = session.wait(Box::pin(async {
-        loop {
-            let plan = make(session, &client, &metrics_urls, goal).await;
-            if plan.as_ref().is_ok_and(|plan| plan.go_on) || Instant::now() >= deadline {
-                return plan;
-            }
-            sleep(REPEAT_PAUSE).await;
+    let plan = loop {
+        // During an election, even the login fails.
+        let plan = survey::connect(session)
+            .and_then(|client| session.wait(Box::pin(make(session, &client, &metrics_urls, goal))));
+        let is_final = match &plan {
+            Ok(plan) => plan.go_on,
+            Err(exit) => exit.code == BAD_ARGUMENTS,
+        };
+        if is_final || Instant::now() >= deadline {
+            break plan;
         }
-    }));
+        thread::sleep(REPEAT_PAUSE);
+    };
     spinner.finish_and_clear();
     let plan = plan.map_err(Exit::printable)?;
     match is_json {

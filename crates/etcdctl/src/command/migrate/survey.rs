@@ -13,7 +13,8 @@ use super::readings::Readings;
 use crate::exit::{BAD_CONNECTION, ERROR, Exit};
 use crate::session::{CLIENT_LOG, Session};
 
-/// The name under which a shadow is a member.
+/// The name under which a shadow is a member. A server of this name advertises no client URL, so no leader promotes it
+/// by itself.
 pub(super) const SHADOW_NAME: &str = "quorate-shadow";
 /// The oldest release whose members can read what quorate writes to the log.
 pub(super) const OLDEST: Version = Version::new(3, 5, 0);

@@ -17,7 +17,7 @@ use crate::session::Session;
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new("peer-url", Kind::Text, "", "URL at which the members reach the shadow, such as https://10.0.0.9:2390"),
     Flag::new("listen-peer-url", Kind::Text, "", "URL on which the shadow listens, if that is not --peer-url"),
-    Flag::new("duration", Kind::Duration, "10m0s", "how long to compare after the shadow has caught up (0 is until Ctrl-C)"),
+    Flag::new("duration", Kind::Duration, "10m0s", "how long to go on after the first comparison (0 is until Ctrl-C)"),
     Flag::new("interval", Kind::Duration, "1m0s", "pause between two comparisons, for each of which every member reads its database"),
     Flag::new("catch-up-timeout", Kind::Duration, "10m0s", "how long the shadow may take to get the data"),
     Flag::new("max-learners", Kind::Uint, "1", "how many learners the members allow"),

@@ -65,8 +65,6 @@ impl Server {
             format!("--listen-peer-urls={},{private_peer_url}", options.listen_url),
             format!("--listen-client-urls={client_url}"),
             format!("--listen-metrics-urls={metrics_url}"),
-            // Without client URLs, no client finds it in the list of members, and no leader promotes it by itself.
-            "--advertise-client-urls=".to_owned(),
             // A member that exceeds its own quota raises an alarm that stops the writes of the whole cluster.
             "--quota-backend-bytes=-1".to_owned(),
             format!("--max-learners={}", options.max_learners),

@@ -52,11 +52,13 @@ impl Trial<'_> {
         let voters = self.voters.iter().map(|it| Usage::new(&it.name(), &it.status.version));
         report.members = voters.chain([Usage::new(SHADOW_NAME, "")]).collect();
 
-        let end = self.options.duration.map(|duration| Instant::now() + duration);
+        let mut end = None;
         for number in 0.. {
             let round = Box::pin(self.compare(number, timeout)).await.unwrap_or_else(Round::failed);
             say(&round.to_line());
             report.add(round);
+            // The time counts from the end of the first comparison, so that a slow one leaves a pause to measure.
+            end = end.or(self.options.duration.map(|duration| Instant::now() + duration));
             if !report.differences.is_empty() || end.is_some_and(|end| Instant::now() >= end) {
                 break;
             }
