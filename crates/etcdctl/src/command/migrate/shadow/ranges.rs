@@ -69,7 +69,12 @@ impl Login {
     }
 
     /// Connects to the shadow's socket.
-    async fn connect(&self, url: &str, voter: &Node, timeout: Duration) -> client::Result<Client> {
+    pub(super) async fn connect(
+        &self,
+        url: &str,
+        voter: &Node,
+        timeout: Duration,
+    ) -> client::Result<Client> {
         let config = Config::new([url]).timeout(timeout);
         let config = match self {
             Self::Unneeded => config,
@@ -96,22 +101,18 @@ pub(super) enum Sample {
 
 /// Compares some ranges at a revision that both have. The first begins at the first key, the others at random.
 pub(super) async fn compare(
-    login: &Login,
-    shadow_url: &str,
+    shadow: &Client,
     voter: &Node,
     revision: i64,
-    timeout: Duration,
 ) -> Result<Sample, String> {
     let from = |name: &str, error: client::Error| format!("{name} gives no range: {error}");
-    let shadow = login.connect(shadow_url, voter, timeout).await;
-    let shadow = shadow.map_err(|error| from("the shadow", error))?;
     let mut start = vec![0];
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..RANGES {
         let get = |client: &Client| {
             client.get(start.clone()).from_key().limit(RANGE_KEYS).revision(revision).serializable()
         };
-        let ours = get(&shadow).await.map_err(|error| from("the shadow", error))?;
+        let ours = get(shadow).await.map_err(|error| from("the shadow", error))?;
         let theirs = get(&voter.client).await.map_err(|error| from(&voter.name(), error))?;
         if let Some(what) = difference(&ours, &theirs, &start) {
             let name = voter.name();

@@ -115,14 +115,26 @@ impl Trial<'_> {
         };
         // The members take turns.
         if let Some(voter) = number.checked_rem(candidates.len()).map(|turn| candidates[turn]) {
-            let url = &self.server.client_url;
-            match ranges::compare(self.login, url, voter, round.revision, timeout).await {
+            match self.compare_ranges(voter, round.revision, timeout).await {
                 Ok(Sample::Equal(keys)) => round.keys = Some(keys),
                 Ok(Sample::Differs(text)) => round.differences.push(text),
                 Err(why) => round.obstacles.push(why),
             }
         }
         Ok(round)
+    }
+
+    async fn compare_ranges(
+        &self,
+        voter: &Node,
+        revision: i64,
+        timeout: Duration,
+    ) -> Result<Sample, String> {
+        let shadow = self.login.connect(&self.server.client_url, voter, timeout).await;
+        let shadow = shadow.map_err(|error| format!("cannot log in for the ranges: {error}"))?;
+        // The shadow learns of a token from the log.
+        self.catch_up(timeout).await?;
+        ranges::compare(&shadow, voter, revision).await
     }
 
     /// Returns the voters whose ranges are worth comparing: those that differ, where a range may name a key, or else
