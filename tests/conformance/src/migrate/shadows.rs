@@ -5,7 +5,7 @@ use std::path::Path;
 use harness::certificates::Certificates;
 use platform::OsDisk;
 
-use super::cluster::{Cluster, SHORT, ensure, eventually, expect};
+use super::cluster::{Cluster, Kind, SHORT, ensure, eventually, expect};
 
 /// The value is changed in the databases, but not in the log, from which the shadow gets its data.
 pub(super) fn planted_difference(cluster: &mut Cluster<'_>) -> Result<(), String> {
@@ -103,7 +103,18 @@ pub(super) fn tls_and_users(cluster: &mut Cluster<'_>) -> Result<(), String> {
     cluster.case("a server that the members do not accept is removed", result);
 
     cluster.variables = certificates.etcdctl("alice").into();
-    let result = cluster.shadow_agrees(&[&["--user=root:r"], &tls[..]].concat());
+    let password = [&["--user=root:r"], &tls[..]].concat();
+    let result = if cluster.kind == Kind::Etcd35 {
+        // 3.5.1 puts another index into a simple token than 3.7 and our server do.
+        let output = cluster.run_shadow(&[&SHORT[..], &password[..]].concat())?;
+        expect(
+            &output,
+            0,
+            &["the same hash as n1, n2, n3", "Not compared: the shadow gives no range"],
+        )
+    } else {
+        cluster.shadow_agrees(&password)
+    };
     cluster.case("root by its password: the shadow agrees", result);
     let result = cluster.succeed(&["migrate", "plan", "--user=root:r", "--wait=60s"]).map(drop);
     cluster.case("root by its password: the plan goes on", result);
