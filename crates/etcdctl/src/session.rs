@@ -220,6 +220,11 @@ impl Session {
             .map_err(|error| Exit::new(BAD_CONNECTION, self.without_reason(error)))
     }
 
+    /// The configured credentials and TLS options.
+    pub(crate) fn access(&self) -> &Access {
+        &self.access
+    }
+
     /// See [`Access::destination`].
     pub(crate) fn destination_access(&self) -> Result<Access, Exit> {
         self.access.destination(&self.input)

@@ -50,7 +50,7 @@ pub use mem::{Fault, Losses, MemDisk, MemFile, MemMap, Moment, Operation, Surviv
 pub use os::{OsDisk, OsFile, OsMap};
 #[cfg(unix)]
 pub use process::raise_descriptor_limit;
-pub use process::{process_scope, process_state};
+pub use process::{end_with_parent, process_scope, process_state};
 pub use resources::Resources;
 #[cfg(unix)]
 pub use socket::limit_unsent;

@@ -1,6 +1,7 @@
 //! This process's limits, and the state of other processes.
 
 use std::fs;
+use std::process::Command;
 
 /// Raises the soft limit on descriptors as far as the system permits, as Go's runtime does. The usual limit, 1,024 on Linux
 /// and 256 on macOS, leaves room for few clients. After a failure the old limit applies.
@@ -29,6 +30,25 @@ fn descriptors_per_process() -> Option<u64> {
 #[cfg(all(unix, not(target_os = "macos")))]
 fn descriptors_per_process() -> Option<u64> {
     None
+}
+
+/// Has the system kill the process of `command` when the thread that starts it ends, also by SIGKILL. Only Linux does.
+pub fn end_with_parent(command: &mut Command) -> &mut Command {
+    #[cfg(target_os = "linux")]
+    {
+        use std::os::unix::process::CommandExt as _;
+
+        use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
+        let parent = getpid();
+        let arm = move || {
+            set_parent_process_death_signal(Some(Signal::KILL))?;
+            // The parent may have ended before that call.
+            if getppid() == Some(parent) { Ok(()) } else { Err(rustix::io::Errno::SRCH.into()) }
+        };
+        // SAFETY: between fork and exec, `arm` only makes two system calls. It neither allocates nor takes a lock.
+        unsafe { command.pre_exec(arm) };
+    }
+    command
 }
 
 /// Identifies this boot of the machine, and the namespaces that give processes their ids and times. Only Linux tells.

@@ -11,6 +11,7 @@ pub(crate) mod reconfigure;
 pub(crate) mod security;
 mod traces;
 mod validate;
+pub(crate) mod version_hold;
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -13,6 +13,8 @@ use tokio::sync::{mpsc, oneshot};
 use transport::{Caller, MinThroughput, Owner, Request, Tls, Transport};
 use wal::snap::Snapshotter;
 
+use crate::StartError;
+use crate::config::version_hold::VersionHold;
 use crate::monitors::defrag_turns::TurnTaker;
 use crate::monitors::{cluster_version, corruption};
 use crate::peers::requests::PeerRequests;
@@ -21,7 +23,6 @@ use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
 use crate::shared::queues::LEADER_QUESTIONS_MAX;
-use crate::{ETCD_VERSION, StartError};
 
 /// Starts the thread. Also returns the queue for questions to the leader. `named` has the members that the flags or the
 /// running cluster name, with their URLs.
@@ -32,9 +33,11 @@ pub(crate) fn start<D: Disk>(
     snapshotter: Snapshotter<D>,
     named: &[(u64, Vec<String>)],
     access_log: Option<Arc<AccessLog>>,
+    hold: VersionHold,
 ) -> Result<(Peers, mpsc::Sender<AskLeader>), StartError> {
     let requests = Arc::new(PeerRequests::new(shared, applier.reader(), tls.clone(), access_log));
-    let transport = start_transport(shared, tls, snapshotter, Arc::clone(&requests))?;
+    let version = hold.version_for_peers(applier.cluster().version());
+    let transport = start_transport(shared, tls, snapshotter, Arc::clone(&requests), version)?;
     members::replace(&transport, applier.cluster());
     members::add(&transport, named);
     if applier.cluster().is_removed(shared.state.member_id) {
@@ -44,7 +47,7 @@ pub(crate) fn start<D: Disk>(
     let inboxes = Arc::clone(&shared.inboxes);
     let intervals = corruption::Intervals::new(shared.config);
     transport.handle().spawn(ask_leader::run(questions, Arc::clone(&requests), inboxes));
-    transport.handle().spawn(cluster_version::run(Arc::clone(&requests)));
+    transport.handle().spawn(cluster_version::run(Arc::clone(&requests), hold));
     let check_time = shared.config.downgrade_check_time;
     transport.handle().spawn(cluster_version::end_downgrades(Arc::clone(&requests), check_time));
     transport.handle().spawn(corruption::run(Arc::clone(&requests), intervals));
@@ -56,6 +59,7 @@ fn start_transport<D: Disk>(
     tls: &Tls,
     snapshotter: Snapshotter<D>,
     requests: Arc<PeerRequests>,
+    version: cluster::Version,
 ) -> Result<Arc<Transport>, StartError> {
     let cannot = |err: &dyn std::fmt::Display| StartError::Listen(err.to_string());
     let metrics = transport::Metrics::new().map_err(|err| cannot(&err))?;
@@ -64,7 +68,7 @@ fn start_transport<D: Disk>(
         id: shared.state.member_id,
         cluster_id: shared.state.cluster_id,
         urls: shared.config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
-        version: ETCD_VERSION.to_owned(),
+        version: version.to_string(),
         dial_timeout: Duration::from_secs(1) + Duration::from_millis(shared.config.election_ms),
         read_timeout: shared.config.raft_read_timeout,
         write_timeout: shared.config.raft_write_timeout,
