@@ -1,0 +1,54 @@
+//! The result of an examination.
+
+use serde::Serialize;
+
+/// What the doctor found. Each check is in `passed`, or else in `findings`, in `not_checked` or in both.
+///
+/// Texts contain names and messages from the members, with control characters escaped.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Report {
+    /// The most severe first.
+    pub findings: Vec<Finding>,
+    /// The checks that could not be made, or not for all members.
+    pub not_checked: Vec<NotChecked>,
+    /// The checks that were made for all members, and found nothing.
+    pub passed: Vec<&'static str>,
+}
+
+/// One problem.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// The name of the check, such as `quota`.
+    pub check: &'static str,
+    /// How urgent it is.
+    pub severity: Severity,
+    /// One sentence.
+    pub summary: String,
+    /// What was observed, one fact on each line.
+    pub evidence: String,
+    /// Lines for a shell. Steps that are not commands are comments.
+    pub remedy: String,
+}
+
+/// How urgent a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Worth knowing.
+    Info,
+    /// The cluster works, but needs attention.
+    Warning,
+    /// The cluster fails, or is about to.
+    Critical,
+}
+
+/// A check that could not be made.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct NotChecked {
+    /// The name of the check.
+    pub check: &'static str,
+    /// Why not.
+    pub reason: String,
+    /// Whether the options left the check out. Otherwise it has failed.
+    pub skipped: bool,
+}
