@@ -1,28 +1,51 @@
-//! Examines a cluster.
+//! Examines a cluster of etcd 3.4 to 3.7 or of this server, for `etcdctl doctor` and the web page. It only reads.
+//!
+//! [`examine`] has two steps. `gather` asks the members and returns `facts`, without drawing conclusions. `judge` turns
+//! the facts into a [`Report`], without a network or a clock. `docs/doctor.md` lists the checks with their thresholds.
 
+mod check;
+mod facts;
+mod gather;
+mod judge;
+mod metrics;
 mod report;
+mod text;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+pub use check::Check;
 pub use report::{Finding, NotChecked, Report, Severity};
 
-/// What to examine.
+/// What to examine, and how patiently.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Whether to compare hashes, for which each member reads its whole database.
-    pub hashes: bool,
-    /// How long to watch the cluster, for rates and the forecast.
+    /// The checks to leave out.
+    pub skip: BTreeSet<Check>,
+    /// Hashes are compared only if no database has more bytes in use. To compute one, a member reads all its keys, and
+    /// etcd applies no writes meanwhile.
+    pub hash_bytes_max: u64,
+    /// The time between the two looks at each member, from which growth and lag follow.
     pub observation: Duration,
+    /// How long a request may take. A hash may take a minute at least.
+    pub timeout: Duration,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { hashes: true, observation: Duration::from_secs(3) }
+        Self {
+            skip: BTreeSet::new(),
+            hash_bytes_max: 256 << 20,
+            observation: Duration::from_secs(3),
+            timeout: Duration::from_secs(5),
+        }
     }
 }
 
-/// Examines the cluster of `client`. It only reads.
-pub async fn examine(client: &client::Client, _: &Options) -> Report {
-    let reason = client.member_list().await.err().map(|it| it.to_string()).unwrap_or_default();
-    Report { not_checked: vec![NotChecked { check: "members", reason, skipped: false }], ..Report::default() }
+/// Examines the cluster of `client`: the members at its endpoints, and all others at the URLs that they advertise. What
+/// fails becomes part of the report. The future can be dropped at any time.
+pub async fn examine(client: &client::Client, options: &Options) -> Report {
+    // Boxed, so that the future of each caller stays small.
+    let facts = Box::pin(gather::gather(client, options)).await;
+    judge::judge(&facts, &options.skip, jiff::Timestamp::now().as_second())
 }

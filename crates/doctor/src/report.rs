@@ -49,6 +49,6 @@ pub struct NotChecked {
     pub check: &'static str,
     /// Why not.
     pub reason: String,
-    /// Whether the options left the check out. Otherwise it has failed.
+    /// Whether the check was left out, by the options or because it does not apply. Otherwise it was tried and has failed.
     pub skipped: bool,
 }

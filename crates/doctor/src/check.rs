@@ -1,0 +1,93 @@
+//! The names of the checks.
+
+/// One aspect of a cluster that the doctor examines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Check {
+    /// Each member answers at the URLs that it advertises.
+    Reachability,
+    /// Each member has a leader, and can confirm a read with it.
+    Quorum,
+    /// The members agree on who they are, and their number makes sense.
+    Members,
+    /// The releases of the members, and the version of the cluster.
+    Versions,
+    /// No alarm is raised.
+    Alarms,
+    /// The voters have the same keys.
+    Hashes,
+    /// The databases are well below their quotas.
+    Quota,
+    /// The databases will not reach their quotas soon.
+    Forecast,
+    /// The databases are not mostly free space.
+    Fragmentation,
+    /// Old revisions are removed.
+    Compaction,
+    /// Syncs of the log and commits of the database are fast.
+    Disk,
+    /// Round trips between members are short.
+    Network,
+    /// The leader seldom changes.
+    Elections,
+    /// Each member applies what is committed.
+    Lag,
+    /// Each member can open more files and connections.
+    Descriptors,
+    /// The certificates at the client ports, and all that a member reports, stay valid.
+    Certificates,
+    /// The certificates at the peer ports stay valid.
+    PeerCertificates,
+}
+
+impl Check {
+    /// All checks, in the order of a report.
+    pub const ALL: [Self; 17] = [
+        Self::Reachability,
+        Self::Quorum,
+        Self::Members,
+        Self::Versions,
+        Self::Alarms,
+        Self::Hashes,
+        Self::Quota,
+        Self::Forecast,
+        Self::Fragmentation,
+        Self::Compaction,
+        Self::Disk,
+        Self::Network,
+        Self::Elections,
+        Self::Lag,
+        Self::Descriptors,
+        Self::Certificates,
+        Self::PeerCertificates,
+    ];
+
+    /// The name in reports and on the command line.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Reachability => "reachability",
+            Self::Quorum => "quorum",
+            Self::Members => "members",
+            Self::Versions => "versions",
+            Self::Alarms => "alarms",
+            Self::Hashes => "hashes",
+            Self::Quota => "quota",
+            Self::Forecast => "forecast",
+            Self::Fragmentation => "fragmentation",
+            Self::Compaction => "compaction",
+            Self::Disk => "disk",
+            Self::Network => "network",
+            Self::Elections => "elections",
+            Self::Lag => "lag",
+            Self::Descriptors => "descriptors",
+            Self::Certificates => "certificates",
+            Self::PeerCertificates => "peer-certificates",
+        }
+    }
+
+    /// The check with this name.
+    #[must_use]
+    pub fn find(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|check| check.name() == name)
+    }
+}

@@ -1,0 +1,136 @@
+//! What was observed of a cluster, without conclusions.
+
+use std::time::Duration;
+
+use client::cluster::Member as Entry;
+use client::maintenance::StatusResponse;
+
+use crate::metrics::Metrics;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Facts {
+    /// The endpoints that the user has given.
+    pub(crate) endpoints: Vec<Endpoint>,
+    /// The cluster of the first endpoint that has answered. Only this one is examined.
+    pub(crate) cluster_id: u64,
+    /// The members in the most recent list, or why no endpoint has given one.
+    pub(crate) members: Result<Vec<Member>, Failure>,
+    pub(crate) hashes: Hashes,
+    pub(crate) ports: Vec<Port>,
+}
+
+/// Why a request has no answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Failure {
+    pub(crate) text: String,
+    /// Whether the member has answered, and refused this user.
+    pub(crate) is_denied: bool,
+}
+
+impl Failure {
+    pub(crate) fn new(text: impl Into<String>) -> Self {
+        Self { text: text.into(), is_denied: false }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Endpoint {
+    pub(crate) url: String,
+    pub(crate) identity: Result<Identity, Failure>,
+    /// Whether the metrics show no leader. They need no login, and are read only if the status was refused.
+    pub(crate) lacks_leader: bool,
+}
+
+/// Who has answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Identity {
+    pub(crate) cluster_id: u64,
+    pub(crate) member_id: u64,
+}
+
+impl Identity {
+    pub(crate) fn of(status: &StatusResponse) -> Self {
+        let header = status.header.unwrap_or_default();
+        Self { cluster_id: header.cluster_id, member_id: header.member_id }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Member {
+    pub(crate) entry: Entry,
+    /// Its client URLs at which another member has answered.
+    pub(crate) wrong_urls: Vec<(String, Identity)>,
+    pub(crate) observation: Result<Observation, Failure>,
+}
+
+impl Member {
+    /// A member publishes its client URLs at its first start.
+    pub(crate) fn has_started(&self) -> bool {
+        !self.entry.client_urls.is_empty() || self.observation.is_ok()
+    }
+
+    /// Its name, or its id while it has none.
+    pub(crate) fn name(&self) -> String {
+        match self.entry.name.as_str() {
+            "" => format!("{:x}", self.entry.id),
+            name => name.to_owned(),
+        }
+    }
+}
+
+/// Two looks at a member. The first looks at all members end before any last one begins.
+#[derive(Clone, Debug)]
+pub(crate) struct Observation {
+    /// Where the member has answered.
+    pub(crate) url: String,
+    pub(crate) first: Look,
+    pub(crate) last: Look,
+    /// The time between the two statuses.
+    pub(crate) elapsed: Duration,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Look {
+    pub(crate) status: StatusResponse,
+    pub(crate) metrics: Result<Metrics, Failure>,
+    /// The members as this one knows them. `None` for a learner, which does not tell.
+    pub(crate) list: Option<Result<Vec<Entry>, Failure>>,
+    /// The result of a linearizable read. `None` for a learner, and for a member without a leader.
+    pub(crate) read: Option<Result<(), Failure>>,
+}
+
+impl Look {
+    pub(crate) fn revision(&self) -> i64 {
+        self.status.header.unwrap_or_default().revision
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Hashes {
+    /// Why none was asked for.
+    Skipped(String),
+    /// The answer of each voter, by its id.
+    Asked(Vec<(u64, Result<Hash, Failure>)>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Hash {
+    pub(crate) value: u32,
+    /// The compacted revision and the last revision. Only hashes with equal ranges can be compared.
+    pub(crate) range: (i64, i64),
+}
+
+/// A port with TLS.
+#[derive(Clone, Debug)]
+pub(crate) struct Port {
+    pub(crate) url: String,
+    pub(crate) is_for_peers: bool,
+    /// The certificates that it shows, its own first.
+    pub(crate) chain: Result<Vec<Certificate>, Failure>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Certificate {
+    pub(crate) common_name: String,
+    pub(crate) validity: x509::Validity,
+}

@@ -1,0 +1,198 @@
+//! Asks the members for the facts. No request here adds an entry to the log: alarms are taken from the status, because
+//! the call that lists them needs a quorum.
+
+mod certificates;
+mod hashes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use client::cluster::Member as Entry;
+use client::maintenance::StatusResponse;
+use client::{Client, Code, EtcdError};
+use futures_util::future::join_all;
+
+use crate::Options;
+use crate::facts::{Endpoint, Facts, Failure, Identity, Look, Member, Observation};
+use crate::metrics::Metrics;
+
+/// The most members and URLs of each that are contacted, so that a list cannot cause any number of connections.
+const MEMBERS_MAX: usize = 64;
+const URLS_MAX: usize = 8;
+
+/// The status at each URL that was tried.
+type Statuses = BTreeMap<String, Result<StatusResponse, Failure>>;
+
+pub(crate) async fn gather(client: &Client, options: &Options) -> Facts {
+    let client = &client.with_timeout(options.timeout);
+    let given = client.endpoints();
+    let mut statuses = ask_statuses(client, given.iter().cloned().collect()).await;
+    let endpoints = join_all(given.iter().map(|url| endpoint(client, url, &statuses[url]))).await;
+    let first = endpoints.iter().find_map(|endpoint| endpoint.identity.as_ref().ok());
+    let cluster_id = first.map_or(0, |identity| identity.cluster_id);
+    let members = match newest_list(client, &statuses, cluster_id).await {
+        Ok(entries) => {
+            let advertised = entries.iter().flat_map(|entry| client_urls(entry, &given));
+            let new = advertised.filter(|url| !statuses.contains_key(url)).collect();
+            statuses.extend(ask_statuses(client, new).await);
+            let find = |entry| find(entry, cluster_id, &given, &statuses);
+            Ok(observe(client, entries.into_iter().map(find).collect(), options).await)
+        }
+        Err(failure) => Err(failure),
+    };
+    let listed = members.as_deref().unwrap_or_default();
+    let hashes = hashes::gather(client, listed, options).await;
+    let ports = certificates::gather(&given, listed, options).await;
+    Facts { endpoints, cluster_id, members, hashes, ports }
+}
+
+impl From<client::Error> for Failure {
+    fn from(error: client::Error) -> Self {
+        let is_denied = matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated)
+            || error.is(EtcdError::UserEmpty);
+        let text = match error {
+            client::Error::DeadlineExceeded { connection: Some(reason) } => reason,
+            client::Error::DeadlineExceeded { connection: None } => "no answer in time".to_owned(),
+            error if is_denied => format!("{error}; log in as a user with the role root"),
+            error => error.to_string(),
+        };
+        Self { text, is_denied }
+    }
+}
+
+async fn ask_statuses(client: &Client, urls: BTreeSet<String>) -> Statuses {
+    let ask = |url: String| async move {
+        let status = client.status(&url).await.map_err(Failure::from);
+        (url, status)
+    };
+    join_all(urls.into_iter().map(ask)).await.into_iter().collect()
+}
+
+async fn endpoint(
+    client: &Client,
+    url: &str,
+    status: &Result<StatusResponse, Failure>,
+) -> Endpoint {
+    let identity = status.as_ref().map(Identity::of).map_err(Clone::clone);
+    let is_denied = identity.as_ref().is_err_and(|failure| failure.is_denied);
+    let lacks_leader = is_denied
+        && metrics(client, url)
+            .await
+            .is_ok_and(|it| it.number("etcd_server_has_leader") == Some(0));
+    Endpoint { url: url.to_owned(), identity, lacks_leader }
+}
+
+/// The list of the voter that has applied the most.
+async fn newest_list(
+    client: &Client,
+    statuses: &Statuses,
+    cluster_id: u64,
+) -> Result<Vec<Entry>, Failure> {
+    let answered = statuses.iter().filter_map(|(url, status)| Some((url, status.as_ref().ok()?)));
+    let newest = answered
+        .filter(|(_, status)| Identity::of(status).cluster_id == cluster_id)
+        .max_by_key(|(_, status)| (!status.is_learner, status.raft_applied_index));
+    match newest {
+        Some((_, status)) if status.is_learner => {
+            Err(Failure::new("a learner does not list the members; give the endpoint of a voter"))
+        }
+        Some((url, _)) => list(&client.with_endpoint(url)?).await,
+        None => {
+            let mut failures = statuses.values().filter_map(|status| status.as_ref().err());
+            let denial = failures.find(|failure| failure.is_denied).cloned();
+            Err(denial.unwrap_or_else(|| Failure::new("no endpoint answers")))
+        }
+    }
+}
+
+async fn list(member: &Client) -> Result<Vec<Entry>, Failure> {
+    let entries = member.member_list_serializable().await?.members;
+    match entries.len() {
+        1..=MEMBERS_MAX => Ok(entries),
+        count => Err(Failure::new(format!("the list has {count} members, not 1 to {MEMBERS_MAX}"))),
+    }
+}
+
+/// The advertised URLs that may be contacted. Those of Unix sockets lead to the member only on its own machine. If the
+/// user's endpoints have TLS, the token is not sent without.
+fn client_urls(entry: &Entry, given: &[String]) -> Vec<String> {
+    let needs_tls = given.iter().all(|url| url.starts_with("https://"));
+    let is_usable =
+        |url: &&String| url.starts_with("https://") || url.starts_with("http://") && !needs_tls;
+    entry.client_urls.iter().filter(is_usable).take(URLS_MAX).cloned().collect()
+}
+
+/// A member, and where it answers.
+struct Found {
+    entry: Entry,
+    wrong_urls: Vec<(String, Identity)>,
+    url: Result<String, Failure>,
+}
+
+/// Chooses the URL of a member. An advertised one comes first, because a given endpoint may be a load balancer.
+fn find(entry: Entry, cluster_id: u64, given: &[String], statuses: &Statuses) -> Found {
+    let own = Identity { cluster_id, member_id: entry.id };
+    let identity = |url: &String| statuses.get(url)?.as_ref().ok().map(Identity::of);
+    let advertised = client_urls(&entry, given);
+    let others = advertised.iter().filter_map(|url| Some((url.clone(), identity(url)?)));
+    let wrong_urls = others.filter(|(_, found)| *found != own).collect();
+    let url = advertised.iter().chain(given).find(|url| identity(url) == Some(own));
+    let url = url.cloned().ok_or_else(|| match advertised.first() {
+        Some(url) => match &statuses[url] {
+            Ok(_) => Failure::new(format!("another member answers at {url}")),
+            Err(failure) => failure.clone(),
+        },
+        None => Failure::new("it advertises no URL that can be used from here"),
+    });
+    Found { entry, wrong_urls, url }
+}
+
+/// Looks at all members, waits, and looks again.
+async fn observe(client: &Client, found: Vec<Found>, options: &Options) -> Vec<Member> {
+    let firsts = join_all(found.iter().map(|it| look(client, it.entry.id, it.url.clone()))).await;
+    tokio::time::sleep(options.observation).await;
+    let finish = |(found, first): (Found, Result<(Instant, Look), Failure>)| async move {
+        let Found { entry, wrong_urls, url } = found;
+        let observation = async {
+            let (begun, first) = first?;
+            let (ended, last) = look(client, entry.id, url.clone()).await?;
+            Ok(Observation { url: url?, first, last, elapsed: ended - begun })
+        };
+        Member { observation: observation.await, entry, wrong_urls }
+    };
+    join_all(found.into_iter().zip(firsts).map(finish)).await
+}
+
+/// Looks at a member once. Also returns the time of its status.
+async fn look(
+    client: &Client,
+    id: u64,
+    url: Result<String, Failure>,
+) -> Result<(Instant, Look), Failure> {
+    let url = url?;
+    let status = client.status(&url).await?;
+    let time = Instant::now();
+    if Identity::of(&status).member_id != id {
+        return Err(Failure::new(format!("different members answer at {url} in turn")));
+    }
+    let member = client.with_endpoint(&url)?;
+    let mut look = Look { status, metrics: metrics(client, &url).await, list: None, read: None };
+    if !look.status.is_learner {
+        // The read comes first, so that the list is up to date after it.
+        if look.status.leader != 0 {
+            look.read = Some(member.member_list().await.map(drop).map_err(Failure::from));
+        }
+        look.list = Some(list(&member).await);
+    }
+    Ok((time, look))
+}
+
+async fn metrics(client: &Client, url: &str) -> Result<Metrics, Failure> {
+    let missing = |why: String| Failure::new(format!("no metrics at {url}/metrics: {why}"));
+    let response = client.http(url, "/metrics", None).await;
+    let response = response.map_err(|error| missing(Failure::from(error).text))?;
+    match response.status {
+        200 => Ok(Metrics::parse(&String::from_utf8_lossy(&response.body))),
+        status => Err(missing(format!("HTTP status {status}"))),
+    }
+}

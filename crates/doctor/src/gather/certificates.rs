@@ -1,0 +1,112 @@
+//! Reads the certificates that ports show.
+//!
+//! The handshake is given up as soon as the server has sent them. So this needs no certificate that the port accepts, works
+//! with expired ones, and never has a connection to a server that was not verified.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use tokio_rustls::TlsConnector;
+
+use super::URLS_MAX;
+use crate::facts::{Certificate, Failure, Member, Port};
+use crate::{Check, Options};
+
+const SCHEME: &str = "https://";
+const GIVEN_UP: Error = Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
+
+pub(super) async fn gather(given: &[String], members: &[Member], options: &Options) -> Vec<Port> {
+    let mut urls = BTreeSet::new();
+    let started = || members.iter().filter(|member| member.has_started()).map(|it| &it.entry);
+    if !options.skip.contains(&Check::Certificates) {
+        let advertised = started().flat_map(|entry| entry.client_urls.iter().take(URLS_MAX));
+        urls.extend(given.iter().chain(advertised).map(|url| (url.clone(), false)));
+    }
+    if !options.skip.contains(&Check::PeerCertificates) {
+        let advertised = started().flat_map(|entry| entry.peer_urls.iter().take(URLS_MAX));
+        urls.extend(advertised.map(|url| (url.clone(), true)));
+    }
+    urls.retain(|(url, _)| url.starts_with(SCHEME));
+    let port = |(url, is_for_peers): (String, bool)| async move {
+        let chain = tokio::time::timeout(options.timeout, chain(&url, options.timeout)).await;
+        let chain = chain.unwrap_or_else(|_| Err(io::Error::other("no answer in time")));
+        Port { chain: chain.map_err(|error| Failure::new(error.to_string())), url, is_for_peers }
+    };
+    join_all(urls.into_iter().map(port)).await
+}
+
+async fn chain(url: &str, limit: Duration) -> io::Result<Vec<Certificate>> {
+    let address = url.trim_start_matches(SCHEME).split('/').next().unwrap_or_default();
+    let socket = dial::connect(address, limit).await?;
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    // For an address, no name is sent.
+    let name = ServerName::try_from(host.to_owned());
+    let name = name.or_else(|_| socket.peer_addr().map(|peer| peer.ip().into()))?;
+    let recorder = Arc::new(Recorder::default());
+    let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(io::Error::other)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::clone(&recorder) as Arc<dyn ServerCertVerifier>)
+        .with_no_client_auth();
+    let error = TlsConnector::from(Arc::new(config)).connect(name, socket).await.err();
+    let Some(chain) = recorder.0.get() else {
+        return Err(error.unwrap_or_else(|| io::Error::other("the port shows no certificate")));
+    };
+    let parse = |der: &Vec<u8>| {
+        let parsed = x509::Certificate::parse(der).map_err(io::Error::other)?;
+        Ok(Certificate {
+            common_name: parsed.common_name().to_owned(),
+            validity: parsed.validity(),
+        })
+    };
+    chain.iter().map(parse).collect()
+}
+
+/// Keeps a server's certificates, and refuses the server.
+#[derive(Debug, Default)]
+struct Recorder(OnceLock<Vec<Vec<u8>>>);
+
+impl ServerCertVerifier for Recorder {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let chain = std::iter::once(leaf).chain(intermediates).take(x509::CERTIFICATES_MAX);
+        self.0.get_or_init(|| chain.map(|der| der.to_vec()).collect());
+        Err(GIVEN_UP)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(GIVEN_UP)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(GIVEN_UP)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        default_provider().signature_verification_algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,184 @@
+//! Draws conclusions from the facts. Each check is a function that writes on a [`Sheet`].
+
+mod availability;
+mod certificates;
+mod data;
+mod members;
+mod sheet;
+mod space;
+mod speed;
+#[cfg(test)]
+mod tests;
+mod versions;
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use crate::facts::{Facts, Member, Observation};
+use crate::metrics::Metrics;
+use crate::text::shell_word;
+use crate::{Check, Report};
+use sheet::Sheet;
+
+/// `now` is in seconds since 1970.
+pub(crate) fn judge(facts: &Facts, skip: &BTreeSet<Check>, now: i64) -> Report {
+    let cluster = Cluster::new(facts, now);
+    let mut report = Report::default();
+    for check in Check::ALL {
+        let mut sheet = Sheet::new(check);
+        if skip.contains(&check) {
+            sheet.skip("left out");
+        } else {
+            note_missing_members(&cluster, &mut sheet);
+            function(check)(&cluster, &mut sheet);
+        }
+        sheet.add_to(&mut report);
+    }
+    report.findings.sort_by_key(|finding| Reverse(finding.severity));
+    report
+}
+
+fn function(check: Check) -> fn(&Cluster<'_>, &mut Sheet) {
+    match check {
+        Check::Reachability => availability::reachability,
+        Check::Quorum => availability::quorum,
+        Check::Members => members::members,
+        Check::Versions => versions::versions,
+        Check::Alarms => data::alarms,
+        Check::Hashes => data::hashes,
+        Check::Quota => space::quota,
+        Check::Forecast => space::forecast,
+        Check::Fragmentation => space::fragmentation,
+        Check::Compaction => space::compaction,
+        Check::Disk => speed::disk,
+        Check::Network => speed::network,
+        Check::Elections => speed::elections,
+        Check::Lag => speed::lag,
+        Check::Descriptors => availability::descriptors,
+        Check::Certificates => certificates::of_clients,
+        Check::PeerCertificates => certificates::of_peers,
+    }
+}
+
+/// No check passes while a member is missing from it.
+fn note_missing_members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    if let Err(failure) = &cluster.facts.members {
+        sheet.fail(&failure.text);
+    }
+    for member in cluster.members.iter().filter(|member| member.has_started()) {
+        match &member.observation {
+            Ok(_) => {}
+            Err(failure) if failure.is_denied => sheet.fail_for(member, &failure.text),
+            Err(_) => sheet.fail_for(member, "it does not answer"),
+        }
+    }
+}
+
+/// The facts, arranged for the checks.
+struct Cluster<'a> {
+    facts: &'a Facts,
+    now: i64,
+    members: &'a [Member],
+    /// The members that have answered.
+    seen: Vec<Seen<'a>>,
+}
+
+impl<'a> Cluster<'a> {
+    fn new(facts: &'a Facts, now: i64) -> Self {
+        let members = facts.members.as_deref().unwrap_or_default();
+        let seen = members.iter().filter_map(|member| {
+            Some(Seen { member, observation: member.observation.as_ref().ok()? })
+        });
+        Self { facts, now, members, seen: seen.collect() }
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &'a Member> {
+        self.members.iter().filter(|member| !member.entry.is_learner)
+    }
+
+    fn name_of(&self, id: u64) -> String {
+        let member = self.members.iter().find(|member| member.entry.id == id);
+        member.map_or_else(|| format!("{id:x}"), Member::name)
+    }
+
+    /// The voter that has applied the most.
+    fn newest(&self) -> Option<Seen<'a>> {
+        let voters = self.seen.iter().filter(|seen| !seen.member.entry.is_learner);
+        voters.max_by_key(|seen| seen.last.status.raft_applied_index).copied()
+    }
+
+    /// An `etcdctl` command for the cluster as a whole.
+    fn command(&self, words: &str) -> String {
+        self.newest().map_or_else(|| format!("etcdctl {words}"), |seen| seen.command(words))
+    }
+
+    /// The steps that give a member the data of the others.
+    fn replacement(&self, member: &Member) -> Vec<String> {
+        let other = self
+            .seen
+            .iter()
+            .find(|seen| seen.member.entry.id != member.entry.id && !seen.member.entry.is_learner);
+        let Some(other) = other else {
+            return vec![
+                "# No other voter answers. Restore a snapshot with `etcdutl snapshot restore`."
+                    .to_owned(),
+            ];
+        };
+        let peer_urls = shell_word(&member.entry.peer_urls.join(","));
+        vec![
+            format!("# Stop {}, and move its data directory aside.", member.name()),
+            other.command(&format!("member remove {:x}", member.entry.id)),
+            other.command(&format!(
+                "member add --learner --peer-urls={peer_urls} -- {}",
+                shell_word(&member.name())
+            )),
+            "# Start it with the variables that this prints, and promote it with `etcdctl member promote`.".to_owned(),
+        ]
+    }
+}
+
+/// A member that has answered.
+#[derive(Clone, Copy)]
+struct Seen<'a> {
+    member: &'a Member,
+    observation: &'a Observation,
+}
+
+impl std::ops::Deref for Seen<'_> {
+    type Target = Observation;
+
+    fn deref(&self) -> &Observation {
+        self.observation
+    }
+}
+
+impl<'a> Seen<'a> {
+    fn name(self) -> String {
+        self.member.name()
+    }
+
+    /// An `etcdctl` command for this member.
+    fn command(self, words: &str) -> String {
+        format!("etcdctl --endpoints={} {words}", shell_word(&self.url))
+    }
+
+    /// Its last metrics. If there are none, the check has failed for this member.
+    fn metrics(self, sheet: &mut Sheet) -> Option<&'a Metrics> {
+        let metrics = self.observation.last.metrics.as_ref();
+        metrics.inspect_err(|failure| sheet.fail_for(self.member, &failure.text)).ok()
+    }
+
+    /// The last value of a metric. If there is none, the check has failed for this member.
+    fn number(self, name: &str, sheet: &mut Sheet) -> Option<i64> {
+        let number = self.metrics(sheet)?.number(name);
+        if number.is_none() {
+            sheet.fail_for(self.member, &format!("it has no metric {name}"));
+        }
+        number
+    }
+
+    /// The seconds since its start.
+    fn uptime(self, now: i64, sheet: &mut Sheet) -> Option<i64> {
+        Some(now.saturating_sub(self.number("process_start_time_seconds", sheet)?).max(0))
+    }
+}

@@ -1,0 +1,140 @@
+//! Whether the members answer, and can serve.
+
+use super::{Cluster, Seen, Sheet};
+use crate::Severity::{Critical, Warning};
+use crate::facts::{Failure, Member};
+use crate::text::shell_word;
+
+/// The percentages of its limit at which a member has too many open descriptors.
+const DESCRIPTORS_WARNING: i64 = 80;
+const DESCRIPTORS_CRITICAL: i64 = 95;
+
+const LOST_QUORUM: [&str; 2] = [
+    "# Start the stopped members with their data directories, or repair the network between the peer URLs.",
+    "# Only if a majority is lost for good: restore a snapshot with `etcdutl snapshot restore`.",
+];
+
+pub(super) fn reachability(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    silent_endpoints(cluster, sheet);
+    for member in cluster.members.iter().filter(|member| member.has_started()) {
+        match (member.wrong_urls.first(), &member.observation) {
+            (Some((url, other)), _) => sheet.find(
+                Warning,
+                format!("{} advertises a client URL that leads to another member", member.name()),
+                [format!("{} answers at {url}", cluster.name_of(other.member_id))],
+                [format!(
+                    "# Restart {} with an address of its own in --advertise-client-urls.",
+                    member.name()
+                )],
+            ),
+            (None, Err(failure)) if !failure.is_denied => silent_member(member, failure, sheet),
+            (None, _) => {}
+        }
+    }
+}
+
+fn silent_endpoints(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    let endpoints = &cluster.facts.endpoints;
+    let failures = endpoints.iter().filter_map(|it| Some((&it.url, it.identity.as_ref().err()?)));
+    let mut silent: Vec<_> = failures.filter(|(_, failure)| !failure.is_denied).collect();
+    let is_total = silent.len() == endpoints.len();
+    // A silent member has a finding of its own.
+    let address = |url: &'_ str| url.rsplit("://").next().map(str::to_owned);
+    silent.retain(|(url, _)| {
+        let members = cluster.members.iter().filter(|member| member.observation.is_err());
+        !members.flat_map(|it| &it.entry.client_urls).any(|own| address(own) == address(url))
+    });
+    if silent.is_empty() {
+        return;
+    }
+    let (severity, summary) = match is_total {
+        true => (Critical, "no endpoint answers"),
+        false => (Warning, "not all of the given endpoints answer"),
+    };
+    sheet.find(
+        severity,
+        summary,
+        silent.iter().map(|(url, failure)| format!("{url}: {}", failure.text)),
+        [
+            "# Check --endpoints, --cacert, --cert and --key, and that the members run.",
+            "# After a restart, etcd answers only once a majority of the members runs.",
+        ],
+    );
+}
+
+fn silent_member(member: &Member, failure: &Failure, sheet: &mut Sheet) {
+    let urls = member.entry.client_urls.join(",");
+    sheet.find(
+        Warning,
+        format!("{} does not answer", member.name()),
+        [format!("member {:x} at {urls}: {}", member.entry.id, failure.text)],
+        [
+            format!("# Start {}, or open the way to it from this machine. Then:", member.name()),
+            format!("etcdctl --endpoints={} endpoint health", shell_word(&urls)),
+        ],
+    );
+}
+
+pub(super) fn quorum(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    let leaderless = cluster.facts.endpoints.iter().filter(|endpoint| endpoint.lacks_leader);
+    let evidence: Vec<_> =
+        leaderless.map(|it| format!("{}: etcd_server_has_leader is 0", it.url)).collect();
+    if !evidence.is_empty() {
+        sheet.find(Critical, "a member has no leader", evidence, LOST_QUORUM);
+    }
+    let stuck: Vec<(Seen<'_>, String)> =
+        cluster.seen.iter().filter_map(|seen| Some((*seen, why_stuck(*seen, sheet)?))).collect();
+    let voters = cluster.seen.iter().filter(|seen| !seen.member.entry.is_learner).count();
+    let stuck_voters = stuck.iter().filter(|(seen, _)| !seen.member.entry.is_learner).count();
+    if voters > 0 && stuck_voters == voters {
+        let all = cluster.voters().count();
+        let count = format!("{voters} of {all} voters answer, and a quorum is {}", all / 2 + 1);
+        let evidence = std::iter::once(count).chain(stuck.into_iter().map(|(_, why)| why));
+        sheet.find(Critical, "no member that answers has a quorum", evidence, LOST_QUORUM);
+        return;
+    }
+    for (seen, why) in stuck {
+        sheet.find(
+            if seen.member.entry.is_learner { Warning } else { Critical },
+            format!("{} is cut off from the leader", seen.name()),
+            [why],
+            [
+                format!(
+                    "# Check its log, and the network to and from {}. Then:",
+                    seen.member.entry.peer_urls.join(",")
+                ),
+                seen.command("endpoint status"),
+            ],
+        );
+    }
+}
+
+fn why_stuck(seen: Seen<'_>, sheet: &mut Sheet) -> Option<String> {
+    match &seen.last.read {
+        _ if seen.last.status.leader == 0 => Some(format!("{} has no leader", seen.name())),
+        Some(Err(failure)) if failure.is_denied => {
+            sheet.fail_for(seen.member, &failure.text);
+            None
+        }
+        Some(Err(failure)) => Some(format!("a read at {} fails: {}", seen.name(), failure.text)),
+        Some(Ok(())) | None => None,
+    }
+}
+
+pub(super) fn descriptors(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    for seen in &cluster.seen {
+        let Some(open) = seen.number("process_open_fds", sheet) else { continue };
+        let Some(limit) = seen.number("process_max_fds", sheet) else { continue };
+        let severity = match open.saturating_mul(100) / limit.max(1) {
+            DESCRIPTORS_CRITICAL.. => Critical,
+            DESCRIPTORS_WARNING.. => Warning,
+            _ => continue,
+        };
+        sheet.find(
+            severity,
+            format!("{} is running out of file descriptors", seen.name()),
+            [format!("{open} of {limit} are open")],
+            ["# Look for a client that leaks connections. Raise LimitNOFILE in the member's unit, or its `ulimit -n`."],
+        );
+    }
+}

@@ -1,0 +1,136 @@
+//! Alarms, and whether the members have the same keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Cluster, Seen, Sheet, space};
+use crate::Severity::{Critical, Warning};
+use crate::facts::{Hash, Hashes};
+
+/// The error in a status that the check of the quorum reports.
+const NO_LEADER: &str = "etcdserver: no leader";
+const NO_MAJORITY: &str = "# No majority agrees. Save a snapshot of each member, choose the right one, and restore it with `etcdutl snapshot restore`.";
+
+pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    let mut alarms: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
+    for seen in &cluster.seen {
+        for error in seen.last.status.errors.iter().filter(|error| *error != NO_LEADER) {
+            match parse_alarm(error) {
+                Some((kind, id)) => _ = alarms.entry(kind).or_default().insert(id),
+                None => sheet.find(
+                    Warning,
+                    format!("{} needs an operator", seen.name()),
+                    [error],
+                    [seen.command("endpoint status")],
+                ),
+            }
+        }
+    }
+    for (kind, ids) in alarms {
+        let mut evidence: Vec<String> = ids
+            .iter()
+            .map(|&id| match id {
+                0 => "raised for the cluster as a whole".to_owned(),
+                id => format!("raised for {}", cluster.name_of(id)),
+            })
+            .collect();
+        let (effect, mut remedy) = match kind {
+            "NOSPACE" => {
+                evidence.extend(cluster.seen.iter().map(|seen| space::sizes(*seen)));
+                ("the cluster refuses writes that need space", space::make_room(cluster))
+            }
+            "CORRUPT" => {
+                let named = cluster.members.iter().filter(|it| ids.contains(&it.entry.id));
+                let advice = "# The check of the hashes shows which member differs. Disarm only after it was replaced.";
+                let steps = named.flat_map(|member| cluster.replacement(member));
+                ("the cluster refuses requests", steps.chain([advice.to_owned()]).collect())
+            }
+            _ => ("see the members' logs", Vec::new()),
+        };
+        remedy.push(cluster.command("alarm disarm"));
+        sheet.find(Critical, format!("the alarm {kind} is raised: {effect}"), evidence, remedy);
+    }
+}
+
+/// Reads `memberID:7 alarm:NOSPACE`. etcd varies the spaces, and leaves out an id of 0.
+fn parse_alarm(error: &str) -> Option<(&str, u64)> {
+    let words: Vec<&str> = error.split_whitespace().collect();
+    let (id, kind) = match words[..] {
+        [id, kind] => (id.strip_prefix("memberID:")?.parse().ok()?, kind),
+        [kind] => (0, kind),
+        _ => return None,
+    };
+    Some((kind.strip_prefix("alarm:")?, id))
+}
+
+pub(super) fn hashes(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    if revisions_differ(cluster, sheet) {
+        return;
+    }
+    let answers = match &cluster.facts.hashes {
+        Hashes::Skipped(reason) => return sheet.skip(reason),
+        Hashes::Asked(answers) => answers,
+    };
+    let mut by_range: BTreeMap<(i64, i64), Vec<(u64, u32)>> = BTreeMap::new();
+    for (id, answer) in answers {
+        match answer {
+            Ok(Hash { value, range }) => by_range.entry(*range).or_default().push((*id, *value)),
+            Err(failure) => sheet.fail(&format!("{}: {}", cluster.name_of(*id), failure.text)),
+        }
+    }
+    if by_range.len() > 1 {
+        sheet.fail("the members have hashed different revisions; one lags, or a compaction came in between");
+    }
+    for ((compacted, last), hashes) in by_range {
+        let evidence = hashes.iter().map(|(id, hash)| {
+            format!("{}: {hash} at revision {last}, compacted at {compacted}", cluster.name_of(*id))
+        });
+        report_difference(cluster, &hashes, evidence, sheet);
+    }
+}
+
+/// Members that have applied the same entries must have the same revision. This needs no hashes, but a cluster at rest,
+/// because a status does not read both numbers at the same instant.
+fn revisions_differ(cluster: &Cluster<'_>, sheet: &mut Sheet) -> bool {
+    let Some(newest) = cluster.newest() else { return false };
+    let index = newest.last.status.raft_applied_index;
+    let is_at_rest = |seen: &&Seen<'_>| {
+        [&seen.first, &seen.last].iter().all(|look| look.status.raft_applied_index == index)
+            && seen.first.revision() == seen.last.revision()
+    };
+    let at_rest = cluster.seen.iter().filter(is_at_rest);
+    let revisions: Vec<_> = at_rest.map(|it| (it.member.entry.id, it.last.revision())).collect();
+    let evidence = revisions.iter().map(|(id, revision)| {
+        format!("{}: revision {revision} after entry {index}", cluster.name_of(*id))
+    });
+    report_difference(cluster, &revisions, evidence, sheet)
+}
+
+/// Adds a finding if the members' values differ, and returns whether they do. The remedy replaces members only if a
+/// majority of all voters agrees against them.
+fn report_difference<T: PartialEq>(
+    cluster: &Cluster<'_>,
+    values: &[(u64, T)],
+    evidence: impl Iterator<Item = String>,
+    sheet: &mut Sheet,
+) -> bool {
+    if values.windows(2).all(|pair| pair[0].1 == pair[1].1) {
+        return false;
+    }
+    let has = |id: u64, value: &T| values.iter().any(|(own, it)| *own == id && it == value);
+    let votes = |value: &T| cluster.voters().filter(|it| has(it.entry.id, value)).count();
+    let majority = values.iter().find(|(_, value)| votes(value) > cluster.voters().count() / 2);
+    let Some((_, right)) = majority else {
+        sheet.find(Critical, "the members have different data", evidence, [NO_MAJORITY]);
+        return true;
+    };
+    let is_wrong = |id: u64| values.iter().any(|(own, value)| *own == id && value != right);
+    let wrong: Vec<_> = cluster.members.iter().filter(|it| is_wrong(it.entry.id)).collect();
+    let names: Vec<_> = wrong.iter().map(|member| member.name()).collect();
+    sheet.find(
+        Critical,
+        format!("the data of {} differs from that of the majority", names.join(" and ")),
+        evidence,
+        wrong.iter().flat_map(|member| cluster.replacement(member)),
+    );
+    true
+}

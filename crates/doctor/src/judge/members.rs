@@ -1,0 +1,124 @@
+//! The member lists.
+
+use std::collections::BTreeSet;
+
+use client::cluster::Member as Entry;
+
+use super::{Cluster, Seen, Sheet};
+use crate::Severity::{Critical, Info, Warning};
+use crate::facts::Look;
+
+pub(super) fn members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    strangers(cluster, sheet);
+    lists(cluster, sheet);
+    for member in cluster.members {
+        let id = member.entry.id;
+        let evidence = [format!("member {id:x} at {}", member.entry.peer_urls.join(","))];
+        if !member.has_started() {
+            sheet.find(
+                Warning,
+                format!("{} was added, but has never started", member.name()),
+                evidence,
+                [
+                    "# Start it with --initial-cluster-state=existing, or else:".to_owned(),
+                    cluster.command(&format!("member remove {id:x}")),
+                ],
+            );
+        } else if member.entry.is_learner {
+            sheet.find(
+                Info,
+                format!("{} is a learner, and has no vote", member.name()),
+                evidence,
+                [
+                    "# Only if it is meant to vote. A shadow must stay a learner.".to_owned(),
+                    cluster.command(&format!("member promote {id:x}")),
+                ],
+            );
+        }
+    }
+    let voters = cluster.voters().count();
+    if voters > 0 && voters % 2 == 0 && cluster.voters().all(|voter| voter.has_started()) {
+        let failures = voters / 2 - 1;
+        sheet.find(
+            Warning,
+            format!("the number of voters is even: {voters}"),
+            [format!(
+                "the cluster survives the loss of {failures}, as it would with one voter less"
+            )],
+            [
+                "# Add a member and promote it, or remove one:".to_owned(),
+                format!("# {}", cluster.command("member add NAME --learner --peer-urls=URL")),
+            ],
+        );
+    }
+}
+
+/// Given endpoints at which no member of this cluster answers.
+fn strangers(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    let cluster_id = cluster.facts.cluster_id;
+    let answered = || {
+        cluster.facts.endpoints.iter().filter_map(|it| Some((&it.url, *it.identity.as_ref().ok()?)))
+    };
+    if answered().any(|(_, identity)| identity.cluster_id != cluster_id) {
+        sheet.find(
+            Critical,
+            "the endpoints belong to different clusters",
+            answered().map(|(url, identity)| format!("{url}: cluster {:x}", identity.cluster_id)),
+            [
+                format!("# Only cluster {cluster_id:x} was examined. Take the other endpoints from all clients."),
+                "# A member that has founded a cluster by mistake must be emptied, and added with `etcdctl member add`.".to_owned(),
+            ],
+        );
+    }
+    for (url, identity) in answered().filter(|(_, identity)| identity.cluster_id == cluster_id) {
+        let is_listed = cluster.members.iter().any(|it| it.entry.id == identity.member_id);
+        if cluster.facts.members.is_ok() && !is_listed {
+            sheet.find(
+                Critical,
+                format!("a member that is not in the list answers at {url}"),
+                [format!("its id is {:x}", identity.member_id)],
+                ["# It was removed, and serves old data. Stop it."],
+            );
+        }
+    }
+}
+
+/// Compares each voter's list with the newest. A difference must be there at both looks, since a change takes a moment.
+fn lists(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    let Some(newest) = cluster.newest() else { return };
+    for seen in &cluster.seen {
+        if let Some(Err(failure)) = &seen.last.list {
+            sheet.fail_for(seen.member, &failure.text);
+        }
+        let differs = |own, other| lines(own).zip(lines(other)).filter(|(own, other)| own != other);
+        let Some((own, other)) = differs(&seen.last, &newest.last) else { continue };
+        if differs(&seen.first, &newest.first).is_none() {
+            continue;
+        }
+        let only = |who: Seen<'_>, line| format!("only {} lists {line}", who.name());
+        let extra = own.difference(&other).map(|line| only(*seen, line));
+        let missing = other.difference(&own).map(|line| only(newest, line));
+        sheet.find(
+            Critical,
+            format!("{} and {} list different members", seen.name(), newest.name()),
+            extra.chain(missing),
+            [
+                format!("# If {} is cut off or lags, repair that first.", seen.name()),
+                "# Otherwise replace the member whose list is wrong. Compare:".to_owned(),
+                seen.command("member list --consistency=s"),
+                newest.command("member list --consistency=s"),
+            ],
+        );
+    }
+}
+
+/// What raft needs of each member in a list.
+fn lines(look: &Look) -> Option<BTreeSet<String>> {
+    let line = |entry: &Entry| {
+        let role = if entry.is_learner { "learner" } else { "voter" };
+        let mut urls = entry.peer_urls.clone();
+        urls.sort_unstable();
+        format!("the {role} {:x} at {}", entry.id, urls.join(","))
+    };
+    Some(look.list.as_ref()?.as_ref().ok()?.iter().map(line).collect())
+}

@@ -1,0 +1,70 @@
+//! The results of one check. All texts of a report pass through here, and are escaped line by line.
+
+use crate::facts::Member;
+use crate::text::escape;
+use crate::{Check, Finding, NotChecked, Report, Severity};
+
+pub(super) struct Sheet {
+    check: &'static str,
+    findings: Vec<Finding>,
+    not_checked: Vec<NotChecked>,
+}
+
+impl Sheet {
+    pub(super) fn new(check: Check) -> Self {
+        Self { check: check.name(), findings: Vec::new(), not_checked: Vec::new() }
+    }
+
+    /// Adds a finding. Its evidence and its remedy are lines.
+    pub(super) fn find(
+        &mut self,
+        severity: Severity,
+        summary: impl AsRef<str>,
+        evidence: impl IntoIterator<Item = impl AsRef<str>>,
+        remedy: impl IntoIterator<Item = impl AsRef<str>>,
+    ) {
+        self.findings.push(Finding {
+            check: self.check,
+            severity,
+            summary: escape(summary.as_ref()),
+            evidence: join(evidence),
+            remedy: join(remedy),
+        });
+    }
+
+    /// Notes that the check was tried, and could not be completed.
+    pub(super) fn fail(&mut self, reason: &str) {
+        self.note(reason, false);
+    }
+
+    /// Like [`Self::fail`], for one member.
+    pub(super) fn fail_for(&mut self, member: &Member, reason: &str) {
+        self.fail(&format!("{}: {reason}", member.name()));
+    }
+
+    /// Notes that the check was left out, or does not apply. After a failure, that is not known.
+    pub(super) fn skip(&mut self, reason: &str) {
+        if self.not_checked.iter().all(|note| note.skipped) {
+            self.note(reason, true);
+        }
+    }
+
+    fn note(&mut self, reason: &str, skipped: bool) {
+        let note = NotChecked { check: self.check, reason: escape(reason), skipped };
+        if !self.not_checked.contains(&note) {
+            self.not_checked.push(note);
+        }
+    }
+
+    pub(super) fn add_to(self, report: &mut Report) {
+        if self.findings.is_empty() && self.not_checked.is_empty() {
+            report.passed.push(self.check);
+        }
+        report.findings.extend(self.findings);
+        report.not_checked.extend(self.not_checked);
+    }
+}
+
+fn join(lines: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    lines.into_iter().map(|line| escape(line.as_ref())).collect::<Vec<_>>().join("\n")
+}

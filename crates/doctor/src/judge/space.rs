@@ -1,0 +1,188 @@
+//! The sizes of the databases, and what makes them grow.
+
+use super::{Cluster, Seen, Sheet};
+use crate::Severity::{Critical, Info, Warning};
+use crate::text::{DAY, MINUTE, size, span};
+
+/// The percentages of the quota at which a database is too large.
+const QUOTA_WARNING: i64 = 80;
+const QUOTA_CRITICAL: i64 = 95;
+
+/// Less growth during the observation says nothing: the bytes in use vary by some pages with each commit.
+const GROWTH_BYTES_MIN: i64 = 1 << 20;
+/// The forecast warns if the quota is this near. With compactions, a database grows and shrinks in turn, so growth counts
+/// only if the next one may come too late.
+const HORIZON: i64 = DAY;
+const HORIZON_WITH_COMPACTIONS: i64 = 15 * MINUTE;
+
+/// Less free space is not worth a defragmentation, unless it is a tenth of the quota.
+const FREE_BYTES_MIN: i64 = 100 << 20;
+
+/// A shorter history is not worth a compaction.
+const HISTORY_MIN: i64 = 10_000;
+/// Compactions have stopped if there was none for so long.
+const COMPACTION_AGE_MAX: i64 = 7 * DAY;
+/// The revisions that a suggested compaction keeps, for watchers that are a little behind.
+const KEPT_REVISIONS: i64 = 1000;
+const COMPACTED: &str = "etcd_debugging_mvcc_compact_revision";
+
+const DEFRAG_ADVICE: &str = "# One member at a time: etcd serves no requests while it defragments.";
+
+/// `None` if the member has no quota, or it is not known.
+fn quota_of(seen: Seen<'_>, sheet: &mut Sheet) -> Option<i64> {
+    // The status has it from 3.6 on, and in some releases only if it was set.
+    let quota = match seen.last.status.db_size_quota {
+        0 => seen.number("etcd_server_quota_backend_bytes", sheet)?,
+        quota => quota,
+    };
+    (quota > 0).then_some(quota)
+}
+
+pub(super) fn sizes(seen: Seen<'_>) -> String {
+    let status = &seen.last.status;
+    format!(
+        "{}: {}, of which {} in use",
+        seen.name(),
+        size(status.db_size),
+        size(status.db_size_in_use)
+    )
+}
+
+fn defrag(seen: Seen<'_>) -> String {
+    seen.command("--command-timeout=10m defrag")
+}
+
+/// The steps that make all databases as small as they can be.
+pub(super) fn make_room(cluster: &Cluster<'_>) -> Vec<String> {
+    let revision = cluster.newest().map_or(0, |seen| seen.last.revision());
+    let mut steps = vec![
+        "# Delete the keys that are not needed, or raise --quota-backend-bytes. This drops all history:".to_owned(),
+        cluster.command(&format!("--command-timeout=10m compaction --physical {revision}")),
+        DEFRAG_ADVICE.to_owned(),
+    ];
+    let mut voters: Vec<_> = cluster.seen.iter().filter(|it| !it.member.entry.is_learner).collect();
+    voters.sort_by_key(|seen| seen.last.status.leader == seen.member.entry.id);
+    steps.extend(voters.into_iter().map(|seen| defrag(*seen)));
+    steps
+}
+
+pub(super) fn quota(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    let quotas: Vec<_> =
+        cluster.seen.iter().filter_map(|seen| Some((*seen, quota_of(*seen, sheet)?))).collect();
+    let percent =
+        |(seen, quota): &(Seen<'_>, i64)| seen.last.status.db_size.saturating_mul(100) / quota;
+    if let Some(highest) = quotas.iter().map(percent).max().filter(|it| *it >= QUOTA_WARNING) {
+        sheet.find(
+            if highest >= QUOTA_CRITICAL { Critical } else { Warning },
+            format!("a database takes {highest}% of its quota"),
+            quotas.iter().map(|(seen, quota)| format!("{}; quota {}", sizes(*seen), size(*quota))),
+            make_room(cluster),
+        );
+    }
+    let largest = quotas.iter().map(|(_, quota)| *quota).max().unwrap_or_default();
+    if quotas.iter().any(|(_, quota)| *quota != largest) {
+        sheet.find(
+            Warning,
+            "the members have different quotas, and the smallest stops writes for all",
+            quotas.iter().map(|(seen, quota)| format!("{}: {quota} bytes", seen.name())),
+            [format!("# Give each member --quota-backend-bytes={largest}.")],
+        );
+    }
+}
+
+pub(super) fn forecast(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    let forecasts = cluster.seen.iter().filter_map(|seen| {
+        let quota = quota_of(*seen, sheet)?;
+        let in_use = seen.last.status.db_size_in_use;
+        let growth = in_use.saturating_sub(seen.first.status.db_size_in_use);
+        if growth < GROWTH_BYTES_MIN {
+            return None;
+        }
+        let rate = growth as f64 / seen.elapsed.as_secs_f64();
+        let left = (quota.saturating_sub(in_use).max(0) as f64 / rate) as i64;
+        let is_compacted = seen.number(COMPACTED, sheet)? > 0;
+        let horizon = if is_compacted { HORIZON_WITH_COMPACTIONS } else { HORIZON };
+        let evidence = format!(
+            "{}; quota {}; grew by {} in {:.1} s",
+            sizes(*seen),
+            size(quota),
+            size(growth),
+            seen.elapsed.as_secs_f64()
+        );
+        (left < horizon).then_some((left, evidence))
+    });
+    let forecasts: Vec<(i64, String)> = forecasts.collect();
+    if let Some(left) = forecasts.iter().map(|(left, _)| *left).min() {
+        sheet.find(
+            Warning,
+            format!("at its present growth, a database reaches its quota in {}", span(left)),
+            forecasts.iter().map(|(_, evidence)| evidence),
+            [
+                "# Stop the writer, compact more often, or raise --quota-backend-bytes. To see what fills it:".to_owned(),
+                cluster.command("usage"),
+            ],
+        );
+    }
+}
+
+pub(super) fn fragmentation(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    for seen in &cluster.seen {
+        let status = &seen.last.status;
+        let free = status.db_size.saturating_sub(status.db_size_in_use);
+        if free <= status.db_size_in_use {
+            continue;
+        }
+        let least = quota_of(*seen, sheet).map_or(FREE_BYTES_MIN, |it| FREE_BYTES_MIN.min(it / 10));
+        if free >= least {
+            sheet.find(
+                Warning,
+                format!("most of the database of {} is free space", seen.name()),
+                [sizes(*seen)],
+                [DEFRAG_ADVICE.to_owned(), defrag(*seen)],
+            );
+        }
+    }
+}
+
+pub(super) fn compaction(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    let Some(seen) = cluster.newest() else { return };
+    let Some(compacted) = seen.number(COMPACTED, sheet) else { return };
+    let Some(keys) = seen.number("etcd_debugging_mvcc_keys_total", sheet) else { return };
+    let revision = seen.last.revision();
+    let history = revision.saturating_sub(compacted.max(0));
+    if history < HISTORY_MIN.max(keys.saturating_mul(2)) {
+        return;
+    }
+    let Some(uptime) = seen.uptime(cluster.now, sheet) else { return };
+    let (severity, summary) = if compacted <= 0 {
+        // The first automatic compaction of a new cluster may still come.
+        (if uptime < DAY { Info } else { Warning }, "the history was never compacted".to_owned())
+    } else {
+        match time_without_compaction(seen, uptime, cluster.now) {
+            Some(age @ COMPACTION_AGE_MAX..) => {
+                (Warning, format!("the history was not compacted for {}", span(age)))
+            }
+            _ => return,
+        }
+    };
+    sheet.find(
+        severity,
+        summary,
+        [format!("{history} revisions are kept for {keys} keys"), sizes(seen)],
+        [
+            "# Start each member with --auto-compaction-retention=1h, unless a client compacts, as Kubernetes does. For now:".to_owned(),
+            seen.command(&format!("compaction {}", revision - KEPT_REVISIONS)),
+        ],
+    );
+}
+
+/// The seconds since the last compaction, or since the start if there was none after it. etcd 3.4 reports only the latter.
+fn time_without_compaction(seen: Seen<'_>, uptime: i64, now: i64) -> Option<i64> {
+    let metrics = seen.last.metrics.as_ref().ok()?;
+    let count =
+        metrics.number("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count");
+    match metrics.number("etcd_debugging_mvcc_db_compaction_last") {
+        Some(last @ 1..) => Some(now.saturating_sub(last)),
+        _ => (count == Some(0)).then_some(uptime),
+    }
+}

@@ -1,0 +1,173 @@
+//! Slow disks and links, and what follows from them.
+
+use super::{Cluster, Seen, Sheet};
+use crate::Severity::{self, Critical, Warning};
+use crate::metrics::Tail;
+use crate::text::{HOUR, span};
+
+/// A histogram of a disk's operations. The bounds are those of its buckets, in seconds.
+struct Operation {
+    histogram: &'static str,
+    name: &'static str,
+    slow: f64,
+}
+
+/// A sync is slow once it outlasts the default interval of heartbeats.
+const OPERATIONS: [Operation; 2] = [
+    Operation {
+        histogram: "etcd_disk_wal_fsync_duration_seconds",
+        name: "syncs of the log",
+        slow: 0.128,
+    },
+    Operation {
+        histogram: "etcd_disk_backend_commit_duration_seconds",
+        name: "commits of the database",
+        slow: 0.256,
+    },
+];
+/// An operation that outlasts the default election timeout can cost the leadership.
+const STALLED: f64 = 1.024;
+/// A disk is slow if more than one in a hundred operations are, and at least this many.
+const SLOW_OPERATIONS_MIN: u64 = 5;
+
+const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds";
+/// The bucket nearest to the default interval of heartbeats. A link is slow if more than one in ten probes take longer.
+const SLOW_ROUND_TRIP: f64 = 0.1024;
+
+/// The leader changes too often if it has changed this many times, and more than once in an hour on average.
+const LEADER_CHANGES_MIN: i64 = 4;
+
+/// A member lags if it lacks this many of the entries that were committed before the observation.
+const LAG_ENTRIES_MIN: u64 = 100;
+
+pub(super) fn disk(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    for seen in &cluster.seen {
+        let slow: Vec<_> = OPERATIONS.iter().filter_map(|it| slowness(*seen, it, sheet)).collect();
+        let Some(severity) = slow.iter().map(|(severity, _)| *severity).max() else { continue };
+        let mut remedy = vec![format!(
+            "# Give {} a faster disk, or one that no other program uses; --wal-dir puts the log on its own.",
+            seen.name()
+        )];
+        let id = seen.member.entry.id;
+        if seen.last.status.leader == id && cluster.voters().count() > 1 {
+            remedy.push(
+                "# It leads. Until then, hand over to a voter whose disk is fast:".to_owned(),
+            );
+            remedy.push(format!("# {}", seen.command("move-leader ID")));
+        }
+        let summary = format!("the disk of {} is slow", seen.name());
+        sheet.find(severity, summary, slow.iter().map(|(_, evidence)| evidence), remedy);
+    }
+}
+
+/// Judges the observation, and then all the time since the start, in which a recent slowdown would be lost.
+fn slowness(
+    seen: Seen<'_>,
+    operation: &Operation,
+    sheet: &mut Sheet,
+) -> Option<(Severity, String)> {
+    let Operation { histogram, name, slow } = *operation;
+    let last = seen.metrics(sheet)?;
+    let total = |bound| last.tail(histogram, bound, |_| true);
+    match total(slow) {
+        None => sheet.fail_for(seen.member, &format!("it has no metric {histogram}")),
+        Some(Tail { all: 0, .. }) => sheet.skip(&format!("{} has measured no {name}", seen.name())),
+        Some(_) => {}
+    }
+    let first = |bound| seen.first.metrics.as_ref().ok()?.tail(histogram, bound, |_| true);
+    let recent = |bound| total(bound)?.since(first(bound)?);
+    let cases = [
+        (Critical, STALLED, recent(STALLED), "during the observation"),
+        (Warning, slow, recent(slow), "during the observation"),
+        (Warning, slow, total(slow), "since its start"),
+    ];
+    cases.into_iter().find_map(|(severity, bound, tail, when)| {
+        let Tail { above, all } = tail?;
+        // An observation has room for few stalls.
+        let least = if severity == Critical { 2 } else { SLOW_OPERATIONS_MIN };
+        let evidence =
+            format!("{above} of {all} {name} {when} took more than {:.0} ms", bound * 1e3);
+        (above >= least && above > all / 100).then_some((severity, evidence))
+    })
+}
+
+pub(super) fn network(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    if cluster.members.len() == 1 {
+        return sheet.skip("the only member has no peers");
+    }
+    let mut evidence = Vec::new();
+    for seen in &cluster.seen {
+        let Some(metrics) = seen.metrics(sheet) else { continue };
+        for peer in cluster.seen.iter().filter(|it| it.member.entry.id != seen.member.entry.id) {
+            let id = format!("{:x}", peer.member.entry.id);
+            match metrics.tail(ROUND_TRIPS, SLOW_ROUND_TRIP, |it| it.label("To") == Some(&id)) {
+                Some(Tail { above, all }) if above >= 2 && above > all / 10 => {
+                    evidence.push(format!(
+                        "{above} of {all} probes from {} to {} took more than {:.0} ms",
+                        seen.name(),
+                        peer.name(),
+                        SLOW_ROUND_TRIP * 1e3
+                    ))
+                }
+                Some(Tail { all: 1.., .. }) => {}
+                _ => sheet.skip("a member has just started, and has measured no round trip yet"),
+            }
+        }
+    }
+    if !evidence.is_empty() {
+        sheet.find(
+            Warning,
+            "round trips between members are slow",
+            evidence,
+            [
+                "# Look for a saturated link or a busy machine. If the members are far apart, set --heartbeat-interval",
+                "# on all of them to the round trip, and --election-timeout to ten times that.",
+            ],
+        );
+    }
+}
+
+pub(super) fn elections(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    let evidence = cluster.seen.iter().filter_map(|seen| {
+        // The first leader after a start counts as a change.
+        let changes =
+            seen.number("etcd_server_leader_changes_seen_total", sheet)?.saturating_sub(1);
+        if changes < LEADER_CHANGES_MIN {
+            return None;
+        }
+        let uptime = seen.uptime(cluster.now, sheet)?;
+        let evidence = format!("{} has seen {changes} changes in {}", seen.name(), span(uptime));
+        (changes > uptime / HOUR).then_some(evidence)
+    });
+    let evidence: Vec<String> = evidence.collect();
+    if !evidence.is_empty() {
+        sheet.find(
+            Warning,
+            "the leader changes often",
+            evidence,
+            ["# Unless members were restarted, look for slow disks, slow links and busy machines, or raise --election-timeout."],
+        );
+    }
+}
+
+pub(super) fn lag(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    let committed = cluster.seen.iter().map(|seen| seen.first.status.raft_index).max().unwrap_or(0);
+    for seen in &cluster.seen {
+        let applied = seen.last.status.raft_applied_index;
+        let missing = committed.saturating_sub(applied);
+        if missing >= LAG_ENTRIES_MIN {
+            sheet.find(
+                Warning,
+                format!("{} is at least {missing} entries behind", seen.name()),
+                [format!(
+                    "it has applied entry {applied}, and entry {committed} was committed {:.1} s before",
+                    seen.elapsed.as_secs_f64()
+                )],
+                [
+                    "# A member that has just started catches up by itself. Otherwise check its disk and network. To follow it:".to_owned(),
+                    seen.command("endpoint status"),
+                ],
+            );
+        }
+    }
+}

@@ -1,0 +1,291 @@
+use std::time::Duration;
+
+use client::ResponseHeader;
+use client::cluster::Member as Entry;
+use client::maintenance::StatusResponse;
+
+use super::*;
+use crate::Severity::{self, Critical, Info, Warning};
+use crate::facts::{Certificate, Endpoint, Failure, Hash, Hashes, Identity, Look, Port};
+use crate::text::{DAY, HOUR};
+
+const NOW: i64 = 2_000_000_000;
+const MIB: i64 = 1 << 20;
+const SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
+
+/// A histogram in which `slow` of `all` observations are between the two bounds.
+fn histogram(name: &str, label: &str, [low, high]: [f64; 2], slow: u64, all: u64) -> String {
+    let buckets = [(low, all - slow), (high, all), (f64::INFINITY, all)];
+    buckets
+        .map(|(bound, count)| format!("{name}_bucket{{{label}le=\"{bound}\"}} {count}\n"))
+        .concat()
+}
+
+/// The page of a healthy member, after `lines`, which take precedence.
+fn page(lines: &str) -> Result<Metrics, Failure> {
+    let round_trips = (1..=3).map(|id| {
+        let name = "etcd_network_peer_round_trip_time_seconds";
+        histogram(name, &format!("To=\"{id}\","), [0.1024, 0.2048], 0, 10)
+    });
+    Ok(Metrics::parse(&format!(
+        "{lines}\netcd_server_quota_backend_bytes 2.147483648e+09\nprocess_open_fds 30\nprocess_max_fds 1000\n\
+         process_start_time_seconds {}\netcd_server_leader_changes_seen_total 1\netcd_debugging_mvcc_keys_total 10\n\
+         etcd_debugging_mvcc_compact_revision 1\netcd_cluster_version{{cluster_version=\"3.7\"}} 1\n{}{}{}",
+        NOW - 30 * DAY,
+        histogram(SYNCS, "", [0.128, 1.024], 0, 100),
+        histogram("etcd_disk_backend_commit_duration_seconds", "", [0.256, 1.024], 0, 100),
+        round_trips.collect::<String>(),
+    )))
+}
+
+fn healthy() -> Facts {
+    let entry = |id: u64| Entry {
+        id,
+        name: format!("m{id}"),
+        peer_urls: vec![format!("http://m{id}:2380")],
+        client_urls: vec![format!("http://m{id}:2379")],
+        is_learner: false,
+    };
+    let member = |id| {
+        let header = ResponseHeader { cluster_id: 7, member_id: id, revision: 50, raft_term: 2 };
+        let status = StatusResponse {
+            header: Some(header),
+            version: "3.7.4".to_owned(),
+            leader: 1,
+            raft_index: 60,
+            raft_applied_index: 60,
+            db_size: 10 * MIB,
+            db_size_in_use: 8 * MIB,
+            ..StatusResponse::default()
+        };
+        let list = Some(Ok([1, 2, 3].map(entry).to_vec()));
+        let first = Look { status, metrics: page(""), list, read: Some(Ok(())) };
+        let url = format!("http://m{id}:2379");
+        let observation =
+            Observation { url, last: first.clone(), first, elapsed: Duration::from_secs(3) };
+        Member { entry: entry(id), wrong_urls: Vec::new(), observation: Ok(observation) }
+    };
+    let identity = Ok(Identity { cluster_id: 7, member_id: 1 });
+    Facts {
+        endpoints: vec![Endpoint { url: "m1:2379".to_owned(), identity, lacks_leader: false }],
+        cluster_id: 7,
+        members: Ok([1, 2, 3].map(member).to_vec()),
+        hashes: hashes([(5, 50); 3]),
+        ports: Vec::new(),
+    }
+}
+
+/// The hash and the hashed revision of each member.
+fn hashes(answers: [(u32, i64); 3]) -> Hashes {
+    let hash = |(value, revision)| Ok(Hash { value, range: (1, revision) });
+    Hashes::Asked((1..).zip(answers.map(hash)).collect())
+}
+
+fn member(facts: &mut Facts, id: usize) -> &mut Member {
+    &mut facts.members.as_mut().expect("listed")[id - 1]
+}
+
+/// Facts in which the observation of the third member is changed.
+fn changed(change: impl FnOnce(&mut Observation)) -> Facts {
+    let mut facts = healthy();
+    change(member(&mut facts, 3).observation.as_mut().expect("observed"));
+    facts
+}
+
+fn report(facts: &Facts) -> Report {
+    judge(facts, &BTreeSet::new(), NOW)
+}
+
+fn found(facts: &Facts) -> Vec<(&'static str, Severity)> {
+    report(facts).findings.iter().map(|finding| (finding.check, finding.severity)).collect()
+}
+
+fn failed(facts: &Facts) -> Vec<&'static str> {
+    let notes = report(facts).not_checked;
+    let mut checks: Vec<_> = notes.iter().filter(|it| !it.skipped).map(|it| it.check).collect();
+    checks.dedup();
+    checks
+}
+
+#[test]
+fn a_healthy_cluster_passes_all_checks_that_apply() {
+    let names = Check::ALL.map(Check::name);
+    assert_eq!(report(&healthy()).passed, names[..15]);
+    assert!(found(&healthy()).is_empty() && failed(&healthy()).is_empty());
+    let skipping = judge(&healthy(), &[Check::Quota].into(), NOW);
+    assert!(!skipping.passed.contains(&"quota"));
+}
+
+#[test]
+fn no_check_passes_without_the_facts_that_it_needs() {
+    let mut facts = healthy();
+    member(&mut facts, 2).observation = Err(Failure::new("refused"));
+    assert_eq!(found(&facts), [("reachability", Warning)]);
+    assert_eq!(failed(&facts), Check::ALL.map(Check::name));
+
+    let facts = changed(|it| it.last.metrics = Err(Failure::new("404")));
+    let expected = "versions quota forecast compaction disk network elections descriptors";
+    assert_eq!(failed(&facts).join(" "), expected);
+}
+
+#[test]
+fn only_a_majority_of_all_voters_names_the_member_to_replace() {
+    let mut facts = healthy();
+    facts.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
+    assert!(
+        report(&facts).findings[0].remedy.contains("--endpoints=http://m1:2379 member remove 2\n")
+    );
+    for answers in [[(5, 50), (6, 50), (7, 50)], [(5, 50), (6, 50), (5, 51)]] {
+        facts.hashes = hashes(answers);
+        assert_eq!(found(&facts), [("hashes", Critical)]);
+        assert!(!report(&facts).findings[0].remedy.contains("member remove"));
+    }
+    facts.hashes = hashes([(5, 50), (6, 51), (5, 50)]);
+    assert_eq!((found(&facts), failed(&facts)), (vec![], vec!["hashes"]));
+}
+
+#[test]
+fn revisions_must_be_equal_only_at_rest() {
+    let lose = |look: &mut Look| look.status.header.as_mut().expect("a header").revision -= 1;
+    assert_eq!(found(&changed(|it| lose(&mut it.first))), []);
+    let facts = changed(|it| [&mut it.first, &mut it.last].into_iter().for_each(lose));
+    assert_eq!(found(&facts), [("hashes", Critical)]);
+}
+
+#[test]
+fn a_list_that_differs_only_once_is_a_change_in_progress() {
+    let drop_one = |look: &mut Look| {
+        look.list.as_mut().and_then(|list| list.as_mut().ok()).expect("a list").pop();
+    };
+    assert_eq!(found(&changed(|it| drop_one(&mut it.last))), []);
+    let facts = changed(|it| [&mut it.first, &mut it.last].into_iter().for_each(drop_one));
+    assert_eq!(found(&facts), [("members", Critical); 2]);
+}
+
+#[test]
+fn space_is_judged_by_the_quota_and_by_what_is_free() {
+    for (size, in_use, expected) in [
+        (1638, 1600, vec![]),
+        (1639, 1600, vec![("quota", Warning)]),
+        (1946, 1900, vec![("quota", Critical)]),
+        (109, 10, vec![]),
+        (110, 10, vec![("fragmentation", Warning)]),
+        (400, 200, vec![]),
+    ] {
+        let facts = changed(|it| {
+            for status in [&mut it.first.status, &mut it.last.status] {
+                status.db_size = size * MIB;
+                status.db_size_in_use = in_use * MIB;
+            }
+        });
+        assert_eq!(found(&facts), expected, "{size} {in_use}");
+    }
+}
+
+#[test]
+fn growth_between_compactions_counts_only_if_the_quota_is_near() {
+    for (growth, compacted, is_found) in
+        [(MIB - 1, 0, false), (MIB, 0, true), (MIB, 9, false), (7 * MIB, 9, true)]
+    {
+        let facts = changed(|it| {
+            it.first.status.db_size_in_use -= growth;
+            it.last.metrics = page(&format!("etcd_debugging_mvcc_compact_revision {compacted}"));
+        });
+        assert_eq!(found(&facts) == [("forecast", Warning)], is_found, "{growth} {compacted}");
+    }
+}
+
+#[test]
+fn a_long_history_is_reported_if_nothing_compacts_it() {
+    let last = |age| format!("etcd_debugging_mvcc_db_compaction_last {}", NOW - age);
+    let never = "etcd_debugging_mvcc_compact_revision -1";
+    let count = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count";
+    for (lines, expected) in [
+        (never.to_owned(), Some(Warning)),
+        (format!("{never}\nprocess_start_time_seconds {}", NOW - HOUR), Some(Info)),
+        (format!("{never}\netcd_debugging_mvcc_keys_total 15000"), None),
+        (last(DAY), None),
+        (last(8 * DAY), Some(Warning)),
+        (format!("{count} 0"), Some(Warning)),
+        (format!("{count} 3"), None),
+    ] {
+        let facts = changed(|it| {
+            it.last.status.header.as_mut().expect("a header").revision = 20_000;
+            it.last.metrics = page(&lines);
+        });
+        assert_eq!(found(&facts), Vec::from_iter(expected.map(|it| ("compaction", it))), "{lines}");
+    }
+}
+
+#[test]
+fn a_disk_is_slow_by_the_share_of_its_slow_syncs() {
+    let syncs = |slow, all| page(&histogram(SYNCS, "", [0.128, 1.024], slow, all));
+    for (first, last, is_found) in [
+        ((4, 10), (4, 10), false),
+        ((10, 1000), (10, 1000), false),
+        ((11, 1000), (11, 1000), true),
+        ((0, 99_000), (5, 99_010), true),
+        // The member has restarted.
+        ((50, 99_000), (0, 10), false),
+    ] {
+        let facts = changed(|it| {
+            it.first.metrics = syncs(first.0, first.1);
+            it.last.metrics = syncs(last.0, last.1);
+        });
+        assert_eq!(found(&facts) == [("disk", Warning)], is_found, "{first:?} {last:?}");
+    }
+}
+
+#[test]
+fn short_lived_certificates_get_less_notice() {
+    for (age, left, expected) in [
+        (300 * DAY, 31 * DAY, None),
+        (300 * DAY, 29 * DAY, Some(Warning)),
+        (300 * DAY, 6 * DAY, Some(Critical)),
+        (300 * DAY, -1, Some(Critical)),
+        (-HOUR, 300 * DAY, Some(Critical)),
+        (16 * HOUR, 8 * HOUR, None),
+        (19 * HOUR, 5 * HOUR, Some(Warning)),
+    ] {
+        let validity = x509::Validity { not_before: NOW - age, not_after: NOW + left };
+        let chain = Ok(vec![Certificate { common_name: "m".to_owned(), validity }]);
+        let ports = vec![Port { url: "https://m1:2379".to_owned(), is_for_peers: false, chain }];
+        let expected = Vec::from_iter(expected.map(|it| ("certificates", it)));
+        assert_eq!(found(&Facts { ports, ..healthy() }), expected, "{age} {left}");
+    }
+}
+
+#[test]
+fn an_authority_that_a_member_reports_is_judged_too() {
+    let name = "etcd_tls_certificate_expiration_timestamp_seconds";
+    let line = format!("{name}{{common_name=\"ca\",file=\"/ca.crt\",kind=\"authority\"}} {NOW}");
+    let facts = changed(|it| it.last.metrics = page(&line));
+    assert_eq!(found(&facts), [("certificates", Warning)]);
+    assert!(report(&facts).findings[0].evidence.ends_with("m3 has it in /ca.crt"));
+}
+
+#[test]
+fn a_name_cannot_add_a_command_to_a_remedy() {
+    let mut facts = healthy();
+    facts.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
+    member(&mut facts, 2).entry.name = "x\nreboot\x1b'; $(id)".to_owned();
+    let remedy = report(&facts).findings.remove(0).remedy;
+    assert!(remedy.lines().all(|line| line.starts_with("# ") || line.starts_with("etcdctl ")));
+    assert!(remedy.contains(r" -- 'x\nreboot\x1b'\''; $(id)'"), "{remedy}");
+}
+
+#[test]
+fn extreme_numbers_are_judged_without_an_overflow() {
+    for number in [i64::MIN, -1, 0, i64::MAX] {
+        let names = "process_open_fds process_max_fds process_start_time_seconds etcd_server_leader_changes_seen_total \
+            etcd_debugging_mvcc_keys_total etcd_debugging_mvcc_compact_revision etcd_server_quota_backend_bytes";
+        let lines: Vec<_> = names.split(' ').map(|name| format!("{name} {number}")).collect();
+        let facts = changed(|it| {
+            it.last.status.db_size = number;
+            it.last.status.db_size_in_use = !number;
+            it.last.status.header.as_mut().expect("a header").revision = number;
+            it.last.metrics = page(&lines.join("\n"));
+        });
+        assert!(report(&facts).passed.contains(&"quorum"));
+    }
+}

@@ -1,0 +1,47 @@
+//! The forms in which findings show texts, sizes and times.
+
+use gotext::{is_print, quote_char};
+
+pub(crate) const MINUTE: i64 = 60;
+pub(crate) const HOUR: i64 = 60 * MINUTE;
+pub(crate) const DAY: i64 = 24 * HOUR;
+
+/// Writes unprintable characters as Go does in a string. A line break in a member's name would otherwise end a comment in
+/// a remedy, and begin a command.
+pub(crate) fn escape(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for c in text.chars() {
+        match is_print(c) {
+            true => out.push(c),
+            false => out.push_str(quote_char(c).trim_matches('\'')),
+        }
+    }
+    out
+}
+
+/// The text as one word for a shell.
+pub(crate) fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/:.,_-".contains(c);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+pub(crate) fn size(bytes: i64) -> String {
+    gotext::size(bytes.max(0).unsigned_abs())
+}
+
+/// A number of seconds in the largest unit that gives at least two.
+pub(crate) fn span(seconds: i64) -> String {
+    let units = [(DAY, "days"), (HOUR, "hours"), (MINUTE, "minutes")];
+    match units.into_iter().find(|(unit, _)| seconds >= 2 * unit) {
+        Some((unit, name)) => format!("{} {name}", seconds / unit),
+        None => format!("{seconds} s"),
+    }
+}
+
+/// A number of seconds since 1970 as a time in UTC.
+pub(crate) fn date(seconds: i64) -> String {
+    jiff::Timestamp::from_second(seconds).map_or_else(|_| seconds.to_string(), |it| it.to_string())
+}
