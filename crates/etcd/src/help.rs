@@ -21,7 +21,7 @@ pub(crate) fn usage() -> String {
 
 /// The usage and all flags.
 pub(crate) fn help() -> String {
-    let mut text = usage();
+    let mut text = usage() + "\n" + crate::check_config::USAGE;
     let mut heading = "";
     for flag in settings::flags().filter(|flag| !flag.is_ignored()) {
         if flag.heading != heading {

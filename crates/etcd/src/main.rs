@@ -5,6 +5,7 @@
     reason = "a command-line program prints to its terminal"
 )]
 
+mod check_config;
 mod commandline;
 mod file;
 mod help;
@@ -77,6 +78,9 @@ fn main() -> ExitCode {
     if let Some("gateway" | "grpc-proxy") = arguments.first().map(String::as_str) {
         end_on_panic(None);
         return proxy::main(&arguments);
+    }
+    if arguments.first().is_some_and(|word| word == "check-config") {
+        return check_config::main(&arguments[1..], environment);
     }
     match options::read(&arguments, &environment) {
         Ok(Request::Version) => {

@@ -1,0 +1,187 @@
+//! `etcd check-config`: says in JSON whether a member would start with these settings. `etcdctl doctor config` shows the result.
+//!
+//! The settings pass through the same code as at a start, and the warnings are the lines that this code logs. No file is written,
+//! and no socket is opened.
+//!
+//! DIFF(etcd): etcd has no such command.
+
+mod env_file;
+#[cfg(test)]
+mod tests;
+mod warnings;
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use cobra::goflag::UsageError;
+use serde_json::{Value, json};
+use server::{LaunchOptions, StartError};
+use settings::table;
+
+use crate::options::{self, Options, Refusal, Request};
+use crate::{Environment, commandline};
+
+pub(crate) const USAGE: &str = "  etcd check-config [--env-file=PATH]... [flags]
+    Print in JSON whether a server would start with these settings, without starting it. See also `etcdctl doctor config`.
+";
+
+const ENV_FILE: &str = "--env-file=";
+
+/// An error or a warning about the settings.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Problem {
+    stops_start: bool,
+    message: String,
+    details: Vec<String>,
+    /// What to change, unless the message says it.
+    advice: Option<String>,
+}
+
+impl Problem {
+    fn error(message: impl Into<String>) -> Self {
+        Self { stops_start: true, ..Self::warning(message) }
+    }
+
+    fn warning(message: impl Into<String>) -> Self {
+        Self { message: message.into(), ..Self::default() }
+    }
+
+    fn with_advice(self, advice: &str) -> Self {
+        Self { advice: Some(advice.to_owned()), ..self }
+    }
+
+    fn to_json(&self) -> Value {
+        let Self { stops_start, message, details, advice } = self;
+        json!({"stops_start": stops_start, "message": message, "details": details, "advice": advice})
+    }
+}
+
+/// Exits with 0 if the member would start, with 1 if not, and with 2 if an environment file cannot be read.
+pub(crate) fn main(arguments: &[String], own_environment: Environment) -> ExitCode {
+    let files: Vec<&str> = arguments.iter().map_while(|it| it.strip_prefix(ENV_FILE)).collect();
+    let flags = &arguments[files.len()..];
+    if matches!(commandline::parse(flags), Err(UsageError::Help)) {
+        print!("Usage:\n\n{USAGE}");
+        return ExitCode::SUCCESS;
+    }
+    let read = match files.is_empty() {
+        true => Ok((own_environment, Vec::new())),
+        false => read_env_files(&files),
+    };
+    let (environment, mut problems) = match read {
+        Ok(read) => read,
+        Err(why) => {
+            eprintln!("{why}");
+            return ExitCode::from(crate::EXIT_USAGE);
+        }
+    };
+    problems.extend(check(flags, &environment));
+    let starts = problems.iter().all(|problem| !problem.stops_start);
+    let problems: Vec<Value> = problems.iter().map(Problem::to_json).collect();
+    println!("{}", json!({"starts": starts, "problems": problems}));
+    if starts { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// The variables of the files, which take the place of this process's own, and warnings about them.
+fn read_env_files(paths: &[&str]) -> Result<(Environment, Vec<Problem>), String> {
+    let mut variables = BTreeMap::new();
+    let mut problems = Vec::new();
+    for path in paths {
+        let in_file = |why: String| format!("{path}: {why}");
+        let text = crate::file::read_text(path).map_err(in_file)?;
+        let warnings = env_file::read(&text, &mut variables).map_err(in_file)?;
+        problems.extend(warnings.into_iter().map(in_file).map(Problem::warning));
+    }
+    variables.retain(|name, _| name.starts_with("ETCD_"));
+    if variables.is_empty() {
+        return Err(format!("{}: no variable begins with ETCD_", paths.join(", ")));
+    }
+    Ok((variables.into_iter().collect(), problems))
+}
+
+fn check(arguments: &[String], environment: &Environment) -> Vec<Problem> {
+    let (flags, mut problems) = separate_refused(arguments);
+    match options::read(&flags, environment) {
+        Ok(Request::Run(options)) => {
+            if options.file.is_some() {
+                problems.extend(ignored_beside_file(&flags, environment));
+            }
+            let (errors, warnings) = warnings::collect(|| check_options(&options));
+            problems.extend(errors.into_iter().chain(warnings));
+        }
+        Ok(Request::Version) => {
+            problems.push(Problem::error("with --version, the server prints its version and ends"));
+        }
+        Err(Refusal::Usage(error)) => problems.push(usage_problem(error)),
+        Err(Refusal::Variables { message, names }) => {
+            problems.push(Problem { details: vec![names], ..Problem::error(message) });
+        }
+    }
+    problems
+}
+
+/// Returns the arguments without the flags that the parser refuses, and its error for each. A start ends at the first.
+fn separate_refused(mut arguments: &[String]) -> (Vec<String>, Vec<Problem>) {
+    let mut accepted = Vec::new();
+    let mut problems = Vec::new();
+    while let [first, rest @ ..] = arguments {
+        let next = rest.first().filter(|_| !first.contains('='));
+        let pair = &arguments[..1 + usize::from(next.is_some())];
+        let result = commandline::parse(&arguments[..1]).map(|_| 1);
+        let count = match result.or_else(|_| commandline::parse(pair).map(|_| pair.len())) {
+            Ok(count) => {
+                accepted.extend_from_slice(&arguments[..count]);
+                count
+            }
+            Err(error) => {
+                problems.push(usage_problem(error));
+                1 + usize::from(next.is_some_and(|next| !next.starts_with('-')))
+            }
+        };
+        arguments = &arguments[count..];
+    }
+    (accepted, problems)
+}
+
+/// The parser's advice follows Go's error after a semicolon.
+fn usage_problem(error: UsageError) -> Problem {
+    match error {
+        UsageError::Help => Problem::error("with --help, the server prints its help and ends"),
+        UsageError::Message(text) => match text.split_once("; ") {
+            Some((message, advice)) => Problem::error(message).with_advice(advice),
+            None => Problem::error(text),
+        },
+    }
+}
+
+/// A configuration file replaces all flags and variables.
+fn ignored_beside_file(flags: &[String], environment: &Environment) -> Option<Problem> {
+    let parsed = commandline::parse(flags).ok()?;
+    let is_variable =
+        |name: &str| environment.iter().any(|(own, it)| own == name && !it.is_empty());
+    let mut details = Vec::new();
+    for setting in settings::flags().filter(|setting| !setting.is(&table::CONFIG_FILE)) {
+        details.extend(parsed.value(setting.name).map(|_| format!("--{}", setting.name)));
+        details.extend(Some(setting.variable()).filter(|name| is_variable(name)));
+    }
+    let problem = Problem::warning("flags and variables are ignored beside a configuration file");
+    let problem = problem.with_advice("move them into the file, or remove them");
+    (!details.is_empty()).then_some(Problem { details, ..problem })
+}
+
+/// Makes the checks of `run` and of the member's launch, and returns their errors.
+fn check_options(options: &Options) -> Vec<Problem> {
+    options.log_notes();
+    if let Some(why) = options.invalid.clone().or(platform::Resources::check_variable().err()) {
+        return vec![Problem::error(why)];
+    }
+    let launch = LaunchOptions::default().with_extra_settings(options.extra.clone());
+    let problem = |error: StartError| {
+        let mut problem = Problem::error(error.to_string());
+        if matches!(error, StartError::Initial(_)) {
+            problem.details.push("the member has no data here, so this is a first start".to_owned());
+        }
+        problem
+    };
+    options.config.preflight(&launch).into_iter().map(problem).collect()
+}

@@ -1,0 +1,163 @@
+//! Reads a file of environment variables.
+//!
+//! A file with a line that begins with `export` is read as a shell reads it, and any other as systemd's `EnvironmentFile=`.
+//! The two agree on quotation marks around a value and on backslashes. Only a shell replaces `$NAME` and `${NAME}`, and ends a
+//! value at a space.
+
+use std::collections::BTreeMap;
+
+type Variables = BTreeMap<String, String>;
+
+/// The longest value. Replacements could otherwise double it with each line.
+const VALUE_BYTES_MAX: usize = 128 << 10;
+
+/// Adds the assignments in `text` to `variables`, and returns warnings. No message has a value, which may be a password.
+pub(super) fn read(text: &str, variables: &mut Variables) -> Result<Vec<String>, String> {
+    let text = text.replace("\r\n", "\n");
+    let is_shell = text.lines().any(|line| line.split_whitespace().next() == Some("export"));
+    let mut reader = Reader { rest: &text, line: 1, is_shell };
+    let mut warnings = Vec::new();
+    loop {
+        reader.take_while(char::is_whitespace);
+        let line = reader.line;
+        if reader.rest.is_empty() {
+            return Ok(warnings);
+        }
+        if reader.rest.starts_with(['#', ';']) {
+            reader.take_while(|c| c != '\n');
+            continue;
+        }
+        let (name, value) =
+            reader.assignment(variables).map_err(|why| format!("line {line}: {why}"))?;
+        let Some(value) = value else { continue };
+        if !is_shell && name.starts_with("ETCD_") && (value.contains("${") || value.contains(" #"))
+        {
+            warnings.push(format!(
+                "line {line}: {name} has a variable or a comment, which systemd keeps as part of the value"
+            ));
+        }
+        variables.insert(name.to_owned(), value);
+    }
+}
+
+fn is_in_name(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
+}
+
+fn is_blank(c: char) -> bool {
+    matches!(c, ' ' | '\t')
+}
+
+struct Reader<'a> {
+    rest: &'a str,
+    line: usize,
+    is_shell: bool,
+}
+
+impl<'a> Reader<'a> {
+    fn take_while(&mut self, wanted: impl Fn(char) -> bool) -> &'a str {
+        let end = self.rest.find(|c| !wanted(c)).unwrap_or(self.rest.len());
+        let (taken, rest) = self.rest.split_at(end);
+        self.line += taken.matches('\n').count();
+        self.rest = rest;
+        taken
+    }
+
+    fn next_if(&mut self, wanted: impl Fn(char) -> bool) -> Option<char> {
+        let c = self.rest.chars().next().filter(|c| wanted(*c))?;
+        self.line += usize::from(c == '\n');
+        self.rest = &self.rest[c.len_utf8()..];
+        Some(c)
+    }
+
+    /// Reads `NAME=value` or `export NAME=value`. `export NAME` has no value.
+    fn assignment(&mut self, variables: &Variables) -> Result<(&'a str, Option<String>), String> {
+        let mut name = self.take_while(is_in_name);
+        self.take_while(is_blank);
+        let is_exported = name == "export";
+        if is_exported {
+            name = self.take_while(is_in_name);
+        }
+        match self.next_if(|c| c == '=') {
+            Some(_) if !name.is_empty() => Ok((name, Some(self.value(variables)?))),
+            None if is_exported && !name.is_empty() => Ok((name, None)),
+            _ => Err("expected NAME=value".to_owned()),
+        }
+    }
+
+    fn value(&mut self, variables: &Variables) -> Result<String, String> {
+        let is_shell = self.is_shell;
+        let mut value = String::new();
+        // systemd drops spaces at both ends, and knows quotation marks only before the first plain character.
+        let mut kept = 0;
+        let mut has_plain = false;
+        let ends = |c| c == '\n' || is_shell && (is_blank(c) || c == ';');
+        while let Some(c) = self.next_if(|c| !ends(c)) {
+            match c {
+                '\'' | '"' if is_shell || !has_plain => self.quoted(c, variables, &mut value)?,
+                '\\' => value.extend(self.next_if(|_| true).filter(|c| *c != '\n')),
+                '$' | '`' if is_shell => self.replace(c, variables, &mut value)?,
+                c if is_blank(c) => {
+                    value.extend(has_plain.then_some(c));
+                    continue;
+                }
+                c => {
+                    has_plain = true;
+                    value.push(c);
+                }
+            }
+            kept = value.len();
+        }
+        value.truncate(kept);
+        if is_shell {
+            self.next_if(|c| c == ';');
+        }
+        Ok(value)
+    }
+
+    /// Reads up to the closing quotation mark.
+    fn quoted(
+        &mut self,
+        mark: char,
+        variables: &Variables,
+        value: &mut String,
+    ) -> Result<(), String> {
+        loop {
+            match self.next_if(|_| true).ok_or("a quotation mark is not closed")? {
+                c if c == mark => return Ok(()),
+                c if mark == '\'' => value.push(c),
+                '\\' => match self.next_if(|c| "\"\\`$\n".contains(c)) {
+                    Some('\n') => {}
+                    escaped => value.push(escaped.unwrap_or('\\')),
+                },
+                c @ ('$' | '`') if self.is_shell => self.replace(c, variables, value)?,
+                c => value.push(c),
+            }
+        }
+    }
+
+    /// Replaces the variable after `sign` by the value that an earlier line has given it.
+    fn replace(
+        &mut self,
+        sign: char,
+        variables: &Variables,
+        value: &mut String,
+    ) -> Result<(), String> {
+        let has_braces = self.next_if(|c| c == '{').is_some();
+        let name = self.take_while(is_in_name);
+        let is_simple = sign == '$'
+            && !name.is_empty()
+            && (!has_braces || self.next_if(|c| c == '}').is_some());
+        let Some(known) = variables.get(name).filter(|_| is_simple) else {
+            return Err(
+                "only a shell knows this value; source the file in one, and check without --env-file"
+                    .to_owned(),
+            );
+        };
+        if value.len() + known.len() > VALUE_BYTES_MAX {
+            return Err(format!("a value has at most {VALUE_BYTES_MAX} bytes"));
+        }
+        value.push_str(known);
+        Ok(())
+    }
+}

@@ -1,0 +1,63 @@
+use super::*;
+
+fn variables(text: &str) -> Result<String, String> {
+    let mut variables = BTreeMap::new();
+    let warnings = env_file::read(text, &mut variables)?;
+    let pairs = variables.iter().map(|(name, value)| format!("{name}=<{value}>"));
+    Ok(pairs.chain(warnings).collect::<Vec<_>>().join(" "))
+}
+
+#[test]
+fn a_file_without_export_is_read_as_by_systemd() {
+    for (text, expected) in [
+        ("# a\n; b\n\n  A = one two \r\nB=\nA2='x \\ \"'\n", r#"A=<one two> A2=<x \ "> B=<>"#),
+        ("A=a,\\\nb\nB=\"c\n\\\"d\\e\\\nf\" \n", "A=<a,b> B=<c\n\"d\\ef>"),
+        ("A=1\nA={\"size\": $B}", "A=<{\"size\": $B}>"),
+        (
+            "\nETCD_NAME=${HOST}",
+            "ETCD_NAME=<${HOST}> line 2: ETCD_NAME has a variable or a comment, which systemd keeps as part of the value",
+        ),
+    ] {
+        assert_eq!(variables(text).as_deref(), Ok(expected));
+    }
+}
+
+#[test]
+fn a_file_with_export_is_read_as_by_a_shell() {
+    let text =
+        "#!/bin/sh\nIP=10.0.0.1 # mine\nexport A=http://$IP:1,\"${IP} b\"'$IP'; B=x#y\nexport B\n";
+    let expected = "A=<http://10.0.0.1:1,10.0.0.1 b$IP> B=<x#y> IP=<10.0.0.1>";
+    assert_eq!(variables(text).as_deref(), Ok(expected));
+}
+
+#[test]
+fn what_cannot_be_read_is_named_by_its_line() {
+    let doubling = format!("export A=xx\n{}", "A=$A$A\n".repeat(40));
+    for (text, expected) in [
+        ("A=1\n[Service]", "line 2: expected NAME=value"),
+        ("name: a", "line 1: expected NAME=value"),
+        ("A=\"x\ny\"\nB='z", "line 3: a quotation mark is not closed"),
+        ("export A=$(hostname)", "line 1: only a shell knows"),
+        ("B=1\nexport A=`B`", "line 2: only a shell knows"),
+        ("B=1\nexport A=${B:-2}", "line 2: only a shell knows"),
+        ("export A=$HOME", "line 1: only a shell knows"),
+        (&doubling, "line 18: a value has at most"),
+    ] {
+        let error = variables(text).expect_err(text);
+        assert!(error.starts_with(expected), "{error}");
+    }
+}
+
+#[test]
+fn each_refused_flag_is_reported_and_the_others_are_kept() {
+    let line =
+        "--nope 1 --name --x --gone --pre-vote --max-txn-ops many --old=1 --data-dir=d --wal-dir";
+    let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
+    let (kept, problems) = separate_refused(&arguments);
+    assert_eq!(kept, ["--name", "--x", "--pre-vote", "--data-dir=d"]);
+    let flags = ["-nope", "-gone", "-max-txn-ops", "-old", "-wal-dir"];
+    assert_eq!(problems.len(), flags.len(), "{problems:?}");
+    for (problem, flag) in problems.iter().zip(flags) {
+        assert!(problem.stops_start && problem.message.contains(flag), "{problem:?}");
+    }
+}

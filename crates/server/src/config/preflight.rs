@@ -1,0 +1,55 @@
+//! The checks of a start that can be made without starting.
+
+use cluster::{InitialCluster, InitialError, Names};
+use platform::OsDisk;
+
+use super::options;
+use super::security::Security;
+use crate::{Config, LaunchOptions, StartError};
+
+impl Config {
+    /// Makes the checks of a start that write no file and open no socket: of the certificates, the keys for tokens, and the
+    /// initial cluster if the member has no log yet. Warnings go to the log, as at a start. Returns all reasons for which the
+    /// start would fail.
+    #[must_use]
+    pub fn preflight(&self, options: &LaunchOptions) -> Vec<StartError> {
+        let config = self.clone().with_defaults().without_auto_tls();
+        let is_first_start = wal::exists(&OsDisk, &config.wal_dir()).is_ok_and(|exists| !exists);
+        let uses_list =
+            is_first_start && config.discovery.is_none() && options.extra.join().is_empty();
+        let errors = [
+            Security::load(&config).err(),
+            options::login(&config).err(),
+            uses_list.then(|| config.check_initial_cluster().err()).flatten().map(Into::into),
+        ];
+        errors.into_iter().flatten().collect()
+    }
+
+    /// Leaves out the ports for which the member would make a certificate and write it to its directory.
+    fn without_auto_tls(mut self) -> Self {
+        if self.client_auto_tls && !self.client_tls.has_cert() {
+            self.client_auto_tls = false;
+            self.listen_client_urls.retain(|url| !url.is_secure());
+            self.listen_client_http_urls.retain(|url| !url.is_secure());
+            self.listen_metrics_urls.retain(|url| !url.is_secure());
+            self.client_tls = tls::Options::default();
+        }
+        if self.peer_auto_tls && self.peer_tls.is_none() && !self.peer_security.has_cert() {
+            self.peer_auto_tls = false;
+            self.listen_peer_urls.retain(|url| !url.is_secure());
+            self.peer_security = tls::Options::default();
+        }
+        self
+    }
+
+    /// URLs that differ as texts are not compared, because that needs lookups.
+    fn check_initial_cluster(&self) -> Result<(), InitialError> {
+        let initial = InitialCluster::parse(&self.initial_cluster)?;
+        let advertised: Vec<_> = self.advertise_peer_urls.iter().map(ToString::to_string).collect();
+        let needs_lookups = !initial.names_to_resolve(&self.name, &advertised).is_empty();
+        match self.initial_cluster_existing || needs_lookups {
+            true => initial.verify_join(&self.name),
+            false => initial.verify_bootstrap(&self.name, &advertised, false, &Names::default()),
+        }
+    }
+}
