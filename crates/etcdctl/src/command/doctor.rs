@@ -1,8 +1,150 @@
-//! The command `doctor`.
+//! The command `doctor`, which shows the findings of the crate `doctor`. etcd's tool does not have this command.
 
-use cobra::Command;
+mod config;
+mod view;
 
-use crate::session::Action;
+use std::time::Duration;
 
-pub(crate) const COMMAND: Command<Action> =
-    Command::<Action>::new("doctor", "", |_| Ok(())).extra();
+use ::doctor::{Check, Options, Report, Severity};
+use client::Client;
+use cobra::{Command, Flag, Kind};
+
+use crate::exit::{BAD_CONNECTION, Exit};
+use crate::printable::{escape, escape_json};
+use crate::printer::Format;
+use crate::session::{Action, Session};
+use crate::{output, terminal};
+
+/// The exit codes of monitoring plugins.
+const OK: u8 = 0;
+const WARNING: u8 = 1;
+const CRITICAL: u8 = 2;
+const UNKNOWN: u8 = 3;
+
+/// In a shorter observation, a healthy member could seem to lag.
+const OBSERVATION_MIN: Duration = Duration::from_secs(1);
+
+pub(crate) const COMMAND: Command<Action> = Command {
+    subcommands: &[config::COMMAND],
+    ..Command::<Action>::new(
+        "doctor",
+        "Examines the cluster, and says how to fix what it finds",
+        run,
+    )
+    .long(LONG)
+    .flags(FLAGS)
+    .extra()
+};
+
+const LONG: &str =
+    "Examines all members of the cluster, and says how to fix what it finds. It only reads.
+
+The checks are reachability, quorum, members, versions, alarms, hashes, quota, forecast,
+fragmentation, compaction, disk, network, elections, lag, descriptors, certificates and
+peer-certificates.
+
+The exit code is 2 after a critical finding, else 1 after a warning, else 3 if a check
+has failed to run, else 0.
+";
+
+#[rustfmt::skip]
+const FLAGS: &[Flag] = &[
+    Flag::new("skip", Kind::List, "[]", "checks to leave out"),
+    Flag::new("observe", Kind::Duration, "3s", "how long to watch the members, for growth and lag"),
+    Flag::new("max-hash-bytes", Kind::Uint, "268435456", "largest database whose hash is compared; etcd applies no writes while it computes one (0 is no limit)"),
+];
+
+fn run(session: &mut Session) -> Result<(), Exit> {
+    let report = examine(session).map_err(unknown)?;
+    show(session, &report, &view::verdict(&report))
+}
+
+/// Monitoring must not take a failure of the command for a finding.
+fn unknown(exit: Exit) -> Exit {
+    Exit { code: UNKNOWN, ..exit }
+}
+
+fn examine(session: &mut Session) -> Result<Report, Exit> {
+    session.expect_args(
+        0,
+        "doctor command accepts no arguments; `doctor config` checks a member's flags",
+    )?;
+    configure(session)?;
+    let options = options(session)?;
+    let client = connect(session)?;
+    let spinner = terminal::spinner("Examining the cluster".to_owned());
+    let report = session.wait(::doctor::examine(&client, &options));
+    spinner.finish_and_clear();
+    Ok(report)
+}
+
+fn configure(session: &mut Session) -> Result<(), Exit> {
+    session.configure(&[])?;
+    match session.printer.format {
+        Format::Simple | Format::Json => Ok(()),
+        _ => Err(Exit::arguments("doctor command has only the output formats simple and json")),
+    }
+}
+
+fn options(session: &Session) -> Result<Options, Exit> {
+    let find = |name: &String| {
+        Check::find(name).ok_or_else(|| {
+            let names = Check::ALL.map(Check::name).join(", ");
+            Exit::arguments(format!("--skip: there is no check {name:?}; the checks are {names}"))
+        })
+    };
+    let nanos = u64::try_from(session.input.nanos("observe")).unwrap_or_default();
+    let observation = Duration::from_nanos(nanos);
+    if observation < OBSERVATION_MIN {
+        return Err(Exit::arguments("--observe must be at least 1s"));
+    }
+    Ok(Options {
+        skip: session.input.list("skip").iter().map(find).collect::<Result<_, _>>()?,
+        hash_bytes_max: match session.input.uint("max-hash-bytes") {
+            0 => u64::MAX,
+            bytes => bytes,
+        },
+        observation,
+        timeout: session.timeout(),
+    })
+}
+
+/// A login needs a quorum, and the lack of one must still be found. So a failed login does not end the command.
+fn connect(session: &Session) -> Result<Client, Exit> {
+    let endpoints = session.endpoints();
+    match (session.connect(endpoints), endpoints.first()) {
+        (Err(Exit { code: BAD_CONNECTION, message }), Some(first)) => {
+            let client = session.anonymous_client_at(first)?;
+            client.set_endpoints(endpoints)?;
+            let why = escape(&message.unwrap_or_default());
+            output::stderr(&format!(
+                "Warning: continuing without a login, which has failed: {why}\n"
+            ));
+            Ok(client)
+        }
+        (result, _) => result,
+    }
+}
+
+/// Prints a report, and ends with its exit code. `verdict` is the last line of the text.
+fn show(session: &Session, report: &Report, verdict: &str) -> Result<(), Exit> {
+    if session.is_simple() {
+        output::stdout(view::text(report, verdict, session.printer.paint).as_bytes());
+    } else {
+        let json = serde_json::to_string(report).expect("a report has only texts and lists");
+        output::line(&escape_json(&json));
+    }
+    match exit_code(report) {
+        OK => Ok(()),
+        code => Err(Exit::silent(code)),
+    }
+}
+
+fn exit_code(report: &Report) -> u8 {
+    match report.findings.iter().map(|finding| finding.severity).max() {
+        Some(Severity::Critical) => CRITICAL,
+        Some(Severity::Warning) => WARNING,
+        _ if report.not_checked.iter().any(|check| !check.skipped) => UNKNOWN,
+        Some(Severity::Info) | None => OK,
+    }
+}

@@ -1,0 +1,166 @@
+//! The command `doctor config`: would our server start with these settings? The server itself answers, as `etcd check-config`.
+
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::{self, Stdio};
+
+use cobra::{Command, Flag, Kind};
+use doctor::{Finding, NotChecked, Report, Severity};
+use serde::Deserialize;
+
+use crate::exit::{ERROR, Exit};
+use crate::printable::escape;
+use crate::session::{Action, Session};
+use crate::table::text;
+
+pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
+    "config [options] [-- <flags of the member>]",
+    "Says whether quorate's server would start with a member's settings",
+    run,
+)
+.long(LONG)
+.flags(FLAGS);
+
+const LONG: &str = "Says whether quorate's server would start with a member's flags, environment or
+configuration file, and what to change. Nothing is started or written.
+
+Run it on the member's machine, as its user and in its working directory, since the
+certificates are read. Without --env-file, the variables of this shell apply.
+
+The exit code is 2 if the server would not start, 1 if it would start with warnings,
+3 if the settings could not be checked, and else 0.
+";
+
+#[rustfmt::skip]
+const FLAGS: &[Flag] = &[
+    Flag::new("env-file", Kind::List, "[]", "files with the member's environment variables, as for systemd or a shell"),
+    text("config-file", "the member's configuration file"),
+    text("server", "path of quorate's server (by default the etcd beside this program, or on PATH)"),
+];
+
+const CHECK: &str = "settings";
+
+/// The line of `etcd --version` that Go's etcd does not have.
+const OUR_VERSION: &str = "quorate Version:";
+
+/// The output of `etcd check-config`.
+#[derive(Deserialize)]
+struct Verdict {
+    starts: bool,
+    problems: Vec<Problem>,
+}
+
+#[derive(Deserialize)]
+struct Problem {
+    stops_start: bool,
+    message: String,
+    details: Vec<String>,
+    advice: Option<String>,
+}
+
+fn run(session: &mut Session) -> Result<(), Exit> {
+    let Verdict { starts, problems } = ask_server(session).map_err(super::unknown)?;
+    let mut findings: Vec<Finding> = problems.iter().map(finding).collect();
+    findings.sort_by_key(|finding| finding.severity != Severity::Critical);
+    let reason = "only a start shows whether the data, the ports, the log files and the other members can be used";
+    let report = Report {
+        passed: if findings.is_empty() { vec![CHECK] } else { Vec::new() },
+        findings,
+        not_checked: vec![NotChecked { check: "start", reason: reason.to_owned(), skipped: true }],
+    };
+    let verdict = match starts {
+        true => "The server accepts these settings.",
+        false => "The server would not start with these settings.",
+    };
+    super::show(session, &report, verdict)
+}
+
+fn finding(problem: &Problem) -> Finding {
+    let advice = problem.advice.as_deref().unwrap_or(match problem.stops_start {
+        true => "correct or remove the setting; `etcd --help` lists the flags",
+        false => "the server starts anyway; check that this is what you mean",
+    });
+    Finding {
+        check: CHECK,
+        severity: if problem.stops_start { Severity::Critical } else { Severity::Warning },
+        summary: escape(&problem.message),
+        evidence: problem.details.iter().map(|it| escape(it)).collect::<Vec<_>>().join("\n"),
+        remedy: format!("# {}", escape(advice)),
+    }
+}
+
+fn ask_server(session: &mut Session) -> Result<Verdict, Exit> {
+    super::configure(session)?;
+    let arguments = arguments(session)?;
+    let server = find_server(&session.input.text("server"))?;
+    let failed =
+        |why: String| Exit::new(ERROR, format!("{} check-config: {why}", server.display()));
+    let mut command = process::Command::new(&server);
+    let output = command.arg("check-config").args(arguments).stdin(Stdio::inherit()).output();
+    let output = output.map_err(|error| failed(error.to_string()))?;
+    serde_json::from_slice(&output.stdout).map_err(|_| {
+        let said = String::from_utf8_lossy(&output.stderr);
+        let why = match said.contains("check-config") || said.trim().is_empty() {
+            true => "no verdict; use the server of this release".to_owned(),
+            false => said.trim().to_owned(),
+        };
+        failed(why).printable()
+    })
+}
+
+/// The arguments of `etcd check-config`.
+fn arguments(session: &Session) -> Result<Vec<String>, Exit> {
+    let files = session.input.list("env-file").iter();
+    let mut arguments: Vec<String> = files.map(|path| format!("--env-file={path}")).collect();
+    if session.input.changed("config-file") {
+        arguments.push(format!("--config-file={}", session.input.text("config-file")));
+    }
+    for (index, word) in session.args().iter().enumerate() {
+        let word = String::from_utf8(word.clone())
+            .map_err(|_| Exit::arguments("the member's flags are not in UTF-8"))?;
+        // A copied command line begins with the program.
+        let is_program = index == 0 && !word.starts_with('-') && Path::new(&word).ends_with("etcd");
+        if !is_program {
+            arguments.push(word);
+        }
+    }
+    let has_variables = env::vars_os().any(|(name, _)| is_of_server(&name));
+    if arguments.is_empty() && !has_variables {
+        return Err(Exit::arguments(
+            "there is nothing to check: give --env-file, --config-file, or the member's flags after --",
+        ));
+    }
+    Ok(arguments)
+}
+
+fn is_of_server(variable: &std::ffi::OsStr) -> bool {
+    variable.as_encoded_bytes().starts_with(b"ETCD_")
+}
+
+/// Finds our server. On a machine that is about to move, the first `etcd` on PATH is usually Go's.
+fn find_server(given: &str) -> Result<PathBuf, Exit> {
+    if !given.is_empty() {
+        let refusal = || Exit::arguments(format!("--server: {given:?} is not quorate's server"));
+        return Some(PathBuf::from(given)).filter(|path| is_ours(path)).ok_or_else(refusal);
+    }
+    let beside = env::current_exe().ok().and_then(|own| Some(own.parent()?.to_owned()));
+    let path = env::var_os("PATH").unwrap_or_default();
+    let folders = beside.into_iter().chain(env::split_paths(&path)).filter(|it| it.is_absolute());
+    let mut programs =
+        folders.map(|folder| folder.join(format!("etcd{}", env::consts::EXE_SUFFIX)));
+    programs.find(|program| is_ours(program)).ok_or_else(|| {
+        Exit::arguments(
+            "quorate's server is neither beside this program nor on PATH; name it with --server",
+        )
+    })
+}
+
+/// Any etcd ends after `--version`. It gets none of the variables, so that it opens no log either.
+fn is_ours(program: &Path) -> bool {
+    let mut command = process::Command::new(program);
+    for (name, _) in env::vars_os().filter(|(name, _)| is_of_server(name)) {
+        command.env_remove(name);
+    }
+    let output = command.arg("--version").output();
+    output.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains(OUR_VERSION))
+}

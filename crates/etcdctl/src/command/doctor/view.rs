@@ -1,0 +1,66 @@
+//! A report as text.
+
+use doctor::{Finding, Report, Severity};
+
+use crate::terminal::{Paint, Style};
+
+/// The findings, the checks that were not made, those that have passed, and the verdict. The report's texts are escaped already.
+pub(super) fn text(report: &Report, verdict: &str, paint: Paint) -> String {
+    let mut lines = Vec::new();
+    for finding in &report.findings {
+        lines.extend(finding_lines(finding, paint));
+        lines.push(String::new());
+    }
+    for (title, skipped) in [("NOT CHECKED", false), ("Skipped", true)] {
+        for (reason, checks) in by_reason(report, skipped) {
+            lines.push(format!("{title}: {}", checks.join(", ")));
+            lines.push(format!("  {reason}"));
+        }
+    }
+    if !report.passed.is_empty() {
+        lines.push(paint.on(Style::Good, &format!("Passed: {}", report.passed.join(", "))));
+    }
+    lines.push(paint.on(Style::Bold, verdict));
+    lines.join("\n") + "\n"
+}
+
+fn finding_lines(finding: &Finding, paint: Paint) -> Vec<String> {
+    let (label, style) = match finding.severity {
+        Severity::Critical => ("CRITICAL", Style::Bad),
+        Severity::Warning => ("WARNING", Style::Bold),
+        Severity::Info => ("INFO", Style::Plain),
+    };
+    let mut lines =
+        vec![paint.on(style, &format!("{label} {}: {}", finding.check, finding.summary))];
+    lines.extend(finding.evidence.lines().map(|line| format!("  {line}")));
+    lines.push("  Remedy:".to_owned());
+    lines.extend(finding.remedy.lines().map(|line| format!("    {line}")));
+    lines
+}
+
+/// Each reason with the checks that it has prevented. A silent member is a reason for all of them.
+fn by_reason(report: &Report, skipped: bool) -> Vec<(&str, Vec<&str>)> {
+    let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
+    for note in report.not_checked.iter().filter(|note| note.skipped == skipped) {
+        match groups.iter_mut().find(|(reason, _)| *reason == note.reason) {
+            Some((_, checks)) => checks.push(note.check),
+            None => groups.push((&note.reason, vec![note.check])),
+        }
+    }
+    groups
+}
+
+/// One line about a cluster.
+pub(super) fn verdict(report: &Report) -> String {
+    let count = |severity| report.findings.iter().filter(|it| it.severity == severity).count();
+    let is_complete = report.not_checked.iter().all(|note| note.skipped);
+    let counts = [Severity::Critical, Severity::Warning, Severity::Info].map(count);
+    match (counts, is_complete) {
+        ([0, 0, 0], true) => "No problem was found.".to_owned(),
+        ([0, 0, 0], false) => "The state is unknown: not all checks could be made.".to_owned(),
+        ([critical, warning, info], _) => {
+            let rest = if is_complete { "" } else { " Not all checks could be made." };
+            format!("Findings: {critical} critical, {warning} warning, {info} info.{rest}")
+        }
+    }
+}
