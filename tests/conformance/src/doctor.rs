@@ -1,9 +1,91 @@
-//! The part `doctor`.
+//! Plants problems in clusters of etcd and of ours, and requires `etcdctl doctor` to find each, and nothing in healthy clusters.
+//! Where a remedy is a command, it is run, and must end the finding.
 
-use harness::Outcome;
+mod config;
+mod lab;
+mod links;
+mod members;
+mod resources;
+mod security;
+mod sound;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use harness::{Outcome, process, run_parallel};
 
 use crate::Setup;
+use lab::Lab;
 
-pub(crate) fn run(_: &Setup<'_>, _: &mut Outcome) -> Result<(), String> {
+type Result<T = ()> = std::result::Result<T, String>;
+type Story = (&'static str, fn(&mut Lab) -> Result);
+
+const HEALTHY: Story = ("healthy", sound::healthy);
+const DATA: Story = ("data", sound::different_data);
+const SPACE: Story = ("space", resources::space);
+const CERTIFICATES: Story = ("certificates", security::certificates);
+
+/// The longest come first.
+const STORIES: [Story; 10] = [
+    ("links", links::slow_and_cut),
+    ("members", members::come_and_go),
+    ("permissions", security::permissions),
+    ("settings", members::settings),
+    ("versions", members::versions),
+    ("host", resources::host),
+    SPACE,
+    DATA,
+    CERTIFICATES,
+    HEALTHY,
+];
+/// These stories read what differs between releases: statuses, hashes, metrics and TLS.
+const OLD_STORIES: [Story; 4] = [SPACE, DATA, CERTIFICATES, HEALTHY];
+
+/// The stories mostly wait.
+const WORKERS: usize = 4;
+
+pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result {
+    let etcdctl = setup.our_tool("etcdctl")?;
+    let previous = setup.tools.last_release()?;
+    let mut old = vec![("3.6", previous.clone())];
+    old.extend(setup.tools.has_35().then(|| ("3.5", setup.tools.bin35("etcd"))));
+    match install_34(&setup.tools.work.with_file_name("etcd34")) {
+        Ok(binary) => old.push(("3.4", binary)),
+        Err(why) => outcome.skipped.push(format!("doctor: etcd 3.4: {why}")),
+    }
+    let current = [("ours", setup.ours.to_owned()), ("3.7", setup.tools.bin("etcd"))];
+    let mut jobs = Vec::new();
+    for (stories, servers) in [(&STORIES[..], &current[..]), (&OLD_STORIES[..], &old[..])] {
+        for story in stories.iter().filter(|(name, _)| name.starts_with(&setup.tools.only)) {
+            jobs.extend(servers.iter().map(|server| (story, server)));
+        }
+    }
+    let labs = run_parallel(jobs, WORKERS, |((name, story), (server, binary))| {
+        let folder = setup.work.join(format!("{name}-{server}"));
+        let mut lab = Lab::new(server, binary, &previous, &etcdctl, folder);
+        let result = story(&mut lab);
+        (format!("doctor {name}, {server}"), lab.finish(), result)
+    });
+    for (title, cases, result) in labs {
+        outcome.passed += cases;
+        if result.is_err() {
+            outcome.case(&title, result);
+        }
+    }
+    if "config".starts_with(&setup.tools.only) {
+        config::run(setup, &etcdctl, outcome)?;
+    }
     Ok(())
+}
+
+/// Installs etcd 3.4 from conda-forge, unless that is done.
+fn install_34(prefix: &Path) -> Result<PathBuf> {
+    let binary = prefix.join("bin/etcd");
+    if !binary.exists() {
+        let mut install = Command::new("micromamba");
+        install.args(["create", "-y", "-p"]).arg(prefix).args(["-c", "conda-forge", "etcd=3.4.16"]);
+        process::succeed(&mut install, Duration::from_secs(600))?;
+    }
+    Ok(binary)
 }

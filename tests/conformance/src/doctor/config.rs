@@ -1,0 +1,154 @@
+//! Compares the verdicts of `etcdctl doctor config` with what our server does with the same settings.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use harness::Outcome;
+use harness::certificates::Certificates;
+use harness::process::{self, KillOnDrop};
+use harness::server::{Member, http_get};
+
+use super::Result;
+use super::lab::{PATIENCE, Report, eventually};
+use crate::Setup;
+
+/// Where a case has its settings, beside those that every member needs.
+#[derive(Clone, Copy)]
+enum Settings {
+    Flags(&'static str),
+    /// Lines that systemd and a shell read in the same way.
+    Variables(&'static str),
+    /// Lines of a configuration file, and flags beside it.
+    File(&'static str, &'static str),
+}
+
+use Settings::{File, Flags, Variables};
+
+/// The settings, the doctor's exit code, and texts in its findings. Certificates are in `../tls`.
+#[rustfmt::skip]
+const CASES: [(Settings, i32, &[&str]); 19] = [
+    (Flags("--snapshot-count 10000"), 0, &[]),
+    (Flags("--enable-v2 --experimental-initial-corrupt-check=true --logger zap --proxy off"), 2, &["-enable-v2", "-experimental-initial-corrupt-check", "-proxy"]),
+    (Flags("--pre-vote false"), 2, &["is not a valid flag"]),
+    (Flags("--heartbeat-interval=500"), 2, &["--election-timeout"]),
+    (Flags("--initial-cluster=other=http://127.0.0.1:1"), 2, &["first start"]),
+    (Flags("--auth-token=jwt,pub-key=missing.pub,sign-method=RS256"), 2, &["missing.pub"]),
+    (Flags("--listen-metrics-urls=https://127.0.0.1:0"), 2, &["--cert-file"]),
+    (Flags("--listen-metrics-urls=https://127.0.0.1:0 --auto-tls"), 0, &[]),
+    (Flags("--peer-cert-file=missing.crt --peer-key-file=../tls/server.key"), 2, &["missing.crt"]),
+    (Flags("--peer-cert-file=../tls/server.crt --peer-key-file=../tls/alice.key"), 2, &["does not match"]),
+    (Flags("--peer-cert-file=../tls/expired-server.crt --peer-key-file=../tls/expired-server.key"), 1, &["has expired", "scheme is HTTP"]),
+    (Flags("--backend-bbolt-freelist-type=array"), 1, &["has no effect"]),
+    (Variables("# a comment\nETCD_SNAPSHOT_COUNT=\"10000\"\nOTHER=1\n"), 0, &[]),
+    (Variables("ETCD_ENABLE_V2=true\nETCD_ROOT_PASSWORD=hunter2\n"), 1, &["ETCD_ENABLE_V2", "ETCD_ROOT_PASSWORD"]),
+    (Variables("ETCD_MAX_WALS=many\n"), 2, &["ETCD_MAX_WALS"]),
+    (Variables("ETCD_NAME=twice\n"), 2, &["conflicting environment variable", "ETCD_NAME"]),
+    (File("snapshot-count: 10000\n", ""), 0, &[]),
+    (File("enable-v2: true\n", "--max-wals=3"), 1, &["enable-v2", "ignored beside", "--max-wals"]),
+    (File("max-wals: [1\n", ""), 2, &["line"]),
+];
+
+pub(super) fn run(setup: &Setup<'_>, etcdctl: &Path, outcome: &mut Outcome) -> Result {
+    let server = setup.ours.canonicalize().map_err(|e| e.to_string())?;
+    let etcdctl = etcdctl.canonicalize().map_err(|e| e.to_string())?;
+    Certificates::make(&setup.work.join("tls"))?;
+    for (number, (settings, code, texts)) in CASES.into_iter().enumerate() {
+        let folder = setup.work.join(format!("config-{number}"));
+        let result = Case::prepare(&folder, settings).map_err(|e| e.to_string());
+        let result = result.and_then(|case| case.compare(&server, &etcdctl, code, texts));
+        outcome.case(&format!("doctor config {number}"), result);
+    }
+    outcome.case("doctor config, Go's etcd on PATH", finds_only_ours(setup, &server, &etcdctl));
+    Ok(())
+}
+
+struct Case<'a> {
+    folder: &'a Path,
+    member: Member,
+    flags: Vec<String>,
+    has_env_file: bool,
+}
+
+impl<'a> Case<'a> {
+    fn prepare(folder: &'a Path, settings: Settings) -> std::io::Result<Self> {
+        fs::create_dir_all(folder)?;
+        let member = Member::new(folder.join("data"));
+        let mut flags = member.args();
+        let mut extra = "";
+        match settings {
+            Flags(line) => extra = line,
+            Variables(lines) => fs::write(folder.join("env"), lines)?,
+            File(lines, beside) => {
+                let keys = flags.chunks(2).map(|pair| format!("{}: {}\n", &pair[0][2..], pair[1]));
+                fs::write(folder.join("etcd.yml"), keys.collect::<String>() + lines)?;
+                flags = vec!["--config-file=etcd.yml".to_owned()];
+                extra = beside;
+            }
+        }
+        flags.extend(extra.split_whitespace().map(str::to_owned));
+        Ok(Self { folder, member, flags, has_env_file: matches!(settings, Variables(_)) })
+    }
+
+    fn compare(&self, server: &Path, etcdctl: &Path, code: i32, texts: &[&str]) -> Result {
+        let mut doctor = Command::new(etcdctl);
+        doctor
+            .current_dir(self.folder)
+            .args(["doctor", "config", "-w=json", "--server"])
+            .arg(server);
+        doctor
+            .args(self.has_env_file.then_some("--env-file=env"))
+            .args(["--", "etcd"])
+            .args(&self.flags);
+        let output = process::run(&mut doctor, b"", PATIENCE)?;
+        let report = Report::parse(&output)?;
+        let has_texts = texts.iter().all(|text| output.text().contains(text));
+        report.require(report.code == code && has_texts && !output.text().contains("hunter2"))?;
+        if self.member.dir.exists() {
+            return Err("the doctor has made the data directory".to_owned());
+        }
+        match (self.starts(server)?, code) {
+            (true, 0 | 1) | (false, 2) => Ok(()),
+            (starts, _) => {
+                Err(format!("the doctor exits with {code}, but the server's start is {starts}"))
+            }
+        }
+    }
+
+    /// Whether the server becomes healthy, rather than ending.
+    fn starts(&self, server: &Path) -> Result<bool> {
+        let mut shell = Command::new("sh");
+        shell.current_dir(self.folder).stdout(Stdio::null()).stderr(Stdio::null());
+        shell.args(["-c", r#"set -a; [ -e env ] && . ./env; exec "$0" "$@""#]).arg(server);
+        let mut child = KillOnDrop(shell.args(&self.flags).spawn().map_err(|e| e.to_string())?);
+        eventually("the start", || {
+            if child.0.try_wait().map_err(|e| e.to_string())?.is_some() {
+                return Ok(false);
+            }
+            let page = http_get(self.member.client_port, "/health").map_err(|e| e.to_string())?;
+            if page.contains("\"true\"") { Ok(true) } else { Err(page) }
+        })
+    }
+}
+
+/// An `etcdctl` that has no server beside it passes over Go's on PATH.
+fn finds_only_ours(setup: &Setup<'_>, server: &Path, etcdctl: &Path) -> Result {
+    let alone = setup.work.join("etcdctl");
+    let linked = fs::hard_link(etcdctl, &alone).or_else(|_| fs::copy(etcdctl, &alone).map(drop));
+    linked.map_err(|e| e.to_string())?;
+    let go = setup.tools.programs();
+    for (folders, code) in [(vec![go], 3), (vec![go, server.parent().ok_or("no folder")?], 0)] {
+        let mut doctor = Command::new(&alone);
+        doctor.env("PATH", std::env::join_paths(folders).map_err(|e| e.to_string())?);
+        doctor.current_dir(setup.work).args(["doctor", "config", "--", "--name=a"]);
+        let output = process::run(&mut doctor, b"", PATIENCE)?;
+        if output.code != code || setup.work.join("a.etcd").exists() {
+            return Err(format!(
+                "exit {}: {}",
+                output.code,
+                String::from_utf8_lossy(&output.stderr)
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,256 @@
+//! A cluster, and the doctor's reports about it.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use client::{Client, Config};
+use harness::server::{Member, Server, initial_cluster};
+use harness::{process, wait_for};
+use serde_json::Value;
+use tokio::runtime::{Builder, Runtime};
+
+use super::Result;
+
+pub(super) const PATIENCE: Duration = Duration::from_secs(120);
+
+pub(super) struct Lab {
+    /// The name of the server under test, such as `3.5`.
+    pub(super) server: &'static str,
+    pub(super) binary: PathBuf,
+    /// etcd's previous release.
+    pub(super) previous: PathBuf,
+    etcdctl: PathBuf,
+    pub(super) folder: PathBuf,
+    pub(super) members: Vec<Member>,
+    pub(super) servers: Vec<Option<Server>>,
+    /// The flags of all members.
+    pub(super) flags: Vec<String>,
+    /// Where the doctor begins. It must find the other members itself.
+    pub(super) endpoints: String,
+    /// The variables of `etcdctl`.
+    pub(super) variables: Vec<(&'static str, String)>,
+    pub(super) runtime: Runtime,
+    passed: usize,
+}
+
+/// The doctor's output.
+#[derive(Debug)]
+pub(super) struct Report {
+    pub(super) code: i32,
+    json: Value,
+}
+
+impl Report {
+    pub(super) fn parse(output: &process::Output) -> Result<Self> {
+        let json = serde_json::from_slice(&output.stdout).map_err(|_| {
+            format!("exit {}: {}", output.code, String::from_utf8_lossy(&output.stderr))
+        })?;
+        Ok(Self { code: output.code, json })
+    }
+
+    pub(super) fn list(&self, name: &str) -> &[Value] {
+        self.json[name].as_array().map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn has_passed(&self, check: &str) -> bool {
+        self.list("passed").iter().any(|it| it == check)
+    }
+
+    /// Whether a check has failed to run, for a reason that has this text.
+    pub(super) fn lacks(&self, check: &str, reason: &str) -> bool {
+        let is_it = |it: &Value| it["check"] == check && text(it, "reason").contains(reason);
+        let is_noted =
+            self.list("not_checked").iter().any(|it| is_it(it) && it["skipped"] == false);
+        is_noted && !self.has_passed(check)
+    }
+
+    pub(super) fn require(&self, is_right: bool) -> Result {
+        if is_right { Ok(()) } else { Err(format!("exit {}: {}", self.code, self.json)) }
+    }
+}
+
+pub(super) fn text<'a>(object: &'a Value, field: &str) -> &'a str {
+    object[field].as_str().unwrap_or_default()
+}
+
+/// Repeats an attempt until it succeeds.
+pub(super) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let mut last = String::new();
+    let look = || attempt().map_err(|why| last = why).ok();
+    wait_for(PATIENCE, Duration::from_millis(200), look).ok_or_else(|| format!("{what}: {last}"))
+}
+
+pub(super) fn url(member: &Member) -> String {
+    format!("{}://{}", member.client_scheme, member.endpoint())
+}
+
+impl Lab {
+    pub(super) fn new(
+        server: &'static str,
+        binary: &Path,
+        previous: &Path,
+        etcdctl: &Path,
+        folder: PathBuf,
+    ) -> Self {
+        Self {
+            server,
+            binary: binary.to_owned(),
+            previous: previous.to_owned(),
+            etcdctl: etcdctl.to_owned(),
+            folder,
+            members: Vec::new(),
+            servers: Vec::new(),
+            flags: Vec::new(),
+            endpoints: String::new(),
+            variables: Vec::new(),
+            runtime: Builder::new_current_thread().enable_all().build().expect("a runtime"),
+            passed: 0,
+        }
+    }
+
+    /// Stops the members, and returns the number of cases that have passed.
+    pub(super) fn finish(self) -> usize {
+        self.passed
+    }
+
+    pub(super) fn member(&self, name: &str) -> Member {
+        Member::named(name, self.folder.join(name))
+    }
+
+    /// Starts a new cluster of members with these names.
+    pub(super) fn start(&mut self, names: &[&str], flags: &[&str]) -> Result {
+        let members = names.iter().map(|name| self.member(name)).collect();
+        self.start_members(members, flags.iter().map(|&flag| flag.to_owned()).collect())
+    }
+
+    pub(super) fn start_members(&mut self, members: Vec<Member>, flags: Vec<String>) -> Result {
+        self.prepare(members, flags);
+        (0..self.members.len()).try_for_each(|number| self.launch(number, &[]))?;
+        self.wait_healthy()
+    }
+
+    /// Sets the members of a new cluster, without starting them.
+    pub(super) fn prepare(&mut self, members: Vec<Member>, flags: Vec<String>) {
+        self.endpoints = url(&members[0]);
+        self.flags =
+            [vec![format!("--initial-cluster={}", initial_cluster(&members))], flags].concat();
+        self.servers = members.iter().map(|_| None).collect();
+        self.members = members;
+    }
+
+    /// Starts a member, with flags that replace those of all.
+    pub(super) fn launch(&mut self, number: usize, extra: &[&str]) -> Result {
+        let flags: Vec<&str> =
+            self.flags.iter().map(String::as_str).chain(extra.iter().copied()).collect();
+        self.servers[number] = Some(Server::launch(&self.binary, &self.members[number], &flags)?);
+        Ok(())
+    }
+
+    pub(super) fn wait_healthy(&mut self) -> Result {
+        // The limit counts from each member's start.
+        self.servers.iter_mut().flatten().try_for_each(|server| server.wait_healthy(3 * PATIENCE))
+    }
+
+    pub(super) fn stop(&mut self, number: usize) -> Result {
+        self.servers[number].take().ok_or("the member does not run")?.stop()
+    }
+
+    pub(super) fn pid(&self, number: usize) -> Result<String> {
+        Ok(self.servers[number].as_ref().ok_or("the member does not run")?.pid().to_string())
+    }
+
+    /// Repeats calls to a member without TLS until they succeed.
+    pub(super) fn call<T>(
+        &self,
+        number: usize,
+        calls: impl AsyncFn(&Client) -> client::Result<T>,
+    ) -> Result<T> {
+        let config = Config::new([url(&self.members[number])]).timeout(Duration::from_secs(20));
+        eventually("a call", || {
+            let work = async { calls(&Client::connect(config.clone()).await?).await };
+            self.runtime.block_on(work).map_err(|error| error.to_string())
+        })
+    }
+
+    pub(super) fn status(&self, number: usize) -> Result<client::maintenance::StatusResponse> {
+        self.call(number, async |client| client.status(&url(&self.members[number])).await)
+    }
+
+    pub(super) fn id(&self, number: usize) -> Result<u64> {
+        Ok(self.status(number)?.header.unwrap_or_default().member_id)
+    }
+
+    /// Runs `etcdctl` with the lab's endpoints and variables.
+    pub(super) fn etcdctl(&self, words: &[&str]) -> Result<process::Output> {
+        let mut command = Command::new(&self.etcdctl);
+        command.envs(self.variables.clone()).arg(format!("--endpoints={}", self.endpoints));
+        process::run(command.args(words), b"", PATIENCE)
+    }
+
+    /// Repeats a command of `etcdctl` until it succeeds.
+    pub(super) fn insist(&self, line: &str) -> Result<String> {
+        let words: Vec<&str> = line.split(' ').collect();
+        eventually(line, || self.etcdctl(&words)?.success(line))
+    }
+
+    pub(super) fn examine(&self, flags: &[&str]) -> Result<Report> {
+        let words = ["doctor", "-w=json", "--observe=1s", "--command-timeout=2s"];
+        Report::parse(&self.etcdctl(&[&words, flags].concat())?)
+    }
+
+    /// A case: waits for a report that is right.
+    pub(super) fn expect(
+        &mut self,
+        what: &str,
+        is_right: impl Fn(&Report) -> bool,
+    ) -> Result<Report> {
+        let report = eventually(what, || {
+            let report = self.examine(&[])?;
+            report.require(is_right(&report)).map(|()| report)
+        })?;
+        self.passed += 1;
+        Ok(report)
+    }
+
+    /// A case whose result is known.
+    pub(super) fn case(&mut self, what: &str, result: Result) -> Result {
+        result.map(|()| self.passed += 1).map_err(|why| format!("{what}: {why}"))
+    }
+
+    /// A case: waits for a finding whose summary has this text, and for the exit code that goes with it.
+    pub(super) fn finds(&mut self, check: &str, severity: &str, summary: &str) -> Result<Value> {
+        let is_it = |it: &&Value| {
+            it["check"] == check
+                && it["severity"] == severity
+                && text(it, "summary").contains(summary)
+                && !text(it, "evidence").is_empty()
+                && !text(it, "remedy").is_empty()
+        };
+        let codes = match severity {
+            "critical" => 2..=2,
+            "warning" => 1..=2,
+            _ => 0..=2,
+        };
+        let find = |report: &Report| report.list("findings").iter().find(is_it).cloned();
+        let report = self.expect(&format!("{severity} {check}: {summary}"), |report| {
+            find(report).is_some() && codes.contains(&report.code) && !report.has_passed(check)
+        })?;
+        Ok(find(&report).unwrap_or_default())
+    }
+
+    /// Runs the remedy of a finding in a shell.
+    pub(super) fn follow(&self, finding: &Value) -> Result {
+        let script = format!("etcdctl() {{ \"$0\" \"$@\"; }}\n{}", text(finding, "remedy"));
+        let mut shell = Command::new("sh");
+        shell.envs(self.variables.clone()).args(["-e", "-c", &script]).arg(&self.etcdctl);
+        process::succeed(&mut shell, PATIENCE).map(drop)
+    }
+
+    /// A case: the remedy of a finding makes its check pass.
+    pub(super) fn cures(&mut self, finding: &Value) -> Result {
+        self.follow(finding)?;
+        let check = text(finding, "check");
+        self.expect(&format!("the remedy for {check}"), |report| report.has_passed(check)).map(drop)
+    }
+}

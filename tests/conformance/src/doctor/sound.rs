@@ -1,0 +1,129 @@
+//! Healthy clusters, and members whose data differs.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use client::{Client, Config};
+use harness::server::http_post;
+use tokio::runtime::Builder;
+
+use super::Result;
+use super::lab::{Lab, Report, eventually, text, url};
+use crate::mixed::altered::alter;
+
+/// All checks but those of certificates.
+const CHECKS_WITHOUT_TLS: usize = 15;
+
+/// A busy machine can make a cluster slow, which the doctor rightly reports. So there are several attempts.
+pub(super) fn healthy(lab: &mut Lab) -> Result {
+    let mut attempt = |names: [&str; 3]| {
+        lab.start(&names, &[])?;
+        nothing_is_found(lab)
+    };
+    attempt(["a", "b", "c"])
+        .or_else(|_| attempt(["d", "e", "f"]))
+        .or_else(|_| attempt(["g", "h", "i"]))
+}
+
+/// The only release of 3.5 at hand is one that the doctor must warn of.
+fn is_clean(lab: &Lab, report: &Report) -> bool {
+    match report.list("findings") {
+        [] => lab.server != "3.5" && report.code == 0,
+        [only] => lab.server == "3.5" && text(only, "summary").starts_with("etcd 3.5.0 to 3.5.2"),
+        _ => false,
+    }
+}
+
+fn nothing_is_found(lab: &mut Lab) -> Result {
+    lab.insist("put key value")?;
+    // The first round trip is measured some seconds after the start.
+    let report = lab.expect("all checks run", |report| report.list("not_checked").len() == 2)?;
+    let checks = report.list("passed").len() + report.list("findings").len();
+    lab.case("at rest", report.require(is_clean(lab, &report) && checks == CHECKS_WITHOUT_TLS))?;
+
+    lab.insist("put key other")?;
+    lab.insist(&format!("compaction {}", lab.status(0)?.header.unwrap_or_default().revision))?;
+    let before = lab.status(0)?.raft_index;
+    let report = lab.examine(&[])?;
+    lab.case(
+        "all is compacted",
+        report.require(is_clean(lab, &report) && report.has_passed("hashes")),
+    )?;
+    lab.case("the log is unchanged", report.require(lab.status(0)?.raft_index == before))?;
+
+    let report = while_writing(&url(&lab.members[1]), 10, || lab.examine(&[]))?;
+    lab.case(
+        "under writes",
+        report.require(is_clean(lab, &report) && report.has_passed("hashes")),
+    )?;
+
+    for flag in ["--skip=hashes", "--max-hash-bytes=1"] {
+        let report = lab.examine(&[flag])?;
+        lab.case(flag, report.require(is_clean(lab, &report) && !report.has_passed("hashes")))?;
+    }
+    Ok(())
+}
+
+/// Runs `work` while values of this size are written, twenty in a second.
+pub(super) fn while_writing<T>(url: &str, bytes: usize, work: impl FnOnce() -> T) -> T {
+    let is_done = AtomicBool::new(false);
+    let write = async || {
+        let config = Config::new([url]).timeout(std::time::Duration::from_secs(10));
+        let Ok(client) = Client::connect(config).await else { return };
+        let mut pace = tokio::time::interval(std::time::Duration::from_millis(50));
+        while !is_done.load(Ordering::Relaxed) {
+            pace.tick().await;
+            // The story notices if too few writes succeed.
+            let _ = client.put("written", vec![b'x'; bytes]).await;
+        }
+    };
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(write())
+        });
+        let result = work();
+        is_done.store(true, Ordering::Relaxed);
+        result
+    })
+}
+
+pub(super) fn different_data(lab: &mut Lab) -> Result {
+    lab.start(&["a", "b", "c"], &[])?;
+    lab.insist("put key value")?;
+    lab.call(2, async |client| client.get("key").await)?;
+    let id = lab.id(2)?;
+    lab.stop(2)?;
+    alter(&lab.members[2].dir)?;
+    lab.launch(2, &[])?;
+    let finding = lab.finds("hashes", "critical", "the data of c differs")?;
+
+    let alarm = |action: &str| {
+        let body = format!(r#"{{"action":"{action}","memberID":"{id}","alarm":"CORRUPT"}}"#);
+        let port = lab.members[0].client_port;
+        move || {
+            let answer =
+                http_post(port, "/v3/maintenance/alarm", &body).map_err(|e| e.to_string())?;
+            if answer.contains(" 200 ") { Ok(()) } else { Err(answer) }
+        }
+    };
+    let [raise, disarm] = ["ACTIVATE", "DEACTIVATE"].map(alarm);
+    eventually("the alarm", raise)?;
+    let alarm = lab.finds("alarms", "critical", "CORRUPT")?;
+    let names_c = text(&alarm, "evidence") == "raised for c";
+    lab.case("the alarm names the member", names_c.then_some(()).ok_or(alarm.to_string()))?;
+    eventually("the end of the alarm", disarm)?;
+
+    // The steps of the remedy that are comments, around those that are commands.
+    lab.stop(2)?;
+    std::fs::remove_dir_all(&lab.members[2].dir).map_err(|e| e.to_string())?;
+    let remedy = text(&finding, "remedy");
+    for line in remedy.lines().filter(|line| !line.starts_with('#')) {
+        // The cluster refuses changes for some seconds after a member has connected.
+        eventually(line, || lab.follow(&serde_json::json!({ "remedy": line })))?;
+    }
+    lab.launch(2, &["--initial-cluster-state=existing"])?;
+    let learner = lab.finds("members", "info", "c is a learner")?;
+    eventually("the promotion", || lab.follow(&learner))?;
+    let is_cured = |report: &Report| report.has_passed("hashes") && report.has_passed("members");
+    lab.expect("the replaced member agrees", is_cured).map(drop)
+}
