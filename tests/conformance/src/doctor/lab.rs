@@ -195,7 +195,8 @@ impl Lab {
     }
 
     pub(super) fn examine(&self, flags: &[&str]) -> Result<Report> {
-        let words = ["doctor", "-w=json", "--observe=1s", "--command-timeout=2s"];
+        let words =
+            ["doctor", "-w=json", "--observe=1s", "--command-timeout=2s", "--dial-timeout=10s"];
         Report::parse(&self.etcdctl(&[&words, flags].concat())?)
     }
 
