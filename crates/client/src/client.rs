@@ -155,6 +155,22 @@ impl Client {
         Self { order: Some(Arc::default()), ..self.clone() }
     }
 
+    /// Returns a client with the same settings and login that sends all calls to `endpoint`, over a connection of its own.
+    /// The endpoint need not be one of this client's.
+    ///
+    /// # Errors
+    /// If the endpoint can never be used.
+    pub fn with_endpoint(&self, endpoint: &str) -> Result<Self> {
+        let shared = Shared {
+            caller: Arc::new(self.caller().alone(endpoint)?),
+            keep_alives: KeepAlives::default(),
+            pending_changes: PendingChanges::default(),
+            session_keys: SessionKeysByLease::default(),
+            sync: Mutex::default(),
+        };
+        Ok(Self { shared: Arc::new(shared), watches: Arc::default(), ..self.clone() })
+    }
+
     /// The endpoints in use, as they were given.
     #[must_use]
     pub fn endpoints(&self) -> Vec<String> {

@@ -7,6 +7,7 @@ mod from_values;
 mod launch_options;
 mod local_address;
 pub(crate) mod options;
+mod preflight;
 pub(crate) mod reconfigure;
 pub(crate) mod security;
 mod traces;

@@ -7,7 +7,7 @@
 //! must have the same hash. If the data of a member is changed, a leader of the other kind must
 //! detect it. Users that are made through either kind must have the same permissions with both.
 
-mod altered;
+pub(crate) mod altered;
 mod downgrade;
 mod old;
 mod secure;

@@ -144,7 +144,7 @@ impl Cluster<'_> {
 }
 
 /// Changes each value in a database that is not in use. A second call restores the values.
-fn alter(dir: &Path) -> Result<(), String> {
+pub(crate) fn alter(dir: &Path) -> Result<(), String> {
     let path = dir.join("member/snap/db");
     let failed = |err: bolt::Error| format!("{}: {err}", path.display());
     let mut db = bolt::Db::open(OsDisk, &path, bolt::Options::default()).map_err(failed)?;
