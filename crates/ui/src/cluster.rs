@@ -1,4 +1,4 @@
-//! The routes about the cluster itself: members, database size, hot spots, leases, users and roles.
+//! The routes about the cluster itself: members, database size, rates, upkeep, hot spots, leases, users and roles.
 
 mod auth;
 mod busy;
@@ -6,12 +6,16 @@ mod forecast;
 mod leases;
 mod overview;
 mod sampler;
+mod traffic;
+mod upkeep;
 
 pub(crate) use auth::auth;
 pub(crate) use busy::busy;
-pub(crate) use leases::{lease, leases};
+pub(crate) use leases::{lease, leases, revoke};
 pub(crate) use overview::{Overviews, latest};
 pub(crate) use sampler::sample;
+pub(crate) use traffic::{Traffic, record};
+pub(crate) use upkeep::{compact, defragment, disarm};
 
 /// The most calls that a request has in flight when it reads many leases, users or roles.
 const CALLS_MAX: usize = 32;

@@ -81,7 +81,7 @@ impl From<client::Error> for Error {
                 "The database has reached its quota. Compact and defragment it, then disarm the alarm.",
             ),
             _ if error.is(EtcdError::UserEmpty) => Code::Denied
-                .because("The cluster requires a login. Start etcdctl ui again with --user."),
+                .because("The cluster requires a login. Run etcdctl again with --user."),
             _ if is_denied_watch => Code::Denied.because("This user may not watch these keys."),
             GrpcCode::PermissionDenied | GrpcCode::Unauthenticated => {
                 Code::Denied.because(format!("The cluster denies this to the user ({error})."))

@@ -3,8 +3,8 @@
 //! [`Server::bind`] opens the port, [`Server::link`] is the address to open in a browser, and [`Server::run`] serves
 //! it. The server uses only etcd's public API, so it works with any etcd. The README describes the requests.
 //!
-//! A request passes `http`, which checks it and picks its route, and is answered by `keys`, `folder` or `cluster`.
-//! These read the cluster through `store`. `readable` turns values into text.
+//! A request passes `http`, which checks it and picks its route, and is answered by `keys`, `folder`, [`usage`] or
+//! `cluster`. These read the cluster through `store`. `readable` turns values into text.
 
 mod cluster;
 mod error;
@@ -13,6 +13,7 @@ mod http;
 mod keys;
 mod readable;
 mod store;
+pub mod usage;
 mod wire;
 
 use std::net::Ipv4Addr;
@@ -32,7 +33,7 @@ use crate::store::Store;
 pub struct Options {
     /// The port on 127.0.0.1; 0 picks a free one.
     pub port: u16,
-    /// Whether the page may change keys.
+    /// Whether the page may change keys, revoke leases, compact, defragment and disarm.
     pub write: bool,
     /// The user of the client's login, token or certificate. With it, the page can list the keys of a user who may read only some.
     pub user: Option<String>,
@@ -78,10 +79,12 @@ impl Server {
         let Self { listener, guard, client, options } = self;
         let store = Store::new(&client, options.timeout, options.user.clone());
         let (samples, overview) = watch::channel(None);
-        let app = Arc::new(App::new(guard, store, overview, &options));
+        let (points, traffic) = watch::channel(cluster::Traffic::default());
+        let app = Arc::new(App::new(guard, store, overview.clone(), traffic, &options));
         tokio::select! {
             () = http::serve(listener, Arc::clone(&app)) => {}
             () = cluster::sample(&client, samples) => {}
+            () = cluster::record(&client, overview, points) => {}
             () = stop => {}
         }
         app.plans.shut_down().await;

@@ -4,6 +4,7 @@ mod json;
 mod kubernetes;
 mod protobuf;
 mod schema;
+mod secret;
 
 use std::fmt::Write as _;
 
@@ -42,6 +43,20 @@ pub(crate) struct Readable {
     cut: bool,
     source: Option<String>,
     kubernetes: Option<TypeMeta>,
+    /// Why `content` and `source` are left out.
+    hidden: Option<&'static str>,
+}
+
+impl Readable {
+    /// Removes the whole text of a secret. Masking only its fields would miss copies, such as the one that `kubectl
+    /// apply` keeps in an annotation.
+    pub(crate) fn hide_if_secret(&mut self, key: &[u8]) {
+        self.hidden = secret::reason(key, self);
+        if self.hidden.is_some() {
+            self.content.clear();
+            self.source = None;
+        }
+    }
 }
 
 pub(crate) fn render(value: &[u8]) -> Readable {
@@ -66,7 +81,7 @@ pub(crate) fn render(value: &[u8]) -> Readable {
     let cut = content.len() > CONTENT_BYTES_MAX;
     content.truncate(head(&content, CONTENT_BYTES_MAX).len());
     let source = text.filter(|text| text.len() <= CONTENT_BYTES_MAX).map(str::to_owned);
-    Readable { kind, content, cut, source, kubernetes }
+    Readable { kind, content, cut, source, kubernetes, hidden: None }
 }
 
 /// The bytes as text, if they are UTF-8 with no other control characters than logs have.

@@ -1,11 +1,12 @@
-//! Lists the leases with the time that they have left.
+//! Lists the leases with the time that they have left, and revokes one.
 
+use client::EtcdError;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::CALLS_MAX;
-use crate::error::{Code, Result};
+use crate::error::{Code, Error, Result};
 use crate::store::Store;
 use crate::wire::{Id, Key};
 
@@ -45,7 +46,7 @@ pub(crate) async fn leases(store: &Store, request: LeasesRequest) -> Result<Valu
 pub(crate) async fn lease(store: &Store, request: LeaseRequest) -> Result<Value> {
     let mut lease = store.client.lease_time_to_live(request.id.0.cast_signed(), true).await?;
     if lease.ttl < 0 {
-        return Err(Code::NotFound.because("The lease has expired or was revoked."));
+        return Err(gone());
     }
     lease.keys.sort_unstable();
     let keys: Vec<Key> = lease.keys.iter().take(KEYS_MAX).cloned().map(Key).collect();
@@ -56,4 +57,16 @@ pub(crate) async fn lease(store: &Store, request: LeaseRequest) -> Result<Value>
         "total": lease.keys.len(),
         "keys": keys,
     }))
+}
+
+pub(crate) async fn revoke(store: &Store, request: LeaseRequest) -> Result<Value> {
+    match store.client.lease_revoke(request.id.0.cast_signed()).await {
+        Ok(_) => Ok(json!({})),
+        Err(error) if error.is(EtcdError::LeaseNotFound) => Err(gone()),
+        Err(error) => Err(Error::of_write(error)),
+    }
+}
+
+fn gone() -> Error {
+    Code::NotFound.because("The lease has expired or was revoked.")
 }

@@ -1,5 +1,6 @@
 //! The state of the cluster at the last sample, as the page receives it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,18 @@ pub(crate) struct Overview {
     pub(super) members: Vec<Member>,
     pub(super) alarms: Vec<Alarm>,
     pub(super) database: Option<Database>,
+}
+
+impl Overview {
+    /// The kinds of the active alarms.
+    pub(crate) fn alarm_kinds(&self) -> BTreeSet<&str> {
+        self.alarms.iter().map(|alarm| alarm.alarm.as_str()).collect()
+    }
+
+    /// The number of members without a status.
+    pub(crate) fn unreachable(&self) -> usize {
+        self.members.iter().filter(|member| member.status.is_none()).count()
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -65,12 +78,18 @@ pub(super) struct Status {
     /// Servers before 3.6 do not report it.
     pub(super) quota: Option<i64>,
     latency_ms: f64,
-    pub(super) errors: Vec<String>,
+    #[serde(skip)]
+    pub(super) alarms: Vec<Alarm>,
+    /// What the member reports, other than alarms.
+    errors: Vec<String>,
 }
 
 impl Status {
     pub(super) fn new(endpoint: &str, response: StatusResponse, latency: Duration) -> Self {
         let header = response.header.unwrap_or_default();
+        let alarms = response.errors.iter().filter_map(|error| Alarm::parse(error)).collect();
+        let mut errors = response.errors;
+        errors.retain(|error| Alarm::parse(error).is_none());
         Self {
             member: Id(header.member_id),
             cluster: Id(header.cluster_id),
@@ -86,12 +105,13 @@ impl Status {
             db_size_in_use: response.db_size_in_use,
             quota: (response.db_size_quota > 0).then_some(response.db_size_quota),
             latency_ms: latency.as_secs_f64() * 1e3,
-            errors: response.errors,
+            alarms,
+            errors,
         }
     }
 }
 
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(super) struct Alarm {
     member: Id,
     alarm: String,
@@ -100,7 +120,7 @@ pub(super) struct Alarm {
 impl Alarm {
     /// Reads an error of a status, such as `memberID:12 alarm:NOSPACE`. The call `Alarm` is not used, because even a
     /// listing appends an entry to the cluster's log.
-    pub(super) fn parse(error: &str) -> Option<Self> {
+    fn parse(error: &str) -> Option<Self> {
         let word = |name| Some(error.split_once(name)?.1.split_whitespace().next()?.to_owned());
         let member = word("memberID:").and_then(|id| id.parse().ok()).unwrap_or(0);
         Some(Self { member: Id(member), alarm: word("alarm:")? })

@@ -93,8 +93,7 @@ impl Sampler {
             (None, Some(error)) => Some(error.message.clone()),
             (None, None) => Some("The cluster does not list its members.".to_owned()),
         };
-        let errors = statuses().flat_map(|status| &status.errors);
-        let alarms: BTreeSet<Alarm> = errors.filter_map(|error| Alarm::parse(error)).collect();
+        let alarms: BTreeSet<Alarm> = statuses().flat_map(|it| &it.alarms).cloned().collect();
         let database = statuses().max_by_key(|status| status.db_size).map(|largest| {
             let (size, in_use, quota) = (largest.db_size, largest.db_size_in_use, largest.quota);
             self.growth.add(Sample { time: Timestamp::now().as_second(), size, in_use });

@@ -9,22 +9,26 @@ use hyper::Request;
 use hyper::body::{Body as _, Incoming};
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use super::guard::Guard;
 use super::reply::{self, Response, Sink};
 use crate::Options;
-use crate::cluster::{self, Overviews};
+use crate::cluster::{self, Overviews, Traffic};
 use crate::error::{Code, Result};
 use crate::folder::{self, Export, Plan, Plans};
 use crate::keys::{self, Depth};
 use crate::store::Store;
+use crate::usage;
 use crate::wire::Base64;
 
 const BODY_BYTES_MAX: usize = 16 << 20;
 const IMPORT_BYTES_MAX: usize = 256 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(120);
 const STREAMS_MAX: usize = 32;
+/// The routes that need `--write`.
+const WRITING: [&str; 8] =
+    ["put", "delete", "restore", "apply", "revoke", "compact", "defragment", "disarm"];
 
 /// What the requests share.
 pub(crate) struct App {
@@ -32,6 +36,7 @@ pub(crate) struct App {
     pub(crate) plans: Plans,
     store: Store,
     overviews: Overviews,
+    traffic: watch::Receiver<Traffic>,
     write: bool,
     streams: Arc<Semaphore>,
     /// Admits one import file at a time, which bounds the memory that they take.
@@ -39,12 +44,19 @@ pub(crate) struct App {
 }
 
 impl App {
-    pub(crate) fn new(guard: Guard, store: Store, overviews: Overviews, options: &Options) -> Self {
+    pub(crate) fn new(
+        guard: Guard,
+        store: Store,
+        overviews: Overviews,
+        traffic: watch::Receiver<Traffic>,
+        options: &Options,
+    ) -> Self {
         Self {
             guard,
             plans: Plans::new(options.report),
             store,
             overviews,
+            traffic,
             write: options.write,
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             upload: Arc::new(Semaphore::new(1)),
@@ -52,7 +64,7 @@ impl App {
     }
 
     fn check_write(&self) -> Result<()> {
-        let message = "This page is read-only. Start etcdctl ui with --write to change keys.";
+        let message = "This page is read-only. Start etcdctl ui with --write to make changes.";
         if self.write { Ok(()) } else { Err(Code::ReadOnly.because(message)) }
     }
 
@@ -73,7 +85,7 @@ pub(super) async fn dispatch(
         return preview_import(app, request).await;
     }
     let body = read(request.into_body(), BODY_BYTES_MAX).await?;
-    if matches!(route, "put" | "delete" | "restore" | "apply") {
+    if WRITING.contains(&route) {
         app.check_write()?;
     }
     let store = &app.store;
@@ -91,14 +103,23 @@ pub(super) async fn dispatch(
         "restore" => keys::restore(store, parse(&body)?).await?,
         "cancel" => app.plans.cancel(&parse(&body)?),
         "cluster" => json!(*cluster::latest(&app.overviews).await?),
+        "traffic" => json!(*app.traffic.borrow()),
+        "compact" => cluster::compact(store, parse(&body)?).await?,
+        "defragment" => {
+            let overview = cluster::latest(&app.overviews).await?;
+            cluster::defragment(store, &overview, parse(&body)?).await?
+        }
+        "disarm" => cluster::disarm(store, parse(&body)?).await?,
         "busy" => cluster::busy(store, &*cluster::latest(&app.overviews).await?).await,
         "leases" => cluster::leases(store, parse(&body)?).await?,
         "lease" => cluster::lease(store, parse(&body)?).await?,
+        "revoke" => cluster::revoke(store, parse(&body)?).await?,
         "auth" => cluster::auth(store).await?,
         "download" => {
             return Ok(reply::whole(reply::BINARY, keys::read(store, parse(&body)?).await?.value));
         }
         "events" => return events(app, parse(&body)?),
+        "usage" => return usage(app, parse(&body)?),
         "export" => return export(app, parse(&body)?).await,
         "preview" => return preview(app, Plan::for_folder(parse(&body)?)?),
         "apply" => return apply(app, &parse(&body)?),
@@ -111,6 +132,14 @@ fn events(app: Arc<App>, request: keys::EventsRequest) -> Result<Response> {
     let (sink, response) = app.stream(reply::JSON_LINES)?;
     tokio::spawn(async move {
         sink.run(keys::events(&app.store, &app.overviews, request, &sink)).await;
+    });
+    Ok(response)
+}
+
+fn usage(app: Arc<App>, request: usage::UsageRequest) -> Result<Response> {
+    let (sink, response) = app.stream(reply::JSON_LINES)?;
+    tokio::spawn(async move {
+        sink.run(Box::pin(usage::stream(&app.store, request, &sink))).await;
     });
     Ok(response)
 }

@@ -88,9 +88,14 @@ pub(crate) async fn events(
     let (mut flush, mut status) = (interval(CHANGES_INTERVAL), interval(STATUS_INTERVAL));
     flush.set_missed_tick_behavior(MissedTickBehavior::Delay);
     status.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let status_line = || {
-        let error = overviews.borrow().as_ref().and_then(|overview| overview.error.clone());
-        json!({ "type": "status", "error": error })
+    let status_line = || match overviews.borrow().as_deref() {
+        Some(overview) => json!({
+            "type": "status",
+            "error": overview.error,
+            "alarms": overview.alarm_kinds(),
+            "unreachable": overview.unreachable(),
+        }),
+        None => json!({ "type": "status", "error": null, "alarms": [], "unreachable": 0 }),
     };
     status.reset();
     sink.line(status_line()).await;

@@ -1,4 +1,4 @@
-//! Lists one level of the tree, or all keys with a prefix, a page at a time.
+//! Lists one level of the tree, or the keys that a search finds, a page at a time.
 
 use std::time::{Duration, Instant};
 
@@ -15,6 +15,10 @@ const LIMIT: usize = 200;
 const LIMIT_MAX: usize = 1000;
 /// A page ends this long after its first keys have arrived.
 const BUDGET: Duration = Duration::from_millis(80);
+/// The budget of a search within names. It reads every key, so it opens fewer streams this way.
+const BUDGET_PARTS: Duration = Duration::from_millis(400);
+/// The most bytes that a search looks for within names, which bounds its time for one key.
+const PARTS_BYTES_MAX: usize = 1024;
 /// After this many keys of one folder, the rest is skipped. Reading through smaller folders is cheaper than a request.
 const FOLDER_KEYS_READ: usize = 64;
 
@@ -28,6 +32,9 @@ pub(crate) enum Depth {
 #[derive(Debug, Deserialize)]
 pub(crate) struct ListRequest {
     prefix: Base64,
+    /// What a key must contain after the prefix, in this order.
+    #[serde(default)]
+    parts: Vec<Base64>,
     cursor: Option<Base64>,
     limit: Option<usize>,
 }
@@ -48,9 +55,13 @@ struct Page {
     entries: Vec<Entry>,
     cursor: Option<Base64>,
     restricted: bool,
+    keys_read: usize,
 }
 
 pub(crate) async fn list(store: &Store, request: ListRequest, depth: Depth) -> Result<Value> {
+    if request.parts.iter().map(|part| part.0.len() + 1).sum::<usize>() > PARTS_BYTES_MAX {
+        return Err(Code::TooLarge.because("The search text is too long."));
+    }
     let span = Span::of_prefix(&request.prefix.0);
     let page = match read_page(store, vec![span.clone()], &request, depth).await {
         Err(error) if error.code == Code::Denied && store.user.is_some() => {
@@ -79,11 +90,16 @@ async fn read_page(
     let rest = Span::of_range(request.cursor.clone().unwrap_or_default().0, prefix_end(b""));
     let spans = spans.iter().filter_map(|span| span.intersection(&rest)).collect();
     let mut scan = Scan::new(store, spans, Fields::KeysOnly, 0);
+    let budget = if request.parts.is_empty() { BUDGET } else { BUDGET_PARTS };
     let mut begun = None;
     // The folder of the last entry, and how many of its keys were read.
     let (mut folder, mut folder_keys) = (None::<Bytes>, 0);
     while let Some(keys) = scan.next().await? {
         for kv in keys {
+            page.keys_read += 1;
+            if !contains(kv.key.get(prefix.len()..).unwrap_or_default(), &request.parts) {
+                continue;
+            }
             if folder.as_ref().is_some_and(|folder| kv.key.starts_with(folder)) {
                 folder_keys += 1;
                 continue;
@@ -95,7 +111,7 @@ async fn read_page(
             (folder, folder_keys) = (entry.folder.then(|| entry.key.0.clone()), 1);
             page.entries.push(entry);
         }
-        let is_late = begun.get_or_insert_with(Instant::now).elapsed() > BUDGET;
+        let is_late = begun.get_or_insert_with(Instant::now).elapsed() > budget;
         if let Some(folder) = folder.take_if(|_| is_late || folder_keys >= FOLDER_KEYS_READ) {
             scan.skip_to(prefix_end(&folder));
         }
@@ -106,12 +122,23 @@ async fn read_page(
     Ok(Page { cursor: scan.position().cloned().map(Base64), ..page })
 }
 
+/// Whether `name` has all parts, one after the other. The case of ASCII letters does not count.
+fn contains(name: &[u8], parts: &[Base64]) -> bool {
+    let mut parts = parts.iter().map(|part| &part.0).filter(|part| !part.is_empty());
+    let rest = parts.try_fold(name, |rest, part| {
+        let at = rest.windows(part.len()).position(|it| it.eq_ignore_ascii_case(part))?;
+        Some(&rest[at + part.len()..])
+    });
+    rest.is_some()
+}
+
 fn entry(kv: &KeyValue, prefix_len: usize, depth: Depth) -> Entry {
     let name = kv.key.get(prefix_len..).unwrap_or_default();
     let slash = name.iter().position(|byte| *byte == b'/').filter(|_| depth == Depth::OneLevel);
     let name = slash.map_or(name, |slash| &name[..=slash]);
     Entry {
-        key: Key(kv.key.slice(..kv.key.len().min(prefix_len + name.len()))),
+        // The copy frees the response, of which a search may keep only this key.
+        key: Key(Bytes::copy_from_slice(&kv.key[..kv.key.len().min(prefix_len + name.len())])),
         name: display(name),
         folder: slash.is_some(),
         mod_revision: slash.is_none().then_some(kv.mod_revision),

@@ -13,6 +13,9 @@ use crate::wire::{Base64, Id, Key};
 pub(crate) struct ValueRequest {
     pub(super) key: Base64,
     pub(super) revision: Option<i64>,
+    /// Whether a secret is shown too.
+    #[serde(default)]
+    pub(super) reveal: bool,
 }
 
 /// What is known about a version of a key, without its value.
@@ -58,7 +61,12 @@ pub(crate) async fn read(store: &Store, request: ValueRequest) -> Result<KeyValu
 }
 
 pub(crate) async fn value(store: &Store, request: ValueRequest) -> Result<Value> {
+    let reveal = request.reveal;
     let kv = read(store, request).await?;
-    let (version, readable) = (Version::from(&kv), readable::render(&kv.value));
+    let version = Version::from(&kv);
+    let mut readable = readable::render(&kv.value);
+    if !reveal {
+        readable.hide_if_secret(&kv.key);
+    }
     Ok(json!(Shown { key: Key(kv.key), version, readable }))
 }

@@ -15,6 +15,8 @@ pub(crate) struct PutRequest {
     key: Base64,
     value: Base64,
     mod_revision: i64,
+    /// The seconds of a new lease for the key.
+    ttl: Option<i64>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -31,10 +33,22 @@ pub(crate) struct RestoreRequest {
 }
 
 pub(crate) async fn put(store: &Store, request: PutRequest) -> Result<Value> {
-    let PutRequest { key: Base64(key), value: Base64(value), mod_revision } = request;
+    let PutRequest { key: Base64(key), value: Base64(value), mod_revision, ttl } = request;
     let put = Put::new(key.clone(), value);
-    let put = if mod_revision == 0 { put } else { put.ignore_lease() };
-    commit(store, key, mod_revision, put.into()).await
+    let Some(ttl) = ttl else {
+        let put = if mod_revision == 0 { put } else { put.ignore_lease() };
+        return commit(store, key, mod_revision, put.into()).await;
+    };
+    if ttl < 1 {
+        return Err(Code::Invalid.because("The time to live must be at least one second."));
+    }
+    let lease = store.client.lease_grant(ttl).await?.id;
+    let result = commit(store, key, mod_revision, put.lease(lease).into()).await;
+    // A write that was not answered may have attached the key. Its lease stays, and expires by itself.
+    if result.as_ref().is_err_and(|error| error.code != Code::Unavailable) {
+        let _ = store.client.lease_revoke(lease).await;
+    }
+    result
 }
 
 pub(crate) async fn delete(store: &Store, request: DeleteRequest) -> Result<Value> {
@@ -44,8 +58,9 @@ pub(crate) async fn delete(store: &Store, request: DeleteRequest) -> Result<Valu
 
 pub(crate) async fn restore(store: &Store, request: RestoreRequest) -> Result<Value> {
     let RestoreRequest { key, revision, mod_revision } = request;
-    let old = read(store, ValueRequest { key: key.clone(), revision: Some(revision) }).await?;
-    put(store, PutRequest { key, value: Base64(old.value), mod_revision }).await
+    let old = ValueRequest { key: key.clone(), revision: Some(revision), reveal: true };
+    let old = read(store, old).await?;
+    put(store, PutRequest { key, value: Base64(old.value), mod_revision, ttl: None }).await
 }
 
 async fn commit(store: &Store, key: Bytes, mod_revision: i64, op: Op) -> Result<Value> {

@@ -26,7 +26,7 @@ pub(super) fn render(value: &[u8]) -> Option<(TypeMeta, String)> {
     let mut yaml = Yaml(format!("apiVersion: {api_version}\nkind: {kind}"));
     let object = envelope.bytes(2).unwrap_or_default();
     match Message::parse(object) {
-        Some(object) => yaml.fields(&object, schema::of_kind(&meta.kind), 0),
+        Some(object) => yaml.fields(&object, schema::of_type(&meta.api_version, &meta.kind), 0),
         None => yaml.0 += &format!("\nraw: {}", scalar(object)),
     }
     Some((meta, yaml.0 + "\n"))
@@ -51,26 +51,35 @@ impl Yaml {
 
     fn fields(&mut self, message: &Message<'_>, schema: Schema, depth: usize) {
         let start = self.0.len();
+        self.entries(message, schema, depth);
+        if self.0.len() == start && depth > 0 {
+            self.0 += " {}";
+        }
+    }
+
+    fn entries(&mut self, message: &Message<'_>, schema: Schema, depth: usize) {
         for (number, fields) in &message.0 {
-            // Kubernetes writes every string and nested message, even if it is not set.
-            if self.is_full() || matches!(fields[..], [Field::Bytes([])]) {
-                continue;
-            }
             let known = schema.iter().find(|(known, ..)| known == number);
             let (label, shape) = match known {
                 Some((_, name, shape)) => (format!("{name}:"), *shape),
                 None => (format!("{number}:"), Shape::Unknown),
             };
+            if self.is_full() || is_unset(fields, shape) {
+                continue;
+            }
+            if let (Shape::Inline(schema), [Field::Bytes(bytes)]) = (shape, &fields[..])
+                && let Some(inner) = Message::parse(bytes)
+            {
+                self.entries(&inner, schema, depth);
+                continue;
+            }
             self.entry(depth, &label);
             match (shape, &fields[..]) {
-                (Shape::Map, _) => self.map(fields, depth + 1),
+                (Shape::Map(value), _) => self.map(fields, *value, depth + 1),
                 (Shape::List(element), _) => self.list(fields, *element, depth + 1),
                 (_, [field]) => self.value(*field, shape, depth + 1),
                 _ => self.list(fields, shape, depth + 1),
             }
-        }
-        if self.0.len() == start && depth > 0 {
-            self.0 += " {}";
         }
     }
 
@@ -84,7 +93,7 @@ impl Yaml {
         }
     }
 
-    fn map(&mut self, fields: &[Field<'_>], depth: usize) {
+    fn map(&mut self, fields: &[Field<'_>], shape: Shape, depth: usize) {
         for field in fields {
             if self.is_full() {
                 return;
@@ -98,13 +107,15 @@ impl Yaml {
                 None => ("?:".to_owned(), *field),
             };
             self.entry(depth, &label);
-            self.value(value, Shape::Text, depth + 1);
+            self.value(value, shape, depth + 1);
         }
     }
 
     fn value(&mut self, field: Field<'_>, shape: Shape, depth: usize) {
         let bytes = match (field, shape) {
-            (Field::Number(number), Shape::Bool) => return self.0 += &format!(" {}", number != 0),
+            (Field::Number(number), Shape::Bool | Shape::Flag) => {
+                return self.0 += &format!(" {}", number != 0);
+            }
             (Field::Number(number), _) => return self.0 += &format!(" {}", number.cast_signed()),
             (Field::Bytes(bytes), _) => bytes,
         };
@@ -115,10 +126,10 @@ impl Yaml {
             _ => false,
         };
         let message = (!is_text && depth < DEPTH_MAX).then(|| Message::parse(bytes)).flatten();
+        if let Some(word) = message.as_ref().and_then(|message| as_word(message, shape)) {
+            return self.0 += &format!(" {word}");
+        }
         match (message, shape) {
-            (Some(message), Shape::Time) if timestamp(&message).is_some() => {
-                self.0.extend(timestamp(&message).map(|time| format!(" {time}")));
-            }
             (Some(message), Shape::Message(schema)) => self.fields(&message, schema, depth),
             (Some(message), _) => self.fields(&message, &[], depth),
             (None, _) => self.text(bytes, depth),
@@ -144,6 +155,27 @@ impl Yaml {
             }
             let _ = write!(self.0, "\n{:1$}{line}", "", depth * 2);
         }
+    }
+}
+
+/// Kubernetes writes every field that is not a pointer in Go, even if it is not set.
+fn is_unset(fields: &[Field<'_>], shape: Shape) -> bool {
+    match (fields, shape) {
+        // The empty string is an element like any other: it names the core group in a role.
+        (_, Shape::List(_)) => false,
+        ([Field::Bytes([])], _) | ([Field::Number(0)], Shape::NonZero | Shape::Flag) => true,
+        _ => false,
+    }
+}
+
+/// The text of a message that YAML has as one word.
+fn as_word(message: &Message<'_>, shape: Shape) -> Option<String> {
+    match shape {
+        Shape::Time => Some(timestamp(message)?.to_string()),
+        Shape::Quantity => Some(scalar(message.bytes(1)?)),
+        Shape::IntOrText if message.number(1) == Some(1) => Some(scalar(message.bytes(3)?)),
+        Shape::IntOrText => Some(message.number(2)?.cast_signed().to_string()),
+        _ => None,
     }
 }
 
@@ -235,6 +267,52 @@ binaryData:
   2: -1
 ";
         assert_eq!(render(&config_map()).expect("an object").1, expected);
+    }
+
+    #[test]
+    fn a_pod_reads_as_in_kubectl() {
+        let port = [field(1, ""), integer(2, 0), integer(3, 8080)].concat();
+        let named_port = [integer(1, 1), integer(2, 0), field(3, "http")].concat();
+        let numbered_port = [integer(1, 0), integer(2, 81), field(3, "")].concat();
+        let container = [
+            field(1, "web"),
+            field(4, ""),
+            field(6, port),
+            field(8, pair(1, "cpu", field(1, "500m"))),
+            field(10, [field(1, field(2, field(2, named_port))), integer(2, 0)].concat()),
+            field(11, field(1, field(3, field(1, numbered_port)))),
+            integer(16, 0),
+            integer(18, 1),
+        ];
+        let state = [field(1, "web"), integer(4, 0), integer(5, 0)].concat();
+        let pod = [field(2, field(2, container.concat())), field(3, field(8, state))].concat();
+        let expected = "\
+apiVersion: v1
+kind: Pod
+spec:
+  containers:
+    - name: web
+      args:
+        - \"\"
+      ports:
+        - containerPort: 8080
+      resources:
+        limits:
+          cpu: \"500m\"
+      livenessProbe:
+        httpGet:
+          port: http
+      readinessProbe:
+        tcpSocket:
+          port: 81
+      tty: true
+status:
+  containerStatuses:
+    - name: web
+      ready: false
+      restartCount: 0
+";
+        assert_eq!(render(&envelope("Pod", &pod)).expect("an object").1, expected);
     }
 
     #[test]

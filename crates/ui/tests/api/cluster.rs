@@ -29,6 +29,8 @@ fn the_page_survives_a_member_and_reports_a_lost_majority() {
 
         cluster.stop_async(2).await;
         eventually(async || answering(2).await).await;
+        let mut events = page.open("events", json!({})).await;
+        events.find(|line| line["unreachable"] == 1).await;
         let list = json!({ "prefix": b64("a/") });
         for _ in 0..6 {
             assert_eq!(
@@ -111,7 +113,10 @@ fn a_restricted_user_sees_what_the_roles_allow() {
                 json!([names, restricted])
             );
         }
-        for route in ["list", "export", "count"] {
+        let usage = page.call("usage", json!({ "prefix": "" })).await;
+        assert_eq!(json!([usage["restricted"], usage["total"]["keys"]]), json!([true, 3]));
+        assert!(usage["file"]["history_and_overhead"].is_null(), "{usage}");
+        for route in ["list", "export", "count", "usage"] {
             assert_eq!(
                 page.call(route, json!({ "prefix": b64("/secret/") })).await["error"]["code"],
                 "denied"

@@ -61,7 +61,9 @@ fn nothing_is_written_without_the_write_flag() {
         let request = json!({
             "key": b64("a/00000"), "value": "", "revision": 2, "mod_revision": 2, "plan": preview["plan"],
         });
-        for route in ["put", "delete", "restore", "apply"] {
+        for route in
+            ["put", "delete", "restore", "apply", "revoke", "compact", "defragment", "disarm"]
+        {
             assert_eq!(
                 page.call(route, request.clone()).await["error"]["code"],
                 "read_only",

@@ -1,8 +1,8 @@
-//! Values, writes, history and live changes.
+//! Search, values, writes, history and live changes.
 
 use serde_json::json;
 
-use crate::support::{b64, each, open_page, run};
+use crate::support::{b64, each, fill, open_page, run};
 
 #[test]
 fn a_large_value_is_cut_and_downloaded_whole() {
@@ -101,5 +101,71 @@ fn events_follow_a_listing_without_a_gap() {
 
         client.compact(4, false).await.expect("a compaction");
         assert_eq!(page.call("events", request).await["error"]["code"], "compacted");
+    });
+}
+
+#[test]
+fn the_search_finds_parts_of_names_in_order() {
+    run(1, async |cluster| {
+        let (page, client) = open_page(cluster).await;
+        fill(&client, "/many/", 300).await;
+        for key in ["/a/API.json", "/a/json.api", "/z/api.json", "api"] {
+            client.put(key, "").await.expect("a put");
+        }
+        let find = async |prefix: &str, parts: &[&str]| {
+            let parts = Vec::from_iter(parts.iter().map(b64));
+            let mut request = json!({ "prefix": b64(prefix), "parts": parts, "limit": 1 });
+            let mut found = Vec::new();
+            loop {
+                let answer = page.call("search", request.clone()).await;
+                found.extend(each(&answer["entries"], "text").as_array().expect("a list").clone());
+                if answer["cursor"].is_null() {
+                    return found;
+                }
+                request["cursor"] = answer["cursor"].clone();
+            }
+        };
+        assert_eq!(find("", &["api", "", "json"]).await, ["/a/API.json", "/z/api.json"]);
+        assert_eq!(find("/a/", &["api"]).await, ["/a/API.json", "/a/json.api"]);
+        assert_eq!(find("", &["00299"]).await, ["/many/00299"]);
+        assert!(find("/a/", &["/a/"]).await.is_empty());
+        let long = json!({ "prefix": "", "parts": [b64([b'a'; 2000])] });
+        assert_eq!(page.call("search", long).await["error"]["code"], "too_large");
+    });
+}
+
+#[test]
+fn a_secret_is_sent_only_on_request() {
+    run(1, async |cluster| {
+        let (page, client) = open_page(cluster).await;
+        client.put("config", "password=hunter2").await.expect("a put");
+        client.put("config", "moved to the vault").await.expect("a put");
+        let mut request = json!({ "key": b64("config"), "revision": 2 });
+        let hidden = page.call("value", request.clone()).await;
+        assert!(
+            hidden["hidden"].is_string() && !hidden.to_string().contains("hunter2"),
+            "{hidden}"
+        );
+        request["reveal"] = true.into();
+        let shown = page.call("value", request).await;
+        assert_eq!(json!([shown["hidden"], shown["source"]]), json!([null, "password=hunter2"]));
+    });
+}
+
+#[test]
+fn a_time_to_live_makes_a_lease_only_if_the_key_is_written() {
+    run(1, async |cluster| {
+        let (page, client) = open_page(cluster).await;
+        let put = |ttl| json!({ "key": b64("a"), "value": "", "mod_revision": 0, "ttl": ttl });
+        assert_eq!(page.call("put", put(0)).await["error"]["code"], "invalid");
+        assert_eq!(page.call("put", put(600)).await["revision"], 2);
+        assert_eq!(page.call("put", put(900)).await["error"]["code"], "conflict");
+        let leases = page.call("leases", json!({})).await;
+        assert_eq!(each(&leases["leases"], "granted_ttl"), json!([600]));
+
+        let lease = json!({ "id": leases["leases"][0]["id"] });
+        assert_eq!(page.call("revoke", lease.clone()).await, json!({}));
+        assert!(client.get("a").await.expect("a range").kvs.is_empty());
+        assert_eq!(page.call("revoke", lease).await["error"]["code"], "not_found");
     });
 }

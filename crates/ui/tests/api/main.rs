@@ -6,3 +6,4 @@ mod guards;
 mod imports;
 mod keys;
 mod support;
+mod usage;

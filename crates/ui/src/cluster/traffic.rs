@@ -1,0 +1,185 @@
+//! The rates and latencies of the last minutes, from the members' `/metrics`.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use client::Client;
+use futures_util::future::join_all;
+use jiff::Timestamp;
+use metrics::text::{self, Line};
+use serde::Serialize;
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::overview::{Overviews, latest};
+use crate::wire::Id;
+
+/// The time between two points, which is also the time that a member has to answer.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// A quarter of an hour.
+const POINTS_MAX: usize = 180;
+
+const READS: &str = "etcd_mvcc_range_total";
+const PUTS: &str = "etcd_mvcc_put_total";
+const DELETES: &str = "etcd_mvcc_delete_total";
+const REQUESTS: &str = "etcd_server_request_duration_seconds_count";
+const REQUEST_SECONDS: &str = "etcd_server_request_duration_seconds_sum";
+const SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds_count";
+const SYNC_SECONDS: &str = "etcd_disk_wal_fsync_duration_seconds_sum";
+const COUNTERS: [&str; 7] = [READS, PUTS, DELETES, REQUESTS, REQUEST_SECONDS, SYNCS, SYNC_SECONDS];
+
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Traffic {
+    /// The oldest first.
+    points: VecDeque<Point>,
+    /// Why the last point lacks a member that is running.
+    error: Option<String>,
+}
+
+/// The figures of one interval. Each is `None` if no member has reported it.
+#[derive(Debug, PartialEq, Serialize)]
+struct Point {
+    time: i64,
+    reads: Option<f64>,
+    puts: Option<f64>,
+    deletes: Option<f64>,
+    request_seconds: Option<f64>,
+    sync_seconds: Option<f64>,
+}
+
+/// Values by the name of their counter.
+type Counters = BTreeMap<&'static str, f64>;
+
+/// Adds a point after each interval, until the future is dropped.
+pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch::Sender<Traffic>) {
+    let client = client.with_timeout(INTERVAL);
+    let mut before: BTreeMap<Id, (Instant, Counters)> = BTreeMap::new();
+    let mut ticks = interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let Ok(overview) = latest(&overviews).await else { return };
+        let statuses = overview.members.iter().filter_map(|member| member.status.as_ref());
+        let answers = statuses.map(|it| async { (it.member, read(&client, &it.endpoint).await) });
+        let mut now = BTreeMap::new();
+        let mut rates = Vec::new();
+        let mut error = None;
+        for (id, answer) in join_all(answers).await {
+            match answer {
+                Ok((at, counters)) => {
+                    let old = before.get(&id);
+                    rates
+                        .extend(old.and_then(|(then, old)| per_second(old, &counters, at - *then)));
+                    now.insert(id, (at, counters));
+                }
+                Err(why) => error = Some(why),
+            }
+        }
+        before = now;
+        traffic.send_modify(|traffic| {
+            if traffic.points.len() == POINTS_MAX {
+                traffic.points.pop_front();
+            }
+            traffic.points.push_back(Point::new(Timestamp::now().as_second(), &rates));
+            traffic.error = error;
+        });
+    }
+}
+
+async fn read(client: &Client, endpoint: &str) -> Result<(Instant, Counters), String> {
+    let failure = |why| format!("The member at {endpoint} does not give its metrics ({why}).");
+    let response = client.http(endpoint, "/metrics", None).await;
+    let response = response.map_err(|error| failure(error.to_string()))?;
+    match response.status {
+        200 => Ok((Instant::now(), parse(&String::from_utf8_lossy(&response.body)))),
+        status => Err(failure(format!("HTTP status {status}"))),
+    }
+}
+
+/// Reads the counters of a page, and adds up those that differ only in their labels.
+fn parse(page: &str) -> Counters {
+    let mut counters = Counters::new();
+    for line in text::lines(page) {
+        if let Line::Sample { series, value } = line
+            && let Some(name) = COUNTERS.into_iter().find(|name| *name == series.name())
+        {
+            *counters.entry(name).or_default() += value;
+        }
+    }
+    counters
+}
+
+/// The increase of each counter in a second; `None` if one has fallen, as after a restart.
+fn per_second(before: &Counters, now: &Counters, time: Duration) -> Option<Counters> {
+    let rate = |(name, value): (&&'static str, &f64)| {
+        let increase = value - before.get(name).unwrap_or(&0.0);
+        (increase >= 0.0).then(|| (*name, increase / time.as_secs_f64()))
+    };
+    now.iter().map(rate).collect()
+}
+
+impl Point {
+    /// A read is served by one member, so reads are added up. A write is applied by all, so it counts once.
+    fn new(time: i64, members: &[Counters]) -> Self {
+        let each = |name| members.iter().filter_map(move |rates| rates.get(name).copied());
+        let sum = |name| each(name).reduce(|a, b| a + b);
+        let mean = |seconds: Option<f64>, count: Option<f64>| {
+            Some(seconds? / count.filter(|count| *count > 0.0)?)
+        };
+        let syncs = members
+            .iter()
+            .filter_map(|rates| mean(rates.get(SYNC_SECONDS).copied(), rates.get(SYNCS).copied()));
+        Self {
+            time,
+            reads: sum(READS),
+            puts: each(PUTS).reduce(f64::max),
+            deletes: each(DELETES).reduce(f64::max),
+            request_seconds: mean(sum(REQUEST_SECONDS), sum(REQUESTS)),
+            sync_seconds: syncs.reduce(f64::max),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::{Counters, Point, parse, per_second};
+
+    fn page(reads: u32, puts: u32, sync_seconds: u32) -> Counters {
+        parse(&format!(
+            "etcd_mvcc_range_total {reads}\netcd_mvcc_put_total {puts}\n\
+             etcd_server_request_duration_seconds_count{{type=\"Range\"}} {reads}\n\
+             etcd_server_request_duration_seconds_count{{type=\"Put\"}} {puts}\n\
+             etcd_server_request_duration_seconds_sum{{type=\"Put\"}} {sync_seconds}\n\
+             etcd_disk_wal_fsync_duration_seconds_count {puts}\n\
+             etcd_disk_wal_fsync_duration_seconds_sum {sync_seconds}\n"
+        ))
+    }
+
+    #[test]
+    fn reads_add_up_writes_count_once_and_a_restart_is_left_out() {
+        let before = page(100, 100, 10);
+        let members = [page(110, 108, 11), page(106, 108, 13), page(900, 1, 0)];
+        let rates = members.iter().filter_map(|it| per_second(&before, it, Duration::from_secs(2)));
+        let expected = Point {
+            time: 7,
+            reads: Some(8.0),
+            puts: Some(4.0),
+            deletes: None,
+            request_seconds: Some(0.125),
+            sync_seconds: Some(0.375),
+        };
+        assert_eq!(Point::new(7, &Vec::from_iter(rates)), expected);
+    }
+
+    #[test]
+    fn an_idle_member_has_no_latency() {
+        let rates = per_second(&page(1, 1, 1), &page(1, 1, 1), Duration::from_secs(1));
+        let point = Point::new(0, rates.as_slice());
+        assert_eq!(
+            (point.puts, point.request_seconds, point.sync_seconds),
+            (Some(0.0), None, None)
+        );
+    }
+}

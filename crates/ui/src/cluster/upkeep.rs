@@ -1,0 +1,69 @@
+//! The three steps that free space: compacting, defragmenting a member, and disarming the alarm `NOSPACE`.
+
+use std::time::Duration;
+
+use client::EtcdError;
+use client::maintenance::{AlarmMember, AlarmType};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::overview::Overview;
+use crate::error::{Code, Error, Result};
+use crate::store::Store;
+use crate::wire::Id;
+
+/// The time that a compaction or a defragmentation has. Both go through the whole database.
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct CompactRequest {
+    revision: i64,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct MemberRequest {
+    member: Id,
+}
+
+pub(crate) async fn compact(store: &Store, request: CompactRequest) -> Result<Value> {
+    if request.revision < 1 {
+        return Err(Code::Invalid.because("The revision must be at least 1."));
+    }
+    // It waits for the rows to go, so that a defragmentation that follows frees their space.
+    match store.client.with_timeout(TIMEOUT).compact(request.revision, true).await {
+        Ok(_) => Ok(json!({})),
+        Err(error) if error.is(EtcdError::Compacted) => {
+            Err(Code::Compacted.because("The history up to this revision is compacted already."))
+        }
+        Err(error) => Err(explain(error)),
+    }
+}
+
+pub(crate) async fn defragment(
+    store: &Store,
+    overview: &Overview,
+    request: MemberRequest,
+) -> Result<Value> {
+    let member = overview.members.iter().find(|member| member.id == request.member);
+    let member = member.ok_or_else(|| Code::NotFound.because("The cluster has no such member."))?;
+    let Some(status) = &member.status else {
+        return Err(Code::Unavailable.because(member.error.clone().unwrap_or_default()));
+    };
+    store.client.with_timeout(TIMEOUT).defragment(&status.endpoint).await.map_err(explain)?;
+    Ok(json!({}))
+}
+
+/// Leaves the alarm `CORRUPT` alone: disarming it lets a damaged member serve its data again.
+pub(crate) async fn disarm(store: &Store, request: MemberRequest) -> Result<Value> {
+    let alarm = AlarmMember { member_id: request.member.0, alarm: AlarmType::Nospace.into() };
+    store.client.alarm_disarm(alarm).await.map_err(explain)?;
+    Ok(json!({}))
+}
+
+fn explain(error: client::Error) -> Error {
+    let mut error = Error::from(error);
+    if error.code == Code::Unavailable {
+        error.message += " The cluster may still carry out the request.";
+    }
+    error
+}

@@ -1,0 +1,221 @@
+//! What fills the database: the largest folders and keys, for the page and for `etcdctl usage`.
+//!
+//! [`measure`] reads every key with its value, at one revision, and keeps only sums.
+
+mod largest;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::Client;
+use futures_util::future::select_ok;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use self::largest::Largest;
+use crate::error::{Code, Error, Result};
+use crate::http::Sink;
+use crate::store::{Fields, Scan, Span, Store};
+use crate::wire::{Base64, Key};
+
+/// The most levels of folders that are told apart.
+pub const DEPTH_MAX: usize = 16;
+/// The most rows of a ranking.
+pub const ROWS_MAX: usize = 1000;
+
+/// What to measure.
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// Only keys that begin with it are read.
+    pub prefix: Bytes,
+    /// How many levels below the prefix get rows, up to [`DEPTH_MAX`].
+    pub depth: usize,
+    /// The rows of each ranking, up to [`ROWS_MAX`].
+    pub rows: usize,
+}
+
+/// The sums over some keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Sums {
+    /// The number of keys.
+    pub keys: u64,
+    /// The bytes of their names and current values.
+    pub bytes: u64,
+    /// How often they were written since their creation. Each write stays in the database until a compaction.
+    pub writes: u64,
+}
+
+/// A folder or a key.
+#[derive(Clone, Debug, Serialize)]
+pub struct Row {
+    #[serde(flatten)]
+    key: Key,
+    /// Whether the row stands for all keys that begin with its name.
+    pub folder: bool,
+    /// How many rows of the ranking contain this one.
+    pub level: usize,
+    /// The figures of the row.
+    #[serde(flatten)]
+    pub sums: Sums,
+}
+
+impl Row {
+    /// The name, with escapes for bytes that are not printable.
+    #[must_use]
+    pub fn text(&self) -> String {
+        crate::wire::display(&self.key.0)
+    }
+}
+
+/// The database file of one member.
+#[derive(Clone, Debug, Serialize)]
+pub struct File {
+    /// Where the member answered.
+    pub endpoint: String,
+    /// The bytes of the file, which count against the quota.
+    pub size: u64,
+    /// Servers before 3.6 do not report their quota.
+    pub quota: Option<u64>,
+    /// The bytes of free pages, which a defragmentation gives back.
+    pub free: u64,
+    /// The bytes in use that current keys do not account for: their history, the file's structure, leases and users.
+    /// It is known only if all keys were read.
+    pub history_and_overhead: Option<u64>,
+}
+
+/// The result of [`measure`]. In each ranking, a folder is followed by its rows, and the largest come first.
+#[derive(Clone, Debug, Serialize)]
+pub struct Usage {
+    /// The revision at which the keys were read.
+    pub revision: i64,
+    /// Whether keys were left out because the user may not read them.
+    pub restricted: bool,
+    /// The sums over all keys that were read.
+    pub total: Sums,
+    /// `None` if no member has reported its status.
+    pub file: Option<File>,
+    /// The folders and keys with the most bytes.
+    pub by_bytes: Vec<Row>,
+    /// Those with the most keys.
+    pub by_keys: Vec<Row>,
+    /// Those with the most writes.
+    pub by_writes: Vec<Row>,
+}
+
+/// Measures the keys with a prefix. `timeout` and `user` are those of [`Options`](crate::Options). `progress` receives
+/// the number of keys that were read, and the number of all.
+///
+/// # Errors
+/// A sentence for the user, if the cluster does not answer, denies the keys, or compacts the revision meanwhile.
+pub async fn measure(
+    client: &Client,
+    timeout: Duration,
+    user: Option<String>,
+    request: &Request,
+    progress: impl FnMut(u64, u64),
+) -> Result<Usage, String> {
+    let store = Store::new(client, timeout, user);
+    Box::pin(read(&store, request, progress)).await.map_err(|error| error.message)
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct UsageRequest {
+    prefix: Base64,
+    depth: Option<usize>,
+    limit: Option<usize>,
+}
+
+/// Answers the route `usage`.
+pub(crate) async fn stream(store: &Store, request: UsageRequest, sink: &Sink) -> Result<()> {
+    let request = Request {
+        prefix: request.prefix.0,
+        depth: request.depth.unwrap_or(DEPTH_MAX),
+        rows: request.limit.unwrap_or(40),
+    };
+    let progress = |done: u64, total: u64| {
+        sink.offer(&json!({ "type": "progress", "phase": "usage", "done": done, "total": total }));
+    };
+    let mut line = json!(read(store, &request, progress).await?);
+    line["type"] = "usage".into();
+    sink.line(line).await;
+    Ok(())
+}
+
+async fn read(
+    store: &Store,
+    request: &Request,
+    mut progress: impl FnMut(u64, u64),
+) -> Result<Usage> {
+    let all = Span::of_prefix(&request.prefix);
+    let (spans, restricted, (revision, count)) = match count(store, &[all.clone()]).await {
+        Err(error) if error.code == Code::Denied && store.user.is_some() => {
+            let spans = store.readable(&all).await?;
+            let counted = count(store, &spans).await?;
+            (spans, true, counted)
+        }
+        counted => (vec![all], false, counted?),
+    };
+    progress(0, count);
+    // The file is measured before the scan, so that it is as old as the revision.
+    let file = file(store).await;
+
+    let mut largest = Largest::new(request);
+    let mut scan = Scan::new(store, spans, Fields::All, revision);
+    let mut done = 0;
+    while let Some(keys) = scan.next().await.map_err(explain_compaction)? {
+        keys.iter().for_each(|kv| largest.add(kv));
+        done += keys.len() as u64;
+        progress(done, count);
+    }
+    let (total, [by_bytes, by_keys, by_writes]) = largest.finish();
+
+    let has_all_keys = request.prefix.is_empty() && !restricted;
+    let file = file.map(|file| {
+        let rest = (file.size - file.free).saturating_sub(total.bytes);
+        File { history_and_overhead: has_all_keys.then_some(rest), ..file }
+    });
+    Ok(Usage { revision, restricted, total, file, by_bytes, by_keys, by_writes })
+}
+
+/// Returns the current revision, and the number of keys in the spans at that revision.
+async fn count(store: &Store, spans: &[Span]) -> Result<(i64, u64)> {
+    let mut revision = 0;
+    let mut keys = 0;
+    for span in spans {
+        let response = store.count(span, revision).await?;
+        if revision == 0 {
+            revision = response.header.unwrap_or_default().revision;
+        }
+        keys += u64::try_from(response.count).unwrap_or_default();
+    }
+    Ok((revision, keys))
+}
+
+/// The file of the member that answers first.
+async fn file(store: &Store) -> Option<File> {
+    let ask = |endpoint: String| {
+        Box::pin(async move { store.client.status(&endpoint).await.map(|it| (endpoint, it)) })
+    };
+    let calls: Vec<_> = store.client.endpoints().into_iter().map(ask).collect();
+    if calls.is_empty() {
+        return None;
+    }
+    let ((endpoint, status), _) = select_ok(calls).await.ok()?;
+    let bytes = |bytes| u64::try_from(bytes).unwrap_or_default();
+    Some(File {
+        endpoint,
+        size: bytes(status.db_size),
+        quota: Some(bytes(status.db_size_quota)).filter(|quota| *quota > 0),
+        free: bytes(status.db_size).saturating_sub(bytes(status.db_size_in_use)),
+        history_and_overhead: None,
+    })
+}
+
+fn explain_compaction(error: Error) -> Error {
+    match error.code {
+        Code::Compacted => Code::Compacted.because(
+            "The cluster was compacted while its keys were read. Try again, or measure one folder at a time.",
+        ),
+        _ => error,
+    }
+}

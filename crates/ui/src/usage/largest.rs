@@ -1,0 +1,228 @@
+//! Finds the largest folders and keys among keys that arrive in order.
+//!
+//! The keys of a folder are adjacent, so only the folders around the last key have incomplete sums. A complete folder
+//! either displaces the smallest row of a ranking or is forgotten. The memory therefore does not depend on the number
+//! of keys, and the rankings are exact. No folder is smaller than its contents, so the rows of a ranking form a tree.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::ops::AddAssign;
+
+use bytes::Bytes;
+use client::KeyValue;
+
+use super::{DEPTH_MAX, ROWS_MAX, Request, Row, Sums};
+use crate::wire::Key;
+
+impl AddAssign for Sums {
+    fn add_assign(&mut self, other: Self) {
+        self.keys += other.keys;
+        self.bytes += other.bytes;
+        self.writes = self.writes.saturating_add(other.writes);
+    }
+}
+
+pub(super) struct Largest {
+    prefix_len: usize,
+    depth: usize,
+    last_key: Vec<u8>,
+    /// The folders around the last key, from the outermost.
+    open: Vec<Folder>,
+    total: Sums,
+    rankings: [Ranking; 3],
+}
+
+#[derive(Default)]
+struct Folder {
+    /// The length of its name, with which the last key begins.
+    len: usize,
+    sums: Sums,
+    /// The keys of its last entry, or 0 if its entries are too deep to get rows.
+    keys_of_last_entry: u64,
+}
+
+impl Largest {
+    pub(super) fn new(request: &Request) -> Self {
+        let rows_max = request.rows.clamp(1, ROWS_MAX);
+        let figures: [fn(Sums) -> u64; 3] = [|it| it.bytes, |it| it.keys, |it| it.writes];
+        Self {
+            prefix_len: request.prefix.len(),
+            depth: request.depth.clamp(1, DEPTH_MAX),
+            last_key: Vec::new(),
+            open: Vec::new(),
+            total: Sums::default(),
+            rankings: figures.map(|figure| Ranking { figure, rows_max, rows: BTreeMap::new() }),
+        }
+    }
+
+    pub(super) fn add(&mut self, kv: &KeyValue) {
+        while self.open.last().is_some_and(|it| !kv.key.starts_with(&self.last_key[..it.len])) {
+            self.close_folder();
+        }
+        self.last_key.clear();
+        self.last_key.extend_from_slice(&kv.key);
+        let start = self.open.last().map_or(self.prefix_len, |folder| folder.len);
+        let ends = (start..kv.key.len()).filter(|at| kv.key[*at] == b'/').map(|slash| slash + 1);
+        let room = self.depth - self.open.len();
+        self.open.extend(ends.take(room).map(|len| Folder { len, ..Folder::default() }));
+
+        let bytes = (kv.key.len() + kv.value.len()) as u64;
+        let sums = Sums { keys: 1, bytes, writes: u64::try_from(kv.version).unwrap_or_default() };
+        if self.open.len() < self.depth {
+            self.rank(kv.key.len(), Kind::Key, sums);
+        }
+        self.add_to_folder(sums);
+    }
+
+    /// Returns the total, and the rankings by bytes, keys and writes.
+    pub(super) fn finish(mut self) -> (Sums, [Vec<Row>; 3]) {
+        while !self.open.is_empty() {
+            self.close_folder();
+        }
+        (self.total, self.rankings.map(Ranking::into_tree))
+    }
+
+    fn close_folder(&mut self) {
+        let Some(folder) = self.open.pop() else { return };
+        // The row of a folder with one entry would repeat the row of that entry.
+        if folder.keys_of_last_entry != folder.sums.keys {
+            self.rank(folder.len, Kind::Folder, folder.sums);
+        }
+        self.add_to_folder(folder.sums);
+    }
+
+    fn add_to_folder(&mut self, entry: Sums) {
+        let has_row = self.open.len() < self.depth;
+        match self.open.last_mut() {
+            Some(folder) => {
+                folder.sums += entry;
+                folder.keys_of_last_entry = if has_row { entry.keys } else { 0 };
+            }
+            None => self.total += entry,
+        }
+    }
+
+    /// Offers the first `len` bytes of the last key to each ranking.
+    fn rank(&mut self, len: usize, kind: Kind, sums: Sums) {
+        for ranking in &mut self.rankings {
+            ranking.offer(&self.last_key[..len], kind, sums);
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Folder,
+    Key,
+}
+
+struct Ranking {
+    figure: fn(Sums) -> u64,
+    rows_max: usize,
+    /// The largest first. At equal figures, a folder comes before its contents.
+    rows: BTreeMap<(Reverse<u64>, Bytes, Kind), Sums>,
+}
+
+impl Ranking {
+    fn offer(&mut self, name: &[u8], kind: Kind, sums: Sums) {
+        let figure = Reverse((self.figure)(sums));
+        if self.rows.len() == self.rows_max {
+            let last = self.rows.keys().next_back();
+            if last.is_some_and(|last| (last.0, &last.1[..], last.2) < (figure, name, kind)) {
+                return;
+            }
+            self.rows.pop_last();
+        }
+        self.rows.insert((figure, Bytes::copy_from_slice(name), kind), sums);
+    }
+
+    fn into_tree(self) -> Vec<Row> {
+        // Each row with its path: the ranks of the folders that contain it, and then its own.
+        let mut rows: Vec<(Vec<usize>, Row)> = Vec::new();
+        for ((_, name, kind), sums) in self.rows {
+            let parent = rows.iter().rfind(|(_, row)| row.folder && name.starts_with(&row.key.0));
+            let mut path = parent.map(|(path, _)| path.clone()).unwrap_or_default();
+            let row = Row { key: Key(name), folder: kind == Kind::Folder, level: path.len(), sums };
+            path.push(rows.len());
+            rows.push((path, row));
+        }
+        rows.sort_by(|a, b| a.0.cmp(&b.0));
+        rows.into_iter().map(|(_, row)| row).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use client::KeyValue;
+
+    use super::{Largest, Request, Row, Sums};
+
+    fn measure(keys: &BTreeMap<String, usize>, request: &Request) -> (Sums, [Vec<Row>; 3]) {
+        let mut largest = Largest::new(request);
+        for (key, size) in keys {
+            let (key, value) = (key.clone().into(), vec![0; *size].into());
+            largest.add(&KeyValue { key, value, version: 2, ..KeyValue::default() });
+            assert!(largest.rankings.iter().all(|ranking| ranking.rows.len() <= request.rows));
+        }
+        largest.finish()
+    }
+
+    fn lines(rows: &[Row]) -> Vec<String> {
+        let line =
+            |row: &Row| format!("{}{} {}", " ".repeat(row.level), row.text(), row.sums.bytes);
+        rows.iter().map(line).collect()
+    }
+
+    #[test]
+    fn the_largest_rows_form_a_tree() {
+        let keys =
+            [("/r/a/1", 4), ("/r/a/2", 14), ("/r/b", 96), ("/r/c/d/1", 42), ("/r/c/d/2", 62)];
+        let keys = keys.map(|(key, size)| (key.to_owned(), size)).into();
+        let (total, [rows, ..]) = measure(&keys, &Request { prefix: "".into(), depth: 9, rows: 6 });
+        assert_eq!(total, Sums { keys: 5, bytes: 250, writes: 10 });
+        assert_eq!(
+            lines(&rows),
+            ["/r/ 250", " /r/c/d/ 120", "  /r/c/d/2 70", "  /r/c/d/1 50", " /r/b 100", " /r/a/ 30"]
+        );
+        let (_, [rows, ..]) = measure(&keys, &Request { prefix: "/r/".into(), depth: 1, rows: 6 });
+        assert_eq!(lines(&rows), ["/r/c/ 120", "/r/b 100", "/r/a/ 30"]);
+    }
+
+    #[test]
+    fn a_short_ranking_has_the_largest_rows_with_exact_sums() {
+        let mut random = fastrand::Rng::with_seed(3);
+        for _ in 0..50 {
+            let mut key = || {
+                let name = (0..random.usize(1..7)).map(|_| ['.', '/', '/', 'a'][random.usize(..4)]);
+                (name.collect::<String>(), random.usize(..3))
+            };
+            let keys: BTreeMap<_, _> = std::iter::repeat_with(&mut key).take(80).collect();
+            let ranking = |rows| {
+                let (_, [rows, ..]) =
+                    measure(&keys, &Request { prefix: "".into(), depth: 4, rows });
+                rows
+            };
+            let (all, short) = (ranking(1000), ranking(7));
+            for row in &all {
+                let name = row.text();
+                let has =
+                    |key: &String| if row.folder { key.starts_with(&name) } else { *key == name };
+                let sizes = keys.iter().filter(|(key, _)| has(key)).map(|(key, it)| key.len() + it);
+                assert_eq!(row.sums.bytes, sizes.sum::<usize>() as u64, "{name}");
+            }
+            let outermost = all.iter().filter(|row| row.level == 0);
+            assert_eq!(outermost.map(|row| row.sums.keys).sum::<u64>(), keys.len() as u64);
+            let sizes = |rows: &[Row]| {
+                let mut sizes = Vec::from_iter(rows.iter().map(|row| row.sums.bytes));
+                sizes.sort_by(|a, b| b.cmp(a));
+                sizes
+            };
+            assert_eq!(sizes(&short), sizes(&all)[..7]);
+            assert!(
+                BTreeSet::from_iter(lines(&short)).is_subset(&BTreeSet::from_iter(lines(&all)))
+            );
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! What fills the database, and freeing its space.
+
+use serde_json::json;
+use testkit::PATIENCE;
+
+use crate::support::{b64, connect, each, eventually, fill, open_page, revision, run};
+
+#[test]
+fn history_fills_the_file_until_it_is_compacted_and_defragmented() {
+    const MIB: u64 = 1 << 20;
+    run(1, async |cluster| {
+        let (page, client) = open_page(cluster).await;
+        fill(&client, "/small/", 10).await;
+        for _ in 0..24 {
+            client.put("/big", vec![0; 100_000]).await.expect("a put");
+        }
+        let usage = page.call("usage", json!({ "prefix": b64("/"), "depth": 1 })).await;
+        assert_eq!(usage["total"], json!({ "keys": 11, "bytes": 100_134, "writes": 34 }));
+        assert_eq!(each(&usage["by_bytes"], "bytes"), json!([100_004, 130]));
+        assert_eq!(each(&usage["by_keys"], "text"), json!(["/small/", "/big"]));
+        assert_eq!(each(&usage["by_writes"], "writes"), json!([24, 10]));
+        assert!(usage["file"]["history_and_overhead"].is_null(), "{usage}");
+
+        // The file follows the writes with a delay.
+        let file_where = async |part: &str, is_wanted: fn(u64) -> bool| {
+            eventually(async || {
+                let usage = page.call("usage", json!({ "prefix": "" })).await;
+                usage["file"][part].as_u64().filter(|bytes| is_wanted(*bytes))
+            })
+            .await
+        };
+        file_where("history_and_overhead", |bytes| bytes > 2 * MIB).await;
+        let compaction = json!({ "revision": revision(&client).await });
+        assert_eq!(page.call("compact", compaction.clone()).await, json!({}));
+        assert_eq!(page.call("compact", compaction).await["error"]["code"], "compacted");
+        let member = json!({ "member": page.call("cluster", json!({})).await["members"][0]["id"] });
+        assert_eq!(page.call("defragment", member).await, json!({}));
+        file_where("size", |bytes| bytes < MIB).await;
+        let unknown = page.call("defragment", json!({ "member": "1" })).await;
+        assert_eq!(unknown["error"]["code"], "not_found");
+    });
+}
+
+#[test]
+fn writes_during_the_scan_do_not_count_and_a_compaction_is_explained() {
+    run(1, async |cluster| {
+        let client = connect(cluster).await;
+        fill(&client, "a/", 500).await;
+        let endpoints = cluster.endpoints();
+        // The first report of progress comes after the revision is chosen, and before any key is read.
+        let measure = async |compacts: bool| {
+            let mut reports = Vec::new();
+            let progress = |done, total| {
+                if done == 0 {
+                    write_from_another_thread(endpoints.clone(), compacts);
+                }
+                reports.push((done, total));
+            };
+            let request = ui::usage::Request { prefix: "".into(), depth: 1, rows: 5 };
+            (ui::usage::measure(&client, PATIENCE, None, &request, progress).await, reports)
+        };
+        let (usage, reports) = measure(false).await;
+        assert_eq!(usage.expect("a result").total.keys, 500);
+        assert!(reports.len() > 2 && reports.is_sorted(), "{reports:?}");
+        assert_eq!(reports.last(), Some(&(500, 500)));
+        let error = measure(true).await.0.expect_err("the revision is gone");
+        assert!(error.contains("compacted while its keys were read"), "{error}");
+    });
+}
+
+fn write_from_another_thread(endpoints: Vec<String>, compacts: bool) {
+    let write = async move {
+        let client = client::Client::connect(client::Config::new(endpoints)).await;
+        let client = client.expect("a client");
+        client.put("a/new", "").await.expect("a put");
+        if compacts {
+            client.compact(revision(&client).await, true).await.expect("a compaction");
+        }
+    };
+    std::thread::spawn(|| testkit::etcd::embedded::run(write)).join().expect("no panic");
+}
