@@ -3,18 +3,25 @@
 //! etcd's tool does not have this command.
 
 use std::io::ErrorKind;
+use std::time::Duration;
 
 use ::ui::{Options, Server};
+use client::{Client, Code};
 use cobra::{Flag, Kind};
 
 use super::concurrency::Stop;
 use crate::exit::{ERROR, Exit};
 use crate::output;
+use crate::printable::escape;
 use crate::session::Session;
 
+/// The time that the cluster has for its first answer, after which a warning follows the link.
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
     Flag::new("port", Kind::Int, "0", "port of the page on 127.0.0.1 (0 picks a free one)"),
-    Flag::switch("write", "allow the page to change keys"),
+    Flag::switch("write", "allow the page to change keys, revoke leases, compact, defragment and disarm"),
 ];
 
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
@@ -28,7 +35,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         Options { port, write, user: session.user_name(), timeout: session.timeout(), report };
     session.wait(async {
         let mut stop = Stop::new()?;
-        let server = Server::bind(client, options).await.map_err(|error| {
+        let server = Server::bind(client.clone(), options).await.map_err(|error| {
             let is_taken =
                 matches!(error.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied);
             let advice = if is_taken { "; choose another --port, or leave it out" } else { "" };
@@ -36,7 +43,25 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         })?;
         let mode = if write { "writes allowed" } else { "read-only" };
         output::line(&format!("Open {} ({mode}; Ctrl-C stops the page)", server.link()));
-        Box::pin(server.run(stop.wait())).await;
+        let stopped = async {
+            tokio::select! {
+                () = stop.wait() => {}
+                () = Box::pin(warn_if_unreachable(&client)) => stop.wait().await,
+            }
+        };
+        Box::pin(server.run(stopped)).await;
         Ok(())
     })
+}
+
+/// The page is served anyway: it connects as soon as a member is up.
+async fn warn_if_unreachable(client: &Client) {
+    let answer = client.with_timeout(FIRST_ANSWER_TIMEOUT).member_list_serializable().await;
+    let Err(error) = answer else { return };
+    if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded) {
+        let what = format!("no member answers at {} ({error})", client.endpoints().join(","));
+        let advice =
+            "The page keeps trying. Check --endpoints, and --cacert, --cert and --key for TLS.";
+        output::stderr(&format!("Warning: {}.\n{advice}\n", escape(&what)));
+    }
 }

@@ -1,7 +1,139 @@
-//! The command `usage`.
+//! The command `usage`: shows what fills the database, by folder. The web page shows the same figures.
+//!
+//! etcd's tool does not have this command.
 
-use cobra::Command;
+use ::ui::usage::{self, DEPTH_MAX, File, ROWS_MAX, Request, Row, Sums, Usage};
+use cobra::{Command, Flag, Kind};
+use gotext::size;
+use serde_json::json;
 
-use crate::session::Action;
+use crate::exit::{BAD_FEATURE, ERROR, Exit};
+use crate::output;
+use crate::printable::{escape, escape_json};
+use crate::printer::Format;
+use crate::session::{Action, Session};
+use crate::terminal::{self, Unit};
 
-pub(crate) const COMMAND: Command<Action> = Command::<Action>::new("usage", "", |_| Ok(())).extra();
+#[rustfmt::skip]
+pub(crate) const COMMAND: Command<Action> =
+    Command::<Action>::new("usage [options] [prefix]", "Shows what fills the database, by prefix", run)
+        .long(LONG).flags(FLAGS).extra();
+
+const LONG: &str = "Lists the largest folders and keys, and says how much of the database file is history and free space. A folder is\n\
+the part of a key up to a slash. The command reads every key with its value once, at one revision; with a prefix, only\n\
+those that begin with it. It works with Go's etcd too, whose etcdctl does not have this command.";
+
+const ORDERS: &[&str] = &["bytes", "keys", "writes"];
+
+#[rustfmt::skip]
+const FLAGS: &[Flag] = &[
+    Flag::new("limit", Kind::Int, "20", "number of folders and keys to list"),
+    Flag::new("depth", Kind::Int, "16", "levels of folders below the prefix to tell apart"),
+    Flag::new("sort", Kind::Text, "bytes", "what makes a folder large: bytes, keys, or writes since the creation of its keys")
+        .choices(ORDERS),
+];
+
+fn run(session: &mut Session) -> Result<(), Exit> {
+    let prefix = match session.args() {
+        [] => Vec::new(),
+        [prefix] => prefix.clone(),
+        _ => return Err(Exit::arguments("usage command accepts one prefix at most")),
+    };
+    let request = Request {
+        prefix: prefix.into(),
+        depth: count(session, "depth", DEPTH_MAX)?,
+        rows: count(session, "limit", ROWS_MAX)?,
+    };
+    let order = session.input.text("sort");
+    if !ORDERS.contains(&order.as_str()) {
+        return Err(Exit::arguments("--sort must be bytes, keys or writes"));
+    }
+    let client = session.client()?;
+    let format = session.printer.format;
+    if matches!(format, Format::Fields | Format::Protobuf) {
+        let what = "only simple, table and json are supported as output formats";
+        return Err(Exit::new(BAD_FEATURE, what));
+    }
+
+    let bar = terminal::bar("reading keys", Unit::Count);
+    let progress = |done, total| {
+        bar.set_length(total);
+        bar.set_position(done);
+    };
+    let measuring =
+        usage::measure(&client, session.timeout(), session.user_name(), &request, progress);
+    let result = session.wait(measuring);
+    bar.finish_and_clear();
+    let usage = result.map_err(|message| Exit::new(ERROR, message).printable())?;
+
+    let rows = match order.as_str() {
+        "keys" => &usage.by_keys,
+        "writes" => &usage.by_writes,
+        _ => &usage.by_bytes,
+    };
+    match format {
+        Format::Json => output::line(&escape_json(&as_json(&usage, rows))),
+        _ => output::stdout(as_text(&usage, rows).as_bytes()),
+    }
+    Ok(())
+}
+
+fn count(session: &Session, flag: &str, max: usize) -> Result<usize, Exit> {
+    let count = usize::try_from(session.input.int(flag)).ok().filter(|it| (1..=max).contains(it));
+    count.ok_or_else(|| Exit::arguments(format!("--{flag} must be between 1 and {max}")))
+}
+
+fn as_json(usage: &Usage, rows: &[Row]) -> String {
+    let Usage { revision, restricted, total, file, .. } = usage;
+    json!({ "revision": revision, "restricted": restricted, "total": total, "file": file, "rows": rows })
+        .to_string()
+}
+
+/// The figures come before the names, so that no name can push them off the terminal.
+fn as_text(usage: &Usage, rows: &[Row]) -> String {
+    let line = |[bytes, share, keys, writes]: [&str; 4], name: &str| {
+        format!("{bytes:>7}  {share:>5}  {keys:>9}  {writes:>10}  {name}\n")
+    };
+    let figures = |sums: Sums, name: &str| {
+        let share = percent(sums.bytes, usage.total.bytes);
+        line([&size(sums.bytes), &share, &sums.keys.to_string(), &sums.writes.to_string()], name)
+    };
+    let mut out = line(["SIZE", "SHARE", "KEYS", "WRITES"], "FOLDER OR KEY");
+    for row in rows {
+        out += &figures(row.sums, &("  ".repeat(row.level) + &row.text()));
+    }
+    out += &figures(usage.total, &format!("total at revision {}", usage.revision));
+    if usage.restricted {
+        out += "Only the keys that this user may read are counted.\n";
+    }
+    out += "\n";
+    match &usage.file {
+        Some(file) => out + &file_lines(file),
+        None => out + "The size of the file is unknown: no member gives this user its status.\n",
+    }
+}
+
+fn file_lines(file: &File) -> String {
+    let quota = file
+        .quota
+        .map(|quota| format!(", {} of the quota of {}", percent(file.size, quota), size(quota)));
+    let (endpoint, quota) = (escape(&file.endpoint), quota.unwrap_or_default());
+    let mut out = format!("The file at {endpoint} has {}{quota}:\n", size(file.size));
+    let in_use = file.size - file.free;
+    let mut parts = match file.history_and_overhead {
+        Some(rest) => vec![
+            (in_use - rest, "current keys and values"),
+            (rest, "history and overhead; `etcdctl compaction` turns history into free space"),
+        ],
+        None => vec![(in_use, "all keys, their history and overhead")],
+    };
+    parts.push((file.free, "free space; `etcdctl defrag` gives it back"));
+    for (bytes, what) in parts {
+        out += &format!("{:>7}  {:>5}  {what}\n", size(bytes), percent(bytes, file.size));
+    }
+    out
+}
+
+fn percent(part: u64, whole: u64) -> String {
+    format!("{:.0}%", 100.0 * part as f64 / whole.max(1) as f64)
+}
