@@ -8,9 +8,9 @@
 const assert = require('node:assert/strict');
 const path = require('node:path');
 const { Tab, launch } = require('./browser');
-const { startCluster, startSecureMember, startUi } = require('./servers');
+const { runEtcdctl, startCluster, startSecureMember, startUi } = require('./servers');
 
-const GROUPS = ['shell', 'keys', 'history', 'folders', 'cluster', 'bad-input', 'accessibility'];
+const GROUPS = ['shell', 'keys', 'history', 'secrets', 'folders', 'cluster', 'usage', 'bad-input', 'accessibility'];
 
 async function main([server, etcdctl, folder, portList, only = '']) {
   const ports = portList.split(',').map(Number);
@@ -18,6 +18,7 @@ async function main([server, etcdctl, folder, portList, only = '']) {
   const [ui, tab] = await Promise.all([startUi(etcdctl, [etcd], ['--write', `--max-request-bytes=${8 << 20}`]), Tab.open(browser)]);
   const cases = GROUPS.flatMap((group) => Object.entries(require(`./cases/${group}`)).map(([name, run]) => [`${group}, ${name}`, run]));
   const certificates = path.join(folder, 'certificates');
+  const ctl = (member, ...args) => runEtcdctl(etcdctl, member, args);
   const totals = { passed: 0, failed: 0 };
   for (const [index, [name, run]] of cases.entries()) {
     if (!name.startsWith(only)) continue;
@@ -31,7 +32,7 @@ async function main([server, etcdctl, folder, portList, only = '']) {
     const secureMember = async () => keep(await startSecureMember(server, path.join(folder, `case-${index}`), ports.slice(2), certificates));
     const begun = Date.now();
     try {
-      await run({ etcd, tab, link: ui.link, cluster, secureMember, certificates, ui: async (members, flags) => keep(await startUi(etcdctl, members, flags)) });
+      await run({ etcd, tab, link: ui.link, cluster, secureMember, certificates, ctl, ui: async (members, flags) => keep(await startUi(etcdctl, members, flags)) });
       assert.deepEqual(tab.problems, []);
       console.log(`ok ${name}: ${Date.now() - begun} ms`);
       totals.passed += 1;

@@ -82,6 +82,7 @@ function steps(round) {
     ['restore a version', submit('Restore'), ['del', 'round']],
     ['search, 500,000 matches', ['.search input', '', '/flat/k'], node(1, '/flat/key-000000')],
     ['search, 100 matches', ['.search input', '', '/deep/d42/d17/'], node(1, '/deep/d42/d17/key-99')],
+    ['search within names, 100 matches', ['.search input', '', 'd17/d42/'], node(1, '/deep/d17/d42/key-99')],
     [null, ['.search input', '', ''], node(2, 'deep/')],
     ['open a folder of 50 folders', node(2, 'deep/'), node(3, top)],
     ['open a folder of 100 folders', node(3, top), node(4, middle)],

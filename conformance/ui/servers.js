@@ -2,11 +2,12 @@
 'use strict';
 
 const assert = require('node:assert/strict');
-const { spawn } = require('node:child_process');
+const { execFile, spawn } = require('node:child_process');
 const { once } = require('node:events');
 const fs = require('node:fs');
 const path = require('node:path');
 const { setTimeout: sleep } = require('node:timers/promises');
+const { promisify } = require('node:util');
 
 // How long a condition may take. Only a failing case waits so long.
 const PATIENCE = Number(process.env.UI_PATIENCE_MS ?? 40_000);
@@ -153,13 +154,16 @@ async function startSecureMember(binary, folder, ports, certificates) {
   return member;
 }
 
-// Starts etcdctl ui, and returns its process with the `link` that it has printed.
+// Starts etcdctl ui, and returns its process with its `output` and the `link` in it.
 async function startUi(etcdctl, members, flags = []) {
   const ui = new Process(etcdctl, ['ui', `--endpoints=${members.map(({ url }) => url).join(',')}`, ...flags], ['ignore', 'pipe', 'pipe']);
-  let output = '';
-  for (const stream of [ui.child.stdout, ui.child.stderr]) stream.on('data', (data) => { output += data; });
-  ui.link = await eventually(() => (/http:\/\/127\.0\.0\.1:\d+\/#token=\w+(?=\s)/.exec(output) ?? assert.fail(`no link in: ${output}`))[0]);
+  ui.output = '';
+  for (const stream of [ui.child.stdout, ui.child.stderr]) stream.on('data', (data) => { ui.output += data; });
+  ui.link = await eventually(() => (/http:\/\/127\.0\.0\.1:\d+\/#token=\w+(?=\s)/.exec(ui.output) ?? assert.fail(`no link in: ${ui.output}`))[0]);
   return ui;
 }
 
-module.exports = { PATIENCE, eventually, startCluster, startSecureMember, startUi };
+// Returns the `stdout` and `stderr` of a command, or throws if it fails.
+const runEtcdctl = (etcdctl, member, args) => promisify(execFile)(etcdctl, [`--endpoints=${member.url}`, `--command-timeout=${PATIENCE}ms`, ...args]);
+
+module.exports = { PATIENCE, eventually, runEtcdctl, startCluster, startSecureMember, startUi };

@@ -50,5 +50,9 @@ module.exports = {
       await tab.page.locator('.card').first().waitFor();
       await audit(tab, title);
     }
+    await tab.screen('Usage');
+    await tab.press('Measure');
+    await tab.role('table', 'Largest folders and keys').waitFor();
+    await audit(tab, 'Usage');
   },
 };

@@ -14,7 +14,36 @@ module.exports = {
     await tab.reads(main, /Healthy.* of 2\.0 GiB.*Forecast(No growth|Grew by)/);
     const alarm = { memberID: (await etcd.call('maintenance/status')).header.member_id, alarm: 'NOSPACE' };
     await etcd.call('maintenance/alarm', { ...alarm, action: 'ACTIVATE' });
-    await tab.reads(main, 'Alarm NOSPACE on m1').finally(() => etcd.call('maintenance/alarm', { ...alarm, action: 'DEACTIVATE' }));
+    try {
+      await tab.reads(main, 'Alarm NOSPACE on m1');
+      await tab.reads(tab.role('table', 'Members'), `LeaderNOSPACE${etcd.url}3.7`);
+      const header = tab.page.getByRole('banner');
+      await tab.reads(header, 'Alarm NOSPACE. The database has reached its quota');
+      assert.doesNotMatch(await header.textContent(), /Writable/);
+      await tab.press('Disarm');
+      await tab.confirm('Disarm');
+      await etcd.put('/disarmed', 'v');
+      await tab.reads(header, 'Writable');
+    } finally {
+      await etcd.call('maintenance/alarm', { ...alarm, action: 'DEACTIVATE' });
+    }
+  },
+
+  async 'charts show rates and latencies, with their axes'({ etcd, tab, link }) {
+    await tab.use(link);
+    await tab.screen('Cluster');
+    const shows = async (title, pattern) => assert.match(await tab.role('figure', title).textContent(), pattern);
+    await eventually(async () => {
+      await etcd.put('/charted', 'v');
+      await shows('Operations a second', /Puts (?!0Deletes)[\d.,]+Deletes.*0(\d\d:\d\d:\d\d){3}$/);
+      await shows('Mean latency', /Requests [\d.]+ [µm]?s.*sync [\d.]+ [µm]?s/);
+    });
+    await tab.reads(tab.role('figure', 'Size'), /File [\d.]+ [KM]iBIn use/);
+    const tops = await tab.page.evaluate(async () => {
+      const { roundUp } = await import('./chart.js');
+      return [roundUp(2), roundUp(130), roundUp(999), roundUp(0.0031), roundUp(3 << 20, 1024), roundUp(900 << 10, 1024)];
+    });
+    assert.deepEqual(tops, [2, 200, 1000, 0.004, 4 << 20, 1 << 20]);
   },
 
   async 'hot spots and slow requests, or a note on a server without them'({ tab, cluster, ui }) {
@@ -33,6 +62,7 @@ module.exports = {
     await tab.reads(first('Busiest prefixes'), '/hot/');
     await tab.reads(first('Busiest clients'), '127.0.0.1');
     await tab.reads(tab.role('table', 'Slowest requests'), 'KV/Put');
+    await tab.reads(tab.page.getByRole('main'), String.raw`a range over all keys begins at \x00`);
     await tab.role('radio', 'Bytes').check();
     await tab.reads(first('Busiest keys'), '/big/a');
   },
@@ -46,6 +76,7 @@ module.exports = {
     const left = async () => (await row.getByRole('cell').nth(1).textContent()).match(/\d+/g).reduce((sum, part, index) => sum + part * (index === 0 ? 60 : 1), 0);
     const before = await left();
     await eventually(async () => assert.ok(await left() < before));
+    await tab.reads(row, '/leased/a');
     await row.getByRole('button').click();
     await tab.role('link', '/leased/a').click();
     await tab.reads(tab.detail, /Lease0*abc.*held/);

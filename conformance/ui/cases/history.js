@@ -50,6 +50,8 @@ module.exports = {
       await versions.nth(count).or(end).first().waitFor();
     }
     await tab.lists(versions, Array.from({ length: 24 }, (_, index) => String(26 - index)));
+    const [box, line] = await Promise.all([tab.page.locator('.versions').boundingBox(), end.boundingBox()]);
+    assert.ok(line.y + line.height <= box.y + box.height, 'the last line is whole');
   },
 
   async 'the comparison of random texts is exact and shortest'({ tab, link }) {

@@ -2,6 +2,7 @@
 'use strict';
 
 const assert = require('node:assert/strict');
+const { eventually } = require('../servers');
 
 const numbered = (prefix, count) => Array.from({ length: count }, (_, index) => [prefix + String(index).padStart(3, '0'), 'v']);
 // A protobuf field of bytes that is shorter than 128.
@@ -46,6 +47,71 @@ module.exports = {
     await tab.node('stone').waitFor();
   },
 
+  async 'the search finds parts of names'({ etcd, tab, link }) {
+    await etcd.putAll([['/parts/eu/Quince.json', '1'], ['/parts/us/quince.yaml', '2'], ['/parts/a*b', '3']]);
+    await tab.load(link);
+    for (const [text, keys] of [
+      ['quince', ['/parts/eu/Quince.json', '/parts/us/quince.yaml']],
+      ['quince*json', ['/parts/eu/Quince.json']],
+      ['/parts/u*quince', ['/parts/us/quince.yaml']],
+      [String.raw`a\x2ab`, ['/parts/a*b']],
+    ]) {
+      await tab.page.getByRole('searchbox').fill(text);
+      await tab.lists(tab.page.getByRole('treeitem'), keys);
+    }
+    await tab.page.getByRole('searchbox').fill('^quince');
+    await tab.reads(tab.page.getByRole('main'), '0 keysNo key has this prefix');
+  },
+
+  async 'a folder shows more entries on request'({ etcd, tab, link }) {
+    await etcd.putAll(numbered('/rows/k', 130));
+    await tab.use(link);
+    await tab.show('/rows/');
+    const rows = tab.role('table', 'Contents').getByRole('link');
+    for (const count of [12, 112, 130]) {
+      await tab.lists(rows, numbered('k', count).map(([name]) => name));
+      if (count < 130) await tab.press('Show more entries');
+    }
+    assert.equal(await tab.role('button', 'Show more entries').count(), 0);
+  },
+
+  async 'JSON is edited indented, Escape warns of an edit, and buttons copy'({ etcd, tab, link }) {
+    await etcd.put('/editor/a', '{"text":"a  \\" b","size":1.50}');
+    await tab.use(link);
+    await tab.show('/editor/a');
+    await tab.press('Edit');
+    const editor = tab.role('textbox', 'Value');
+    assert.equal(await editor.inputValue(), '{\n  "text": "a  \\" b",\n  "size": 1.50\n}');
+    await editor.fill((await editor.inputValue()).replace('1.50', '2.50'));
+    await tab.type('Escape');
+    await tab.reads(tab.dialog, 'Your changes are not saved');
+    await tab.confirm('Save');
+    const saved = '{"text":"a  \\" b","size":2.50}';
+    assert.deepEqual(await etcd.below('/editor/'), { a: saved });
+    await tab.reads(tab.role('region', 'Value'), '2.50');
+    await tab.page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
+    for (const [button, text] of [['Copy key', '/editor/a'], ['Copy value', saved]]) {
+      await tab.press(button);
+      await eventually(async () => assert.equal(await tab.page.evaluate(() => navigator.clipboard.readText()), text));
+    }
+    await tab.press('Edit');
+    await editor.fill('lost');
+    await tab.type('Escape', 'Escape');
+    await tab.page.locator('dialog').waitFor({ state: 'detached' });
+  },
+
+  async 'a new key gets a time to live, and goes with its lease'({ etcd, tab, link }) {
+    await tab.use(link);
+    await tab.press('New key');
+    await tab.role('textbox', 'Key').fill('/mortal/a');
+    await tab.dialog.getByLabel('Time to live').fill('3600');
+    await tab.confirm('Create');
+    await tab.detail.getByRole('definition').getByRole('button').click();
+    await tab.reads(tab.dialog, /Granted for1 h.*\/mortal\/a/);
+    await tab.confirm('Revoke and delete 1 key');
+    assert.equal(await etcd.count('/mortal/'), 0);
+  },
+
   async 'the keyboard alone finds, opens and edits a key'({ etcd, tab, link }) {
     await etcd.putAll([['/typed/alpha', '1'], ['/typed/beta/x', '2'], ['/typed/gamma', '3']]);
     await tab.load(link);
@@ -64,8 +130,8 @@ module.exports = {
     await tab.type('ArrowUp', 'Enter');
     await tab.reads(tab.role('region', 'Value'), '1');
     assert.equal(await tab.node('alpha').evaluate((node) => getComputedStyle(node).outlineStyle), 'solid');
-    // Three links to the folders above come first, then Download.
-    await tab.type('Tab', 'Tab', 'Tab', 'Tab', 'Tab', 'Enter');
+    // Three links to the folders above come first, then two buttons that copy, and Download.
+    await tab.type('Tab', 'Tab', 'Tab', 'Tab', 'Tab', 'Tab', 'Tab', 'Enter');
     await tab.hasFocus(tab.role('textbox', 'Value'));
     await tab.type('Escape');
     await tab.page.locator('dialog').waitFor({ state: 'detached' });

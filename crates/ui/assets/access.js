@@ -30,6 +30,7 @@ function draw({ enabled, restricted, users, roles, cut }) {
       card('Users', null, users.length > 0 ? table('Users', userColumns, users) : empty('No users', 'Add one with etcdctl user add.')),
       card('Roles', null, roles.length > 0 ? table('Roles', roleColumns, roles) : empty('No roles', 'Add one with etcdctl role add.')),
     ),
+    h('p.hint', null, 'The page does not change users or roles. Use etcdctl user and etcdctl role.'),
   ];
 }
 

@@ -1,13 +1,13 @@
 // The screen of hot spots: the busiest keys, prefixes and clients, the slowest requests, and watchers and leases by prefix.
 
-import { memberName } from './cluster.js';
 import { h, refill } from './dom.js';
-import { bytes, latency, number, plural, visible } from './format.js';
+import { bytes, latency, memberName, number, plural, visible } from './format.js';
 import { screen, tile } from './screen.js';
 import { badge, bar, card, choice, empty, mono, note, table } from './widgets.js';
 
 const ROWS = 10;
 const SLOW_ROWS = 20;
+const RANGES = 'A range counts for the key at which it begins, which need not exist: a range over all keys begins at \\x00. The requests of this page count too.';
 // For each ranking: its title, the field that it sorts by, and how that is written.
 const MEASURES = { by_requests: ['Requests', 'requests', number], by_bytes: ['Bytes', 'bytes', bytes], by_time: ['Time', 'seconds', latency] };
 
@@ -81,6 +81,7 @@ function report(members, measure) {
       tile('Mean duration', latency(total('seconds') / Math.max(1, total('requests'))), `${latency(total('seconds'))} in all`),
     ),
     h('div.columns', null, ranking('Busiest keys', 'keys', 'Key'), ranking('Busiest prefixes', 'prefixes', 'Prefix'), ranking('Busiest clients', 'clients', 'Client')),
+    h('p.hint', null, RANGES),
     card('Slowest requests', h('span.hint', null, 'Last hour'), slowTable(largest(slowest, 'seconds', SLOW_ROWS))),
     h(
       'div.columns',

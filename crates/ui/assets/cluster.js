@@ -1,40 +1,45 @@
-// The screen of the cluster: its health, alarms, members and database.
+// The screen of the cluster: its health, alarms, members, traffic and database.
 
 import { databaseCard } from './database.js';
 import { h } from './dom.js';
-import { bytes, latency, number, visible } from './format.js';
+import { bytes, latency, memberName, number, visible } from './format.js';
 import { screen, tile } from './screen.js';
-import { badge, card, mono, note, table } from './widgets.js';
+import { trafficCard } from './traffic.js';
+import { disarm } from './upkeep.js';
+import { badge, button, card, mono, note, table } from './widgets.js';
 
 const ALARMS = {
-  NOSPACE: 'The database has reached its quota, and the cluster refuses new data. Compact and defragment it or raise the quota, then run etcdctl alarm disarm.',
+  NOSPACE: 'The database has reached its quota, and the cluster refuses new data. Compact and defragment it or raise the quota, then disarm the alarm with etcdctl alarm disarm. The screen Usage shows what fills it.',
   CORRUPT: 'The member’s data differs from that of the others. Replace the member, then run etcdctl alarm disarm.',
 };
 
-export const memberName = (member) => visible(member.name) || member.id;
+const answering = ({ members }) => members.filter((member) => member.status);
 
 export function clusterScreen(app, signal) {
   // A screen reader hears of a change in health, but not of each new figure.
   const spoken = h('span.unseen', { role: 'status' });
-  function draw(cluster) {
+  function draw([cluster, traffic]) {
     const [word] = health(cluster);
     if (spoken.textContent !== `Cluster: ${word}`) spoken.textContent = `Cluster: ${word}`;
     return [
-      cluster.error && note('bad', h('strong', null, 'No member answers. '), cluster.error),
-      cluster.alarms.map((alarm) => alarmNote(alarm, cluster)),
+      cluster.error && note('bad', answering(cluster).length === 0 && h('strong', null, 'No member answers. '), cluster.error),
+      cluster.alarms.map((alarm) => alarmNote(app, alarm, cluster)),
       tiles(cluster),
       card('Members', cluster.cluster_id && h('span.hint', null, 'Cluster ', mono(cluster.cluster_id)), membersTable(cluster)),
-      cluster.database && databaseCard(cluster.database),
+      trafficCard(traffic),
+      cluster.database && databaseCard(app, cluster.database),
     ];
   }
-  return screen({ title: 'Cluster', controls: spoken, pause: 1000, ask: () => app.api.call('cluster', {}, signal), draw }, signal).element;
+  const ask = () => Promise.all(['cluster', 'traffic'].map((route) => app.api.call(route, {}, signal)));
+  return screen({ title: 'Cluster', controls: spoken, pause: 1000, ask, draw }, signal).element;
 }
 
-function health({ members, leader, error, alarms }) {
-  if (error) return ['Unreachable', 'bad'];
+function health(cluster) {
+  const { members, leader, alarms } = cluster;
+  if (answering(cluster).length === 0) return ['Unreachable', 'bad'];
   if (!leader) return ['No leader', 'bad'];
   if (alarms.length > 0) return ['Alarm', 'bad'];
-  return members.every((member) => member.status && !member.error) ? ['Healthy', 'good'] : ['Degraded', 'warn'];
+  return answering(cluster).length === members.length ? ['Healthy', 'good'] : ['Degraded', 'warn'];
 }
 
 function nameOf(id, { members }) {
@@ -42,22 +47,23 @@ function nameOf(id, { members }) {
   return member ? memberName(member) : id;
 }
 
-function alarmNote({ member, alarm }, cluster) {
-  return note('bad', h('strong', null, `Alarm ${alarm} on `, h('bdi', null, nameOf(member, cluster)), '. '), ALARMS[alarm]);
+function alarmNote(app, { member, alarm }, cluster) {
+  const element = note('bad', h('strong', null, `Alarm ${alarm} on `, h('bdi', null, nameOf(member, cluster)), '. '), ALARMS[alarm]);
+  if (app.canWrite && alarm === 'NOSPACE') element.append(h('button', { type: 'button', 'data-id': `disarm ${member}`, onclick: () => disarm(app, member) }, 'Disarm'));
+  return element;
 }
 
 function tiles(cluster) {
-  const { members, leader, revision, alarms, error } = cluster;
+  const { members, leader, revision, alarms } = cluster;
   const [word, tone] = health(cluster);
-  const answering = members.filter((member) => member.status && !member.error);
   const term = members.find((member) => member.id === leader)?.status?.raft_term;
   return h(
     'dl.tiles',
     null,
-    tile('Health', h(`span.toned.${tone}`, null, word), `${answering.length} of ${members.length} answering`),
+    tile('Health', h(`span.toned.${tone}`, null, word), `${answering(cluster).length} of ${members.length} answering`),
     tile('Leader', leader ? h('bdi', null, nameOf(leader, cluster)) : 'None', term && `Term ${number(term)}`),
     tile('Revision', revision ? number(revision) : 'Unknown', 'Rises with each write'),
-    tile('Alarms', alarms.length || (error ? 'Unknown' : 'None'), [...new Set(alarms.map(({ alarm }) => alarm))].join(', ')),
+    tile('Alarms', alarms.length || (answering(cluster).length === 0 ? 'Unknown' : 'None'), [...new Set(alarms.map(({ alarm }) => alarm))].join(', ')),
   );
 }
 
@@ -67,19 +73,20 @@ function role(member, leader) {
   return member.id === leader ? badge('Leader', 'accent') : badge('Follower');
 }
 
-function membersTable({ members, leader }) {
+function membersTable({ members, leader, alarms }) {
   const status = (cell) => (member) => (member.status && !member.error ? cell(member.status) : '–');
   const address = (member) => [
     mono(visible(member.client_urls.join('\n')) || 'Not started'),
     [member.error, ...(member.status?.errors ?? [])].filter(Boolean).map((text) => h('p.hint.toned.bad', null, text)),
   ];
+  const badges = (member) => h('div.row', null, role(member, leader), alarms.filter((alarm) => alarm.member === member.id).map(({ alarm }) => badge(alarm, 'bad')));
   return table('Members', [
-    ['Name', (member) => [h('strong', null, h('bdi', null, memberName(member))), h('p.hint', null, member.id)]],
-    ['Role', (member) => role(member, leader)],
-    ['Client address', address],
-    ['Version', status(({ version }) => version)],
+    ['Name', (member) => [h('strong', null, h('bdi', null, memberName(member))), h('p.hint.wide-only', null, member.id)]],
+    ['Role', badges],
+    ['Client address', address, 'address'],
+    ['Version', status(({ version }) => version), 'wide-only'],
     ['Database', status(({ db_size: size }) => bytes(size)), 'number'],
-    ['Applied index', status(({ raft_applied_index: index }) => number(index)), 'number'],
+    ['Applied index', status(({ raft_applied_index: index }) => number(index)), 'number wide-only'],
     ['Answers in', status(({ latency_ms: time }) => latency(time / 1000)), 'number'],
   ], members.toSorted((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true })));
 }

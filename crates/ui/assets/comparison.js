@@ -4,13 +4,15 @@ import { diffLines } from './diff.js';
 import { h } from './dom.js';
 import { plural, visible } from './format.js';
 import { gutter, highlight, listing, pieces, splitLines } from './highlight.js';
-import { note } from './widgets.js';
+import { note, secretNote } from './widgets.js';
 
 const CONTEXT = 3;
 const TAGS = { same: 'code', removed: 'del', added: 'ins' };
 
-// Compares two values, each with `content`, `kind` and `cut` as the route `value` returns them.
-export function compareValues(old, now) {
+// Compares two values, each with `content`, `kind` and `cut` as the route `value` returns them. If one is a secret, neither is
+// shown, and a button calls `reveal`.
+export function compareValues(old, now, reveal) {
+  if (old.hidden || now.hidden) return secretNote(old.hidden ? old : now, reveal);
   const rows = diffLines(splitLines(old.content), splitLines(now.content));
   const isCut = old.cut || now.cut;
   if (rows.every((row) => row.change === 'same')) {

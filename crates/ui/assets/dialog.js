@@ -1,7 +1,7 @@
 // A modal dialog with a form. The browser keeps the focus inside it, and closes it on Escape.
 
 import { fill, h } from './dom.js';
-import { button, failure } from './widgets.js';
+import { button, failure, note } from './widgets.js';
 
 export class Dialog {
   #closed = new AbortController();
@@ -10,6 +10,8 @@ export class Dialog {
   #action = null;
   #onstop = null;
   #isBusy = false;
+  // Whether Escape would lose an edit.
+  #hasEdit = () => false;
   #problem = h('div');
   #submit = h('button', { type: 'submit', hidden: true });
   #cancel = button('Cancel', () => this.#dismiss());
@@ -27,7 +29,8 @@ export class Dialog {
       // A file input sends the same event when its chooser is dismissed.
       if (event.target !== this.#element) return;
       event.preventDefault();
-      this.#dismiss();
+      if (this.#hasEdit() && !this.#problem.querySelector('.unsaved')) this.#warnOfLoss();
+      else this.#dismiss();
     };
     const onclose = () => {
       this.#closed.abort();
@@ -62,6 +65,17 @@ export class Dialog {
     this.#cancel.textContent = onstop ? 'Stop' : 'Cancel';
   }
 
+  // Makes the first Escape warn instead of closing the dialog, while `hasEdit` returns true.
+  protect(hasEdit) {
+    this.#hasEdit = hasEdit;
+    this.#element.addEventListener('input', () => this.#problem.querySelector('.unsaved')?.remove());
+  }
+
+  // Adds content after that of the constructor.
+  append(element) {
+    this.#problem.before(element);
+  }
+
   // Runs one action at a time, and shows its error.
   async run(action) {
     if (this.#isBusy) return;
@@ -83,6 +97,13 @@ export class Dialog {
   #setBusy(isBusy) {
     this.#isBusy = isBusy;
     this.#submit.ariaDisabled = String(isBusy || !this.#action);
+  }
+
+  #warnOfLoss() {
+    const warning = note('warn', 'Your changes are not saved. Press Escape again to discard them.');
+    warning.classList.add('unsaved');
+    warning.role = 'alert';
+    fill(this.#problem, warning).scrollIntoView({ block: 'nearest' });
   }
 
   #dismiss() {

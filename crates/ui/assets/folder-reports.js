@@ -12,7 +12,7 @@ const ACTIONS = {
   delete: ['Delete', 'bad'],
   export: ['Export', 'plain'],
 };
-const PHASES = { preview: 'Reading the keys', check: 'Checking that nothing has changed', write: 'Writing', export: 'Exporting' };
+const PHASES = { preview: 'Reading the keys', check: 'Checking that nothing has changed', write: 'Writing', export: 'Exporting', usage: 'Reading the keys' };
 const TONES = { done: 'good', conflict: 'warn', cancelled: 'warn', failed: 'bad' };
 
 export function progressView(firstPhase) {

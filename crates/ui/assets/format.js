@@ -6,6 +6,8 @@ export const number = (value) => GROUPED.format(value);
 
 export const plural = (count, noun) => `${number(count)} ${noun}${Number(count) === 1 ? '' : 's'}`;
 
+export const percent = (share) => (share > 0 && share < 0.001 ? 'under 0.1 %' : `${(share * 100).toFixed(1)} %`);
+
 export function bytes(count) {
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
   let [value, unit] = [Number(count), 0];
@@ -34,3 +36,5 @@ export function visible(text) {
   const hidden = /[^\P{Cc}\t\n]|\p{Bidi_Control}/gu;
   return text.replace(hidden, (mark) => (mark === '\r' ? '\\r' : `\\u${mark.codePointAt(0).toString(16).padStart(4, '0')}`));
 }
+
+export const memberName = (member) => visible(member.name) || member.id;

@@ -1,6 +1,6 @@
-// The heading of a key or folder: links to the folders above it, its name, and its actions.
+// The heading of a key or folder: links to the folders above it, its name, and its actions. Also the link to one.
 
-import { h } from './dom.js';
+import { h, icon } from './dom.js';
 import { ancestors, link, toText } from './keyname.js';
 
 // A key can be a megabyte long, or have thousands of slashes.
@@ -16,3 +16,6 @@ export function heading(key, actions) {
   const name = key === '' ? 'All keys' : h('bdi.mono', null, shortText(key.slice(folders.at(-1)?.length)));
   return h('div.heading', null, h('div', null, path, h('h1', { tabindex: -1 }, name)), actions);
 }
+
+// `kind` is `key` or `folder`.
+export const entryLink = (kind, key, text) => h('a.entry', { href: link(kind, key), 'data-id': btoa(key) }, icon(kind), h('bdi.mono', null, text));

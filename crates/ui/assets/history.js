@@ -6,7 +6,7 @@ import { bytes, number } from './format.js';
 import { codeView } from './highlight.js';
 import { restoreKey } from './key-dialogs.js';
 import { latest, serial } from './tasks.js';
-import { badge, button, empty, failure, loading, table } from './widgets.js';
+import { badge, button, empty, failure, loading, secretNote, table } from './widgets.js';
 
 const ENDS = {
   created: 'The history begins with the key’s creation.',
@@ -14,8 +14,8 @@ const ENDS = {
   unknown: 'No older version was found.',
 };
 
-// `current` returns the key's present value or null, and `onwrite` is called after a restore.
-export function historyView(app, key, { current, onwrite }, signal) {
+// `current` returns the key's present value or null, `onwrite` is called after a restore, and `onreveal` when the user asks for a secret.
+export function historyView(app, reader, { current, onwrite, onreveal }, signal) {
   let versions = [];
   let [deleted, next, end] = [];
   // The revisions to compare. They follow the two newest versions until the user chooses.
@@ -29,7 +29,7 @@ export function historyView(app, key, { current, onwrite }, signal) {
     const isOlder = wantsOlder && Boolean(next);
     wantsOlder = false;
     try {
-      const page = await app.api.call('history', { key: btoa(key), revision: isOlder ? next : undefined }, signal);
+      const page = await app.api.call('history', { key: btoa(reader.key), revision: isOlder ? next : undefined }, signal);
       // A new first page that reaches the loaded versions keeps the older ones among them.
       const joint = isOlder ? -1 : versions.findIndex((version) => version.mod_revision === page.versions.at(-1)?.mod_revision);
       if (!isOlder) deleted = page.deleted;
@@ -58,7 +58,7 @@ export function historyView(app, key, { current, onwrite }, signal) {
   function action(version) {
     if (version.mod_revision === current()?.mod_revision) return badge('Current', 'good');
     if (!app.canWrite) return null;
-    const restore = button('Restore this version', () => restoreKey(app, key, version, current(), onwrite), 'small');
+    const restore = button('Restore this version', () => restoreKey(app, reader, version, current(), onwrite), 'small');
     restore.dataset.id = `restore ${version.mod_revision}`;
     return restore;
   }
@@ -83,24 +83,30 @@ export function historyView(app, key, { current, onwrite }, signal) {
     refill(
       list,
       deleted && h('p.aside', null, badge('Deleted', 'bad'), ` at revision ${deleted}`),
-      table('Versions', columns, versions),
+      h('div.versions-rows', null, table('Versions', columns, versions)),
       next ? button('Show older versions', older, 'more') : h('p.aside', null, ENDS[end]),
     );
   }
 
+  function single(value) {
+    if (value.size === 0) return empty('The value is empty');
+    return value.hidden ? secretNote(value, onreveal) : codeView(value.content, value.kind);
+  }
+
   async function compare() {
     const { from, to } = chosen;
-    if (shown === `${from} ${to}`) return;
-    shown = `${from} ${to}`;
+    const wish = `${from} ${to} ${reader.isRevealed}`;
+    if (shown === wish) return;
+    shown = wish;
     const wanted = newComparison();
     if (!to) {
       fill(result);
       return;
     }
     try {
-      const [old, now = old] = await Promise.all([...new Set([from, to])].map((revision) => app.api.call('value', { key: btoa(key), revision }, wanted)));
-      if (from === to) fill(result, h('h2', null, `Revision ${to}`), old.size === 0 ? empty('The value is empty') : codeView(old.content, old.kind));
-      else fill(result, h('h2', null, `Changes from revision ${from} to ${to}`), compareValues(old, now));
+      const [old, now = old] = await Promise.all([...new Set([from, to])].map((revision) => reader.read(revision, wanted)));
+      if (from === to) fill(result, h('h2', null, `Revision ${to}`), single(old));
+      else fill(result, h('h2', null, `Changes from revision ${from} to ${to}`), compareValues(old, now, onreveal));
     } catch (error) {
       if (wanted.aborted) return;
       shown = '';

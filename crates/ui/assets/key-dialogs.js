@@ -10,11 +10,13 @@ import { field, loading, mono, note } from './widgets.js';
 
 // In base64, a larger file would exceed the limit of a request.
 const FILE_MAX = 11 << 20;
+// The longest lease that etcd grants.
+const TTL_MAX = 9_000_000_000;
 const NOTHING = { content: '', source: '', mod_revision: 0 };
 
-async function currentValue(app, key) {
+async function currentValue(reader) {
   try {
-    return await app.api.call('value', { key: btoa(key) });
+    return await reader.read();
   } catch (error) {
     if (error.code === 'not_found') return NOTHING;
     throw error;
@@ -22,14 +24,14 @@ async function currentValue(app, key) {
 }
 
 // Offers a write at the revision of `seen`. If the key has changed, shows `preview` of its new value and offers the write again.
-function offerWrite(app, dialog, { key, seen, label, style, area, preview, write, done }) {
+function offerWrite(dialog, { reader, seen, label, style, area, preview, write, done }) {
   const attempt = (revision) => async () => {
     let result;
     try {
       result = await write(revision);
     } catch (error) {
       if (error.code !== 'conflict') throw error;
-      const now = await currentValue(app, key);
+      const now = await currentValue(reader);
       const what = now === NOTHING ? 'deleted this key' : `wrote this key at revision ${now.mod_revision}`;
       const warning = note('warn', h('strong', null, 'Nothing was changed. '), `Another client ${what} in the meantime.`);
       warning.role = 'alert';
@@ -43,17 +45,26 @@ function offerWrite(app, dialog, { key, seen, label, style, area, preview, write
   dialog.offer(label, attempt(seen.mod_revision), style);
 }
 
+// JSON without the white space outside its strings.
+const oneLine = (json) => json.replace(/("(?:[^"\\]|\\.)*")|\s+/g, '$1');
+
 // The inputs for a value: a text, or a file instead. `source` is null for a value that cannot be edited as text.
-function valueInputs(source, kind) {
+function valueInputs({ source, kind, content }) {
+  // JSON on one line is edited indented, and saved on one line again.
+  const isIndented = kind === 'json' && source !== null && content !== source && oneLine(content) === source;
   // A text area turns every line ending into a line feed. Endings that are all CRLF are put back; mixed ones would be lost.
   const isCrlf = source?.includes('\r\n') && !/\r(?!\n)|(?<!\r)\n/.test(source);
   const isEditable = source !== null && (isCrlf || !source.includes('\r'));
   const area = h('textarea', { spellcheck: 'false' });
-  area.value = source ?? '';
+  area.value = isIndented ? content : source ?? '';
+  const original = area.value;
   const file = h('input', { type: 'file', required: !isEditable, onchange: () => { area.disabled = file.files.length > 0; } });
   const warning = h('p.hint', { role: 'status' });
   area.addEventListener('input', () => fill(warning, kind === 'json' && !isJson(area.value) && 'This is no longer valid JSON. You can still save it.'));
-  const text = () => (isCrlf ? area.value.replaceAll('\n', '\r\n') : area.value);
+  function text() {
+    if (isIndented && isJson(area.value)) return oneLine(area.value);
+    return isCrlf ? area.value.replaceAll('\n', '\r\n') : area.value;
+  }
   async function read() {
     const [chosen] = file.files;
     if (!chosen) return fromUtf8(text());
@@ -61,9 +72,9 @@ function valueInputs(source, kind) {
     return fromBytes(new Uint8Array(await chosen.arrayBuffer()));
   }
   const elements = isEditable
-    ? [field('Value', area), warning, field('Or take the value from a file', file)]
+    ? [field('Value', area, isIndented && 'Indented for editing. It is saved on one line, as it was.'), warning, field('Or take the value from a file', file)]
     : [note('plain', 'This value is binary, large or has mixed line endings. Download it, change the file, and choose it here.'), field('File', file)];
-  return { elements, read, draft: () => (file.files.length > 0 ? null : text()) };
+  return { elements, read, draft: () => (file.files.length > 0 ? null : text()), hasEdit: () => area.value !== original };
 }
 
 function isJson(text) {
@@ -75,12 +86,14 @@ function isJson(text) {
   }
 }
 
-export function editKey(app, key, seen, onwrite) {
-  const inputs = valueInputs(seen.source ?? null, seen.kind);
+export function editKey(app, reader, seen, onwrite) {
+  const { key } = reader;
+  const inputs = valueInputs(seen);
   const area = h('div.stack');
   const dialog = new Dialog('Edit key', h('p', null, mono(shortText(key))), inputs.elements, area);
-  offerWrite(app, dialog, {
-    key, seen, area,
+  dialog.protect(inputs.hasEdit);
+  offerWrite(dialog, {
+    reader, seen, area,
     label: 'Save',
     preview(now) {
       const draft = inputs.draft();
@@ -97,13 +110,16 @@ export function editKey(app, key, seen, onwrite) {
 
 export function createKey(app, prefix) {
   const name = h('input', { type: 'text', required: true, spellcheck: 'false', autocomplete: 'off', value: toText(prefix) });
-  const inputs = valueInputs('', 'text');
-  const dialog = new Dialog('New key', field('Key', name, 'Write \\xff for any byte, and \\\\ for a backslash.'), inputs.elements);
+  const inputs = valueInputs({ source: '', kind: 'text' });
+  const ttl = h('input', { type: 'number', min: 1, max: TTL_MAX });
+  const expiry = field('Time to live, in seconds', ttl, 'Optional. The key gets a new lease, and is deleted when that expires.');
+  const dialog = new Dialog('New key', field('Key', name, 'Write \\xff for any byte, and \\\\ for a backslash.'), inputs.elements, expiry);
+  dialog.protect(inputs.hasEdit);
   name.setSelectionRange(name.value.length, name.value.length);
   dialog.offer('Create', async () => {
     const key = fromText(name.value);
     try {
-      await app.api.call('put', { key: btoa(key), value: btoa(await inputs.read()), mod_revision: 0 });
+      await app.api.call('put', { key: btoa(key), value: btoa(await inputs.read()), mod_revision: 0, ttl: ttl.valueAsNumber || undefined });
     } catch (error) {
       throw error.code === 'conflict' ? new Error('This key exists already. Choose another name, or edit that key.') : error;
     }
@@ -113,11 +129,12 @@ export function createKey(app, prefix) {
   });
 }
 
-export function deleteKey(app, key, seen, onwrite) {
+export function deleteKey(app, reader, seen, onwrite) {
+  const { key } = reader;
   const area = h('div.stack');
   const dialog = new Dialog('Delete key', h('p', null, mono(shortText(key))), h('p.muted', null, 'Its history can restore it until the cluster is compacted.'), area);
-  offerWrite(app, dialog, {
-    key, seen, area,
+  offerWrite(dialog, {
+    reader, seen, area,
     label: 'Delete',
     style: 'destroy',
     preview: (now) => now !== NOTHING && compareValues(seen, now),
@@ -130,17 +147,18 @@ export function deleteKey(app, key, seen, onwrite) {
 }
 
 // `seen` is the key's present value, or null.
-export function restoreKey(app, key, version, seen, onwrite) {
+export function restoreKey(app, reader, version, seen, onwrite) {
+  const { key } = reader;
   const area = h('div.stack', null, loading());
   const about = h('p.muted', null, `The value of revision ${version.mod_revision} is written as a new version. The history stays.`);
   const dialog = new Dialog(`Restore version ${version.version}`, h('p', null, mono(shortText(key))), about, area);
   dialog.run(async () => {
     const request = { key: btoa(key), revision: version.mod_revision };
-    const old = await app.api.call('value', request, dialog.signal).finally(() => fill(area));
+    const old = await reader.read(version.mod_revision, dialog.signal).finally(() => fill(area));
     const preview = (now) => compareValues(now, old);
     fill(area, preview(seen ?? NOTHING));
-    offerWrite(app, dialog, {
-      key, area, preview,
+    offerWrite(dialog, {
+      reader, area, preview,
       seen: seen ?? NOTHING,
       label: 'Restore',
       write: (revision) => app.api.call('restore', { ...request, mod_revision: revision }),

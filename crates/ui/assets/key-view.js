@@ -6,9 +6,11 @@ import { heading } from './heading.js';
 import { codeView } from './highlight.js';
 import { historyView } from './history.js';
 import { deleteKey, editKey } from './key-dialogs.js';
-import { fileName } from './keyname.js';
+import { fileName, toText } from './keyname.js';
+import { showLease } from './leases.js';
+import { Reader } from './reader.js';
 import { latest, serial } from './tasks.js';
-import { badge, button, empty, facts, failure, loading, mono, note, tabs } from './widgets.js';
+import { badge, button, copyButton, empty, facts, failure, loading, mono, note, secretNote, tabs } from './widgets.js';
 
 const KINDS = { json: 'JSON', yaml: 'YAML', text: 'Text', kubernetes: 'Kubernetes protobuf', binary: 'Binary' };
 
@@ -18,6 +20,7 @@ export function keyView(app, key, signal) {
   let isUnanswered = false;
   let tab = 'Value';
   let history = null;
+  const reader = new Reader(app.api, key);
   const [actions, problem, summary] = [h('div.row'), h('div.problem'), h('div')];
   const leaveTab = latest(signal);
   const { list, panel, select } = tabs('Views of the key', ['Value', 'History'], (name) => {
@@ -31,7 +34,7 @@ export function keyView(app, key, signal) {
     let next = null;
     isUnanswered = false;
     try {
-      next = await app.api.call('value', { key: btoa(key) }, signal);
+      next = await reader.read(undefined, signal);
     } catch (error) {
       if (signal.aborted) return;
       if (error.code !== 'not_found') {
@@ -42,15 +45,39 @@ export function keyView(app, key, signal) {
       }
     }
     fill(problem);
-    if (value !== undefined && value?.mod_revision === next?.mod_revision) return;
+    if (value !== undefined && value?.mod_revision === next?.mod_revision && value?.hidden === next?.hidden) return;
     value = next;
-    refill(actions, value && [
-      button('Download', download),
-      app.canWrite && [button('Edit', () => editKey(app, key, value, load)), button('Delete', () => deleteKey(app, key, value, load), 'danger')],
-    ]);
-    refill(summary, value ? describe(value) : note('warn', 'This key does not exist. If it was deleted, its history may still have its values.'));
+    drawActions();
+    refill(summary, value ? describe(app, value) : note('warn', 'This key does not exist. If it was deleted, its history may still have its values.'));
     drawPanel();
   });
+
+  function drawActions() {
+    refill(
+      actions,
+      reader.isRevealed && button('Hide', () => reveal(false)),
+      copyButton(app, 'Copy key', () => toText(key)),
+      value && [
+        typeof value.source === 'string' && copyButton(app, 'Copy value', () => value.source),
+        button('Download', download),
+        app.canWrite && [button(value.hidden ? 'Reveal and edit' : 'Edit', edit), button('Delete', () => deleteKey(app, reader, value, load), 'danger')],
+      ],
+    );
+  }
+
+  // Shows or hides the secrets among all versions of the key.
+  async function reveal(isRevealed = true) {
+    reader.isRevealed = isRevealed;
+    drawActions();
+    history?.reload();
+    await load();
+    if (document.activeElement === document.body) actions.querySelector('button').focus();
+  }
+
+  async function edit() {
+    if (value.hidden) await reveal();
+    if (value && !value.hidden && !signal.aborted) editKey(app, reader, value, load);
+  }
 
   async function download() {
     try {
@@ -62,10 +89,10 @@ export function keyView(app, key, signal) {
 
   function drawPanel() {
     if (value === undefined) fill(panel, loading());
-    else if (tab === 'Value') keepingPlace(panel, valueView(value));
+    else if (tab === 'Value') keepingPlace(panel, valueView(value, () => reveal()));
     else if (history) history.reload();
     else {
-      history = historyView(app, key, { current: () => value, onwrite: load }, leaveTab());
+      history = historyView(app, reader, { current: () => value, onwrite: load, onreveal: () => reveal() }, leaveTab());
       fill(panel, history.element);
     }
   }
@@ -78,7 +105,7 @@ export function keyView(app, key, signal) {
   return [heading(key, actions), problem, summary, list, panel];
 }
 
-function describe(value) {
+function describe(app, value) {
   return facts(
     ['Format', badge(KINDS[value.kind], 'accent')],
     value.kubernetes && ['Object', mono(`${value.kubernetes.api_version} ${value.kubernetes.kind}`)],
@@ -86,13 +113,14 @@ function describe(value) {
     ['Version', number(value.version)],
     ['Modified', `revision ${value.mod_revision}`],
     ['Created', `revision ${value.create_revision}`],
-    value.lease && ['Lease', h('a', { href: '#/leases' }, mono(value.lease))],
+    value.lease && ['Lease', h('button.link', { type: 'button', 'data-id': value.lease, onclick: () => showLease(app, value.lease) }, mono(value.lease))],
   );
 }
 
-function valueView(value) {
+function valueView(value, reveal) {
   if (!value) return empty('No value');
   if (value.size === 0) return empty('The value is empty');
+  if (value.hidden) return secretNote(value, reveal);
   return [value.cut && note('plain', `Only the beginning of ${bytes(value.size)} is shown. Download has the whole value.`), codeView(value.content, value.kind)];
 }
 

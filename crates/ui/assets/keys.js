@@ -2,24 +2,29 @@
 
 import { fill, h, icon } from './dom.js';
 import { folderView } from './folder-view.js';
-import { plural } from './format.js';
 import { keyView } from './key-view.js';
-import { fromText, link, readLink } from './keyname.js';
-import { serial } from './tasks.js';
+import { link, readLink } from './keyname.js';
+import { readSearch } from './search.js';
+import { latest, sleep } from './tasks.js';
 import { Tree } from './tree.js';
+
+// A search within names reads all keys, so it waits until the typing pauses.
+const TYPING_PAUSE = 250;
+const HINT = 'Text is found anywhere in a name, unless it begins with / or ^. A star stands for any characters.';
 
 export function keysScreen(app) {
   const tree = new Tree(app.api, (kind, key) => { location.hash = link(kind, key); });
-  const found = h('p.found', { role: 'status' });
-  const input = h('input', { type: 'search', 'aria-label': 'Search by prefix', placeholder: 'Search by prefix', spellcheck: 'false', autocomplete: 'off' });
+  const input = h('input', { type: 'search', 'aria-label': 'Search the names of keys', placeholder: 'Part of a name, or /prefix', title: HINT, spellcheck: 'false', autocomplete: 'off' });
   const detail = h('section.detail', { 'aria-label': 'Selection' });
-  const side = h('section.side', { 'aria-label': 'Key tree' }, h('div.search', { role: 'search' }, icon('search'), input, h('kbd', { 'aria-hidden': true }, '/')), found, tree.element);
+  const side = h('section.side', { 'aria-label': 'Key tree' }, h('div.search', { role: 'search' }, icon('search'), input, h('kbd', { 'aria-hidden': true }, '/')), tree.summary, tree.element);
   const element = h('div.keys', null, side, detail);
 
-  const search = serial(async () => {
-    const { route, entries, cursor, error } = await tree.search(fromText(input.value));
-    fill(found, route === 'search' && !error && `${cursor === null ? '' : 'At least '}${plural(entries.length, 'key')}`);
-  });
+  const newSearch = latest();
+  async function search() {
+    const [wanted, signal] = [readSearch(input.value), newSearch()];
+    if (wanted.parts.length > 0) await sleep(TYPING_PAUSE);
+    if (!signal.aborted) await tree.search(wanted, signal);
+  }
   input.addEventListener('input', search);
   input.addEventListener('keydown', (event) => {
     if (event.key !== 'ArrowDown' && event.key !== 'Enter') return;

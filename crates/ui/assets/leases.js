@@ -5,13 +5,27 @@ import { fill, h } from './dom.js';
 import { duration, number, plural } from './format.js';
 import { link } from './keyname.js';
 import { screen } from './screen.js';
-import { repeat } from './tasks.js';
-import { bar, button, card, empty, loading, mono, table } from './widgets.js';
+import { repeat, serial } from './tasks.js';
+import { bar, button, card, empty, facts, loading, mono, table } from './widgets.js';
+
+// A lease can have very many keys, so they are read less often than its time.
+const KEYS_PAUSE = 30_000;
 
 export function leasesScreen(app, signal) {
   // The cursors of the pages up to the one that is shown, and that of the next.
   const cursors = [undefined];
   let next = null;
+  // For each lease that is shown, when its keys were asked for, and the answer.
+  let known = new Map();
+
+  const readKeys = serial(async () => {
+    for (const [id, entry] of known) {
+      if (signal.aborted || !known.has(id) || performance.now() - entry.asked < KEYS_PAUSE) continue;
+      entry.asked = performance.now();
+      // The dialog of the lease shows why its keys cannot be read.
+      entry.lease = await app.api.call('lease', { id }, signal).catch(() => null);
+    }
+  });
 
   async function ask() {
     let page = await app.api.call('leases', { cursor: cursors.at(-1) }, signal);
@@ -21,6 +35,8 @@ export function leasesScreen(app, signal) {
       page = await app.api.call('leases', { cursor: cursors.at(-1) }, signal);
     }
     next = page.cursor;
+    known = new Map(page.leases.map(({ id }) => [id, known.get(id) ?? { asked: -Infinity }]));
+    readKeys();
     return { ...page, received: performance.now() };
   }
 
@@ -35,13 +51,14 @@ export function leasesScreen(app, signal) {
     if (total === 0) return h('div.card', null, empty('No leases', 'A lease deletes its keys when its client stops renewing it. Locks and service registries use leases.'));
     const left = (lease) => Math.max(0, lease.ttl - Math.floor((performance.now() - received) / 1000));
     const share = (lease) => left(lease) / lease.granted_ttl;
-    const keys = ({ id }) => h('button.small', { type: 'button', 'data-id': id, 'aria-label': `Show keys of lease ${id}`, onclick: () => showKeys(app, id) }, 'Show keys');
+    const open = ({ id }) => h('button.small', { type: 'button', 'data-id': id, 'aria-label': `Show lease ${id}`, onclick: () => showLease(app, id) }, 'Show');
     const columns = [
       ['Lease', (lease) => mono(lease.id), 'tight'],
       ['Expires in', (lease) => (left(lease) > 0 ? duration(left(lease)) : 'expiring'), 'number countdown'],
-      [h('span.unseen', null, 'Share left'), (lease) => bar(share(lease) < 0.2 ? 'warn' : 'accent', share(lease))],
-      ['Granted for', (lease) => duration(lease.granted_ttl), 'number countdown'],
-      [h('span.unseen', null, 'Keys'), keys, 'tight'],
+      [h('span.unseen', null, 'Share left'), (lease) => bar(share(lease) < 0.2 ? 'warn' : 'accent', share(lease)), 'share'],
+      ['Granted for', (lease) => duration(lease.granted_ttl), 'number countdown wide-only'],
+      ['Keys', ({ id }) => keysCell(known.get(id)?.lease), 'address'],
+      [h('span.unseen', null, 'Action'), open, 'tight'],
     ];
     const pages = h('div.row', null, cursors.length > 1 && button('Previous', () => turn(false), 'small'), cursor && button('Next', () => turn(true), 'small'));
     return card(plural(total, 'lease'), pages, table('Leases', columns, leases));
@@ -52,14 +69,27 @@ export function leasesScreen(app, signal) {
   return view.element;
 }
 
-function showKeys(app, id) {
-  const area = h('div', null, loading());
-  const dialog = new Dialog(`Keys of lease ${id}`, area);
+function keysCell(lease) {
+  if (!lease) return null;
+  if (lease.total === 0) return h('span.muted', null, 'No keys');
+  return [mono(lease.keys[0].text), lease.total > 1 && h('span.muted', null, ` and ${number(lease.total - 1)} more`)];
+}
+
+// Opens the dialog of one lease: its time, its keys, and the offer to revoke it.
+export function showLease(app, id) {
+  const area = h('div.stack', null, loading());
+  const dialog = new Dialog(`Lease ${id}`, area);
   dialog.finish();
   dialog.run(async () => {
-    const { keys, total } = await app.api.call('lease', { id }, dialog.signal).finally(() => fill(area));
+    const { keys, total, ttl, granted_ttl: granted } = await app.api.call('lease', { id }, dialog.signal).finally(() => fill(area));
     const rest = total > keys.length && h('p.aside', null, `and ${number(total - keys.length)} more`);
     const list = table('Keys', [['Key', ({ key, text }) => h('a', { href: link('key', atob(key)) }, mono(text))]], keys);
-    fill(area, total === 0 ? empty('This lease has no keys') : h('div.boxed', null, list, rest));
+    fill(area, facts(['Expires in', duration(ttl)], ['Granted for', duration(granted)]), total === 0 ? empty('This lease has no keys') : h('div.boxed', null, list, rest));
+    if (!app.canWrite) return;
+    dialog.offer(total === 0 ? 'Revoke' : `Revoke and delete ${plural(total, 'key')}`, async () => {
+      await app.api.call('revoke', { id });
+      dialog.close();
+      app.announce('The lease was revoked.');
+    }, 'destroy');
   });
 }

@@ -15,17 +15,27 @@ export class Level {
   // Whether only a part of the last page has arrived.
   isFilling = false;
   isRestricted = false;
+  // The keys that the server has read for the entries.
+  keysRead = 0;
   #api;
   #onchange;
+  #signal;
   #wantsMore = false;
   #wantsReload = false;
   #update = serial(() => this.#load());
 
-  // `route` is `list` or `search`. `onchange` is called when there is something new to show.
-  constructor(api, route, prefix, onchange) {
+  // `route` is `list` or `search`. `onchange` is called when there is something new to show. A search may have `parts` that
+  // its keys must contain, and a `signal` that stops it.
+  constructor(api, route, prefix, onchange, { parts = [], signal } = {}) {
     this.#api = api;
     this.#onchange = onchange;
-    Object.assign(this, { route, prefix });
+    this.#signal = signal;
+    Object.assign(this, { route, prefix, parts });
+  }
+
+  // Whether loading reads every key with the prefix. That is too much to repeat for each change.
+  get readsAllKeys() {
+    return this.parts.length > 0;
   }
 
   // Reads as many pages as are loaded again. Open folders stay open.
@@ -63,22 +73,25 @@ export class Level {
       if (wantsMore && this.cursor !== null) await this.#read(this.entries, this.cursor, this.entries.length + PAGE);
       this.error = null;
     } catch (error) {
+      if (this.#signal?.aborted) return;
       this.error = error;
     }
     this.#onchange();
   }
 
   // Adds to `first` until there are `count` entries. The server ends an answer early if it takes long. Such a part is shown
-  // at once, unless it has fewer entries than are shown already.
+  // at once, unless it has fewer entries than are shown already. A search that reads all keys shows each part, as its progress.
   async #read(first, start, count) {
     const known = new Map(this.entries.map((entry) => [entry.key, entry]));
     for (let [entries, cursor] = [first, start]; ;) {
       const limit = Math.min(PAGE_MAX, count - entries.length);
-      const page = await this.#api.call(this.route, { prefix: btoa(this.prefix), cursor: cursor === null ? undefined : btoa(cursor), limit });
+      const request = { prefix: btoa(this.prefix), parts: this.parts.map(btoa), cursor: cursor === null ? undefined : btoa(cursor), limit };
+      const page = await this.#api.call(this.route, request, this.#signal);
+      this.keysRead += page.keys_read;
       entries = [...entries, ...page.entries.map((entry) => known.get(atob(entry.key)) ?? { ...entry, key: atob(entry.key) })];
       cursor = page.cursor ? atob(page.cursor) : null;
       const isLast = cursor === null || entries.length >= count;
-      if (!isLast && entries.length <= this.entries.length) continue;
+      if (!isLast && entries.length <= this.entries.length && !this.readsAllKeys) continue;
       Object.assign(this, { entries, cursor, isLoaded: true, isFilling: !isLast, isRestricted: page.restricted });
       if (isLast) return;
       this.#onchange();

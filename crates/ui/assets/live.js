@@ -6,7 +6,8 @@ const RETRY_PAUSE = 1000;
 const RECENT_MAX = 500;
 
 // Sends three events. `changes` has a list of `{ key, text, deleted, mod_revision }` as its detail. `reset` says that changes
-// may have been missed, so that views must reload. `state` has `{ error }`, which is null while all is well.
+// may have been missed, so that views must reload. `state` has `{ error, alarms, unreachable }`, where `error` is null
+// while the cluster answers.
 export class Live extends EventTarget {
   // The last change of the most recently changed keys, newest first.
   recent = [];
@@ -42,7 +43,7 @@ export class Live extends EventTarget {
     let isCurrent = false;
     for await (const message of this.#api.stream('events', {}, { signal })) {
       if (message.type === 'status') {
-        this.#send('state', { error: message.error ? { code: 'unavailable', message: message.error } : null });
+        this.#send('state', { ...message, error: message.error ? { code: 'unavailable', message: message.error } : null });
         if (!isCurrent && !message.error) this.#send('reset');
         isCurrent = !message.error;
         continue;

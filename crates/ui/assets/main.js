@@ -4,17 +4,20 @@ import { accessScreen } from './access.js';
 import { activityScreen } from './activity.js';
 import { Api } from './api.js';
 import { clusterScreen } from './cluster.js';
-import { fill, h, icon, refill } from './dom.js';
+import { doctorScreen } from './doctor.js';
+import { fill, h, icon } from './dom.js';
 import { visible } from './format.js';
+import { showHealth } from './health.js';
 import { keysScreen } from './keys.js';
 import { leasesScreen } from './leases.js';
 import { Live } from './live.js';
 import { latest } from './tasks.js';
 import { themeSwitch } from './theme.js';
-import { badge, button, empty, note } from './widgets.js';
+import { usageScreen } from './usage.js';
+import { button, empty } from './widgets.js';
 
-const TITLES = { keys: 'Keys', cluster: 'Cluster', activity: 'Hot spots', leases: 'Leases', access: 'Users and roles' };
-// These screens are made anew for each visit, and stop when their signal aborts. The keys' screen stays, with its tree.
+const TITLES = { keys: 'Keys', cluster: 'Cluster', usage: 'Usage', activity: 'Hot spots', leases: 'Leases', access: 'Users and roles', doctor: 'Doctor' };
+// These screens are made anew for each visit, and stop when their signal aborts. The others stay, with what they have loaded.
 const SCREENS = { cluster: clusterScreen, activity: activityScreen, leases: leasesScreen, access: accessScreen };
 const TOAST_TIME = 5000;
 
@@ -38,19 +41,10 @@ function toasts() {
   return { element, announce };
 }
 
-function showConnection(live, state, banner) {
-  live.on('state', ({ error }) => {
-    const isDenied = error?.code === 'denied';
-    if (isDenied) refill(state, badge('No live updates'));
-    else refill(state, error ? badge('Reconnecting', 'warn') : badge('Live', 'good'));
-    const lead = error?.code === 'unavailable' && h('strong', null, 'What you see may be out of date. ');
-    refill(banner, error && !isDenied && note('warn', lead, error.message));
-  });
-}
-
 function route(app, nav, main) {
   const links = Object.fromEntries(Object.entries(TITLES).map(([name, title]) => [name, h('a', { href: `#/${name}` }, title)]));
   const keys = keysScreen(app);
+  const kept = { usage: usageScreen(app), doctor: doctorScreen(app) };
   const leave = latest();
   function show() {
     const [, path, query = ''] = /^#\/(\w+)(?:\?(.*))?$/s.exec(location.hash) ?? [];
@@ -59,8 +53,9 @@ function route(app, nav, main) {
     document.querySelector('dialog')?.close();
     document.title = `${TITLES[name]} · etcd`;
     for (const [other, link] of Object.entries(links)) link.ariaCurrent = other === name ? 'page' : null;
+    links[name].scrollIntoView({ block: 'nearest', inline: 'nearest' });
     if (name !== 'keys') {
-      fill(main, SCREENS[name](app, signal));
+      fill(main, kept[name] ?? SCREENS[name](app, signal));
       return;
     }
     links.keys.href = `#/keys?${query}`;
@@ -76,30 +71,29 @@ async function start() {
   takeToken();
   window.addEventListener('hashchange', () => takeToken() && location.reload());
   const api = new Api(sessionStorage.getItem('token') ?? '');
-  const [nav, about, state] = [h('nav', { 'aria-label': 'Screens' }), h('div.row'), h('span.row')];
+  const [nav, about, state] = [h('nav', { 'aria-label': 'Screens' }), h('div.row.about'), h('span.row')];
   const [banner, main, toast] = [h('div.banner', { role: 'alert' }), h('main', { tabindex: -1 }), toasts()];
   const skip = button('Skip to the content', () => main.focus(), 'skip');
-  const top = h('div.top', null, skip, h('span.brand', null, icon('logo'), 'etcd'), nav, h('div.row.push', null, about, themeSwitch()));
+  const top = h('div.top', null, skip, h('span.brand', null, icon('logo'), 'etcd'), nav, h('div.row.push.status', null, about, themeSwitch()));
   fill(document.body, h('header', null, top, banner), main, toast.element);
   let session;
   try {
     session = await api.call('session');
   } catch (error) {
-    const hint = error.code === 'token' ? 'Open the link that etcdctl ui has printed. It contains the token, which changes with each start.' : error.message;
-    fill(main, h('h1.unseen', null, 'No access'), empty('This page cannot reach the cluster', hint));
+    const needsLink = empty('This tab needs the link', 'Open the link that etcdctl ui has printed. It contains the token, which each tab needs and which changes with each start.');
+    fill(main, h('h1.unseen', null, 'No access'), error.code === 'token' ? needsLink : empty('This page cannot reach etcdctl ui', error.message));
     return;
   }
   const [endpoint, ...others] = session.endpoints;
   fill(
     about,
     h('span.endpoint', { title: session.endpoints.join('\n') }, session.user && `${visible(session.user)} @ `, endpoint, others.length > 0 && ` +${others.length}`),
-    session.write ? badge('Writable', 'accent') : h('span.row', { title: 'Start etcdctl ui with --write to change keys.' }, badge('Read-only')),
     state,
   );
-  const live = new Live(api);
-  showConnection(live, state, banner);
-  route({ api, live, canWrite: session.write, announce: toast.announce }, nav, main);
-  live.start();
+  const app = { api, live: new Live(api), canWrite: session.write, announce: toast.announce };
+  showHealth(app, state, banner);
+  route(app, nav, main);
+  app.live.start();
 }
 
 start();

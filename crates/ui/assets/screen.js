@@ -1,9 +1,10 @@
-// The frame of a screen that asks one route again and again. After a failure it keeps the last answer, below the error.
+// The frame of the screens of cards.
 
 import { fill, h, refill } from './dom.js';
 import { repeat, serial } from './tasks.js';
 import { failure, loading } from './widgets.js';
 
+// A screen that asks again and again. After a failure it keeps the last answer, below the error.
 // `ask` returns an answer, and `draw` turns it into the screen's content. `controls` stand beside the title.
 export function screen({ title, controls, pause, ask, draw }, signal) {
   const [problem, content] = [h('div.problem'), h('div.cards', null, loading())];
@@ -22,10 +23,13 @@ export function screen({ title, controls, pause, ask, draw }, signal) {
     redraw();
   });
   repeat(reload, pause, signal);
+  return { element: frame(title, controls, problem, content), reload, redraw };
+}
+
+// The frame scrolls and can take the focus, so that the keyboard can scroll a screen that has no controls.
+export function frame(title, controls, ...content) {
   const head = h('div.row', null, h('h1', { tabindex: -1 }, title), h('div.row.push', null, controls));
-  // The frame scrolls and can take the focus, so that the keyboard can scroll a screen that has no controls.
-  const element = h('div.screen', { role: 'region', 'aria-label': `${title} screen`, tabindex: 0 }, h('div.cards', null, head, problem, content));
-  return { element, reload, redraw };
+  return h('div.screen', { role: 'region', 'aria-label': `${title} screen`, tabindex: 0 }, h('div.cards', null, head, content));
 }
 
 // A figure with its name above it, and a remark below.

@@ -1,6 +1,7 @@
 // The tree of keys. Its rows form one flat list whose depths are ARIA levels; the keyboard works as in the ARIA tree pattern.
 
 import { fill, h, icon, refill } from './dom.js';
+import { plural } from './format.js';
 import { ancestors } from './keyname.js';
 import { Level } from './level.js';
 import { serial, sleep } from './tasks.js';
@@ -27,6 +28,8 @@ export class Tree {
   #list = h('div.tree', { role: 'tree', 'aria-label': 'Keys', hidden: true });
   #state = h('div', null, loading());
   element = h('div.tree-pane', null, this.#state, this.#list);
+  // Says how many keys a search has found.
+  summary = h('p.found', { role: 'status' });
 
   // `onopen` gets `key` or `folder`, and the key.
   constructor(api, onopen) {
@@ -65,15 +68,18 @@ export class Tree {
     element.scrollIntoView({ block: 'nearest' });
   }
 
-  // Shows the keys with a prefix, or the folders again if it is empty. Returns the level that is shown.
-  async search(prefix) {
-    const level = prefix === '' ? this.#folders : this.#level('search', prefix);
-    if (!level.isLoaded) await level.reload();
+  // Shows the keys that a search finds, until `signal` aborts; or the folders again if the search is empty.
+  async search({ prefix, parts }, signal) {
+    const isEmpty = prefix === '' && parts.length === 0;
+    const level = isEmpty ? this.#folders : this.#level('search', prefix, { parts, signal });
+    const loaded = level.isLoaded || level.reload();
+    // A quick search replaces the rows in one step. One that reads all keys shows them as they come.
+    if (!level.readsAllKeys) await loaded;
+    if (signal.aborted) return;
     this.#root = level;
     this.#draw();
     this.element.scrollTop = 0;
-    if (prefix === '') this.reload();
-    return level;
+    if (isEmpty) this.reload();
   }
 
   focus() {
@@ -81,6 +87,7 @@ export class Tree {
   }
 
   reload() {
+    if (this.#root.readsAllKeys) return;
     for (const level of this.#root.open()) this.#stale.add(level);
     this.#reloadStale();
   }
@@ -93,6 +100,7 @@ export class Tree {
 
   // Reloads the levels whose loaded entries the changes add to or remove from, and flashes the rows of changed keys.
   apply(changes) {
+    if (this.#root.readsAllKeys) return;
     for (const level of this.#root.open()) {
       const known = new Map(level.entries.map((entry) => [entry.key, entry]));
       for (const change of changes.filter(({ key }) => key.startsWith(level.prefix))) {
@@ -115,8 +123,8 @@ export class Tree {
     await sleep(RELOAD_PAUSE);
   });
 
-  #level(route, prefix) {
-    return new Level(this.#api, route, prefix, () => this.#draw());
+  #level(route, prefix, search) {
+    return new Level(this.#api, route, prefix, () => this.#draw(), search);
   }
 
   async #toggle(entry) {
@@ -197,14 +205,23 @@ export class Tree {
       if (hadFocus) this.focus();
     }
     refill(this.#state, this.#rootState());
+    refill(this.summary, this.#searchSummary());
+  }
+
+  #searchSummary() {
+    const { route, entries, cursor, error, isLoaded, isFilling, keysRead, readsAllKeys } = this.#root;
+    if (route !== 'search' || error || !isLoaded) return null;
+    if (isFilling && readsAllKeys) return `Searching: ${plural(keysRead, 'key')} read, ${entries.length} found`;
+    return `${cursor === null ? '' : 'At least '}${plural(entries.length, 'key')}`;
   }
 
   #rootState() {
-    const { entries, error, isLoaded, isRestricted, route } = this.#root;
+    const { entries, error, isLoaded, isFilling, isRestricted, route, readsAllKeys } = this.#root;
     if (entries.length > 0) return isRestricted && note('plain', 'Only the keys that you may read are listed.');
     if (error) return failure(error, () => this.#root.reload());
-    if (!isLoaded) return loading();
-    if (route === 'search') return empty('No key has this prefix', 'The search compares the beginning of the whole key, including a leading slash.');
+    if (!isLoaded || isFilling) return loading();
+    if (readsAllKeys) return empty('No key has this in its name', 'Values are not searched.');
+    if (route === 'search') return empty('No key has this prefix', 'Put * in front to search anywhere in the names.');
     return empty(isRestricted ? 'No keys that you may read' : 'No keys yet', 'New keys appear here as they are written.');
   }
 

@@ -4,6 +4,12 @@ import { fill, h, icon } from './dom.js';
 
 export const button = (label, onclick, style) => h(style ? `button.${style}` : 'button', { type: 'button', 'data-id': label, onclick }, label);
 
+// Copies what `text` returns to the clipboard.
+export function copyButton(app, label, text, style) {
+  const copy = () => navigator.clipboard.writeText(text()).then(() => app.announce('Copied.'), () => app.announce('The browser does not allow copying.'));
+  return button(label, copy, style);
+}
+
 // `tone` is `plain`, `accent`, `good`, `warn` or `bad`.
 export const badge = (text, tone = 'plain') => h(`span.badge.${tone}`, null, text);
 
@@ -17,6 +23,11 @@ export const note = (tone, ...content) => h(`div.note.${tone}`, null, tone !== '
 
 export function failure(error, retry) {
   return h('div.note.bad', { role: 'alert' }, icon('warning'), h('div', null, error.message), retry && button('Try again', retry));
+}
+
+// Stands in for a value that the server has left out as a secret.
+export function secretNote(value, reveal) {
+  return h('div.note.plain', null, icon('lock'), h('div', null, h('strong', null, 'This value is hidden. '), value.hidden), reveal && button('Reveal', reveal));
 }
 
 // Names with their values, side by side. Pairs that are false are left out.

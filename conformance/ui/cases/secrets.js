@@ -1,0 +1,47 @@
+// Secrets reach the browser only after the user has asked for them.
+'use strict';
+
+const assert = require('node:assert/strict');
+
+const secret = (word) => JSON.stringify({ apiVersion: 'v1', kind: 'Secret', data: { word } });
+
+module.exports = {
+  async 'values, history, comparisons and previews hide a secret until it is revealed'({ etcd, tab, link }) {
+    await etcd.put('/hidden/a', secret('opensesame1'));
+    await etcd.put('/hidden/a', secret('opensesame2'));
+    await tab.use(link);
+    const answers = [];
+    const record = (response) => !response.url().endsWith('/events') && answers.push(response.text().catch(() => ''));
+    tab.page.on('response', record);
+    await tab.show('/hidden/');
+    await tab.press('Delete');
+    await tab.reads(tab.dialog, '/hidden/a');
+    await tab.confirm('Cancel');
+    await tab.show('/hidden/a');
+    await tab.reads(tab.detail, 'This value is hidden. It is a Kubernetes Secret.');
+    await tab.role('tab', 'History').click();
+    await tab.reads(tab.detail, /Changes from revision.*This value is hidden/);
+    await tab.press('Restore this version');
+    await tab.reads(tab.dialog, 'This value is hidden');
+    await etcd.put('/hidden/a', secret('opensesame3'));
+    await tab.press('Restore');
+    await tab.reads(tab.dialog, /Another client wrote this key.*This value is hidden/);
+    await tab.confirm('Restore anyway');
+    assert.deepEqual(await etcd.below('/hidden/'), { a: secret('opensesame1') });
+    tab.page.off('response', record);
+    const received = (await Promise.all(answers)).join();
+    assert.match(received, /Kubernetes Secret/);
+    assert.doesNotMatch(received, /opensesame/);
+
+    await tab.press('Reveal');
+    await tab.reads(tab.role('region', 'Comparison'), /opensesame3.*opensesame1/);
+    await tab.press('Hide');
+    await tab.reads(tab.detail, 'This value is hidden');
+    await tab.press('Reveal and edit');
+    assert.match(await tab.role('textbox', 'Value').inputValue(), /opensesame1/);
+    await tab.confirm('Cancel');
+    await tab.show('/hidden/');
+    await tab.show('/hidden/a');
+    await tab.reads(tab.detail, 'This value is hidden');
+  },
+};
