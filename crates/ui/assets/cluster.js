@@ -87,6 +87,6 @@ function membersTable({ members, leader, alarms }) {
     ['Version', status(({ version }) => version), 'wide-only'],
     ['Database', status(({ db_size: size }) => bytes(size)), 'number'],
     ['Applied index', status(({ raft_applied_index: index }) => number(index)), 'number wide-only'],
-    ['Answers in', status(({ latency_ms: time }) => latency(time / 1000)), 'number'],
+    ['Answers in', status(({ latency_ms: time }) => latency(time / 1000)), 'number wide-only'],
   ], members.toSorted((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true })));
 }

@@ -33,5 +33,5 @@ function forecastText(forecast, share) {
   if (rate <= 0) return `No growth ${basis}.`;
   const growth = `Grew by ${bytes(rate * 60)} a minute ${basis}.`;
   if (typeof left !== 'number') return growth;
-  return `${growth} At this rate the quota is reached in ${left > 365 * DAY ? 'more than a year' : duration(left)}.`;
+  return `${growth} At this rate the quota is reached in ${left > 365 * DAY ? 'more than a year' : duration(left).replaceAll(' ', '\u00a0')}.`;
 }

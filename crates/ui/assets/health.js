@@ -17,7 +17,7 @@ export function showHealth(app, badges, banner) {
     refill(
       badges,
       !app.canWrite ? readOnly : !isLost && alarms.length === 0 && badge('Writable', 'accent'),
-      !isLost && unreachable > 0 && h('a', { href: '#/cluster' }, badge(`${plural(unreachable, 'member')} unreachable`, 'warn')),
+      !isLost && unreachable > 0 && h('a.row', { href: '#/cluster' }, badge(`${plural(unreachable, 'member')} unreachable`, 'warn')),
       isKnown && (isDenied ? badge('No live updates') : isLost ? badge('Reconnecting', 'warn') : badge('Live', 'good')),
     );
     const lead = error?.code === 'unavailable' && h('strong', null, 'What you see may be out of date. ');

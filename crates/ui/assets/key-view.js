@@ -7,7 +7,7 @@ import { codeView } from './highlight.js';
 import { historyView } from './history.js';
 import { deleteKey, editKey } from './key-dialogs.js';
 import { fileName, toText } from './keyname.js';
-import { showLease } from './leases.js';
+import { leaseButton } from './leases.js';
 import { Reader } from './reader.js';
 import { latest, serial } from './tasks.js';
 import { badge, button, copyButton, empty, facts, failure, loading, mono, note, secretNote, tabs } from './widgets.js';
@@ -113,7 +113,7 @@ function describe(app, value) {
     ['Version', number(value.version)],
     ['Modified', `revision ${value.mod_revision}`],
     ['Created', `revision ${value.create_revision}`],
-    value.lease && ['Lease', h('button.link', { type: 'button', 'data-id': value.lease, onclick: () => showLease(app, value.lease) }, mono(value.lease))],
+    value.lease && ['Lease', leaseButton(app, value.lease)],
   );
 }
 

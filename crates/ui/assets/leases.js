@@ -51,14 +51,12 @@ export function leasesScreen(app, signal) {
     if (total === 0) return h('div.card', null, empty('No leases', 'A lease deletes its keys when its client stops renewing it. Locks and service registries use leases.'));
     const left = (lease) => Math.max(0, lease.ttl - Math.floor((performance.now() - received) / 1000));
     const share = (lease) => left(lease) / lease.granted_ttl;
-    const open = ({ id }) => h('button.small', { type: 'button', 'data-id': id, 'aria-label': `Show lease ${id}`, onclick: () => showLease(app, id) }, 'Show');
     const columns = [
-      ['Lease', (lease) => mono(lease.id), 'tight'],
+      ['Lease', ({ id }) => leaseButton(app, id), 'tight'],
       ['Expires in', (lease) => (left(lease) > 0 ? duration(left(lease)) : 'expiring'), 'number countdown'],
       [h('span.unseen', null, 'Share left'), (lease) => bar(share(lease) < 0.2 ? 'warn' : 'accent', share(lease)), 'share'],
       ['Granted for', (lease) => duration(lease.granted_ttl), 'number countdown wide-only'],
-      ['Keys', ({ id }) => keysCell(known.get(id)?.lease), 'address'],
-      [h('span.unseen', null, 'Action'), open, 'tight'],
+      ['Keys', ({ id }) => keysCell(known.get(id)?.lease)],
     ];
     const pages = h('div.row', null, cursors.length > 1 && button('Previous', () => turn(false), 'small'), cursor && button('Next', () => turn(true), 'small'));
     return card(plural(total, 'lease'), pages, table('Leases', columns, leases));
@@ -75,8 +73,10 @@ function keysCell(lease) {
   return [mono(lease.keys[0].text), lease.total > 1 && h('span.muted', null, ` and ${number(lease.total - 1)} more`)];
 }
 
+export const leaseButton = (app, id) => h('button.link', { type: 'button', 'data-id': id, onclick: () => showLease(app, id) }, h('code', null, id));
+
 // Opens the dialog of one lease: its time, its keys, and the offer to revoke it.
-export function showLease(app, id) {
+function showLease(app, id) {
   const area = h('div.stack', null, loading());
   const dialog = new Dialog(`Lease ${id}`, area);
   dialog.finish();

@@ -10,7 +10,6 @@ import { latest } from './tasks.js';
 import { bar, button, card, choice, empty, failure, note, table } from './widgets.js';
 
 const ORDERS = { bytes: 'Size', keys: 'Keys', writes: 'Writes' };
-const SCREEN_ROWS = 40;
 
 // Measures, and shows the progress in `area`. Returns the result; or null if it has failed, which `area` then says.
 export async function measure(app, request, area, signal) {
@@ -60,7 +59,7 @@ export function usageScreen(app) {
   const content = h('div.cards', null, h('div.card', null, empty('See what fills the database', 'Measuring reads every key with its value once, at one revision. It changes nothing.')));
   const restart = latest();
   async function run() {
-    const usage = await measure(app, { prefix: '', limit: SCREEN_ROWS }, content, restart());
+    const usage = await measure(app, { prefix: '' }, content, restart());
     if (usage) fill(content, report(usage));
   }
   return frame('Usage', button('Measure', run, 'primary'), content);

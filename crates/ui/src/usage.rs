@@ -4,6 +4,7 @@
 
 mod largest;
 
+use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +23,9 @@ use crate::wire::{Base64, Key};
 pub const DEPTH_MAX: usize = 16;
 /// The most rows of a ranking.
 pub const ROWS_MAX: usize = 1000;
+
+/// The rows of a ranking, unless the page asks for another number.
+const ROWS: usize = 20;
 
 /// What to measure.
 #[derive(Clone, Debug)]
@@ -130,7 +134,7 @@ pub(crate) async fn stream(store: &Store, request: UsageRequest, sink: &Sink) ->
     let request = Request {
         prefix: request.prefix.0,
         depth: request.depth.unwrap_or(DEPTH_MAX),
-        rows: request.limit.unwrap_or(40),
+        rows: request.limit.unwrap_or(ROWS),
     };
     let progress = |done: u64, total: u64| {
         sink.offer(&json!({ "type": "progress", "phase": "usage", "done": done, "total": total }));
@@ -147,7 +151,7 @@ async fn read(
     mut progress: impl FnMut(u64, u64),
 ) -> Result<Usage> {
     let all = Span::of_prefix(&request.prefix);
-    let (spans, restricted, (revision, count)) = match count(store, &[all.clone()]).await {
+    let (spans, restricted, (revision, count)) = match count(store, slice::from_ref(&all)).await {
         Err(error) if error.code == Code::Denied && store.user.is_some() => {
             let spans = store.readable(&all).await?;
             let counted = count(store, &spans).await?;

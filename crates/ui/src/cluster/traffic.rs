@@ -80,7 +80,10 @@ pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch
             if traffic.points.len() == POINTS_MAX {
                 traffic.points.pop_front();
             }
-            traffic.points.push_back(Point::new(Timestamp::now().as_second(), &rates));
+            // Later points without figures stay, as gaps in the charts.
+            if !rates.is_empty() || !traffic.points.is_empty() {
+                traffic.points.push_back(Point::new(Timestamp::now().as_second(), &rates));
+            }
             traffic.error = error;
         });
     }

@@ -17,6 +17,9 @@ const NAMES: [&str; 9] = [
     "secretkey",
 ];
 
+/// What may follow such a name without being a secret.
+const NOT_TEXTS: [&str; 9] = ["", "\"\"", "{", "{}", "[", "[]", "true", "false", "null"];
+
 /// Returns a sentence that says why the value of this key looks like a secret.
 pub(super) fn reason(key: &[u8], value: &Readable) -> Option<&'static str> {
     match &value.kubernetes {
@@ -31,7 +34,7 @@ pub(super) fn reason(key: &[u8], value: &Readable) -> Option<&'static str> {
     if value.content.contains("PRIVATE KEY-----") {
         return Some("It contains a private key.");
     }
-    value.content.lines().any(sets_secret).then_some("It has a field that is named like a secret.")
+    has_secret_field(&value.content).then_some("It has a field that is named like a secret.")
 }
 
 fn is_secret_name(name: &str) -> bool {
@@ -41,13 +44,16 @@ fn is_secret_name(name: &str) -> bool {
     NAMES.iter().any(|end| singular.ends_with(end))
 }
 
-/// Whether a line of JSON, YAML or a file of variables gives a text to a field such as `db_password`.
-fn sets_secret(line: &str) -> bool {
-    let Some((name, value)) = line.split_once([':', '=']) else { return false };
-    let value = value.trim().trim_end_matches(',');
-    let is_text =
-        !matches!(value, "" | "\"\"" | "{" | "{}" | "[" | "[]" | "true" | "false" | "null");
-    is_text && is_secret_name(name)
+/// Whether JSON, YAML or a list of variables gives a text to a field such as `db_password`.
+fn has_secret_field(content: &str) -> bool {
+    let mut previous = "";
+    content.lines().filter_map(|line| line.split_once([':', '='])).any(|(name, text)| {
+        let text = text.trim().trim_end_matches(',');
+        // A variable of a container has its name in the field before its value.
+        let name = if name.trim_matches([' ', '"']) == "value" { previous } else { name };
+        previous = text;
+        !NOT_TEXTS.contains(&text) && is_secret_name(name)
+    })
 }
 
 #[cfg(test)]
@@ -69,6 +75,7 @@ mod tests {
             ("/tls", "-----BEGIN EC PRIVATE KEY-----\nAA==\n"),
             ("/config", r#"{"db":{"user":"a","password":"b"}}"#),
             ("/config", "db:\n  clientSecret: b\n"),
+            ("/pod", "env:\n- name: DB_PASSWORD\n  value: b\n"),
             ("/env", "HOST=a\nexport ACCESS_TOKEN=b\n"),
         ] {
             assert!(is_secret(key, value), "{key}: {value}");
@@ -79,6 +86,7 @@ mod tests {
     fn references_to_secrets_are_shown() {
         for (key, value) in [
             ("/registry/pods/external-secrets/a", r#"{"apiVersion":"v1","kind":"Pod"}"#),
+            ("/pod", "env:\n- name: DB_PASSWORD\n  valueFrom:\n    secretKeyRef: {}\n"),
             ("/tokenizer/size", "3"),
             ("/ca", "-----BEGIN CERTIFICATE-----\nAA==\n"),
             ("/config", r#"{"secret":{"secretName":"a"},"mountToken":true,"password":""}"#),
