@@ -54,5 +54,9 @@ module.exports = {
     await tab.press('Measure');
     await tab.role('table', 'Largest folders and keys').waitFor();
     await audit(tab, 'Usage');
+    await tab.screen('Doctor');
+    await tab.press('Examine');
+    await tab.reads(tab.page.getByRole('main').getByRole('status'), 'finding');
+    await audit(tab, 'Doctor');
   },
 };

@@ -1,4 +1,4 @@
-// The screens of the cluster, hot spots, leases and users.
+// The screens of the cluster, hot spots, leases, users and the doctor.
 'use strict';
 
 const assert = require('node:assert/strict');
@@ -44,6 +44,20 @@ module.exports = {
       return [roundUp(2), roundUp(130), roundUp(999), roundUp(0.0031), roundUp(3 << 20, 1024), roundUp(900 << 10, 1024)];
     });
     assert.deepEqual(tops, [2, 200, 1000, 0.004, 4 << 20, 1 << 20]);
+  },
+
+  async 'the doctor reports on request, with evidence and a remedy'({ tab, cluster, ui }) {
+    const [etcd] = await cluster(1);
+    await etcd.call('maintenance/alarm', { memberID: (await etcd.call('maintenance/status')).header.member_id, alarm: 'NOSPACE', action: 'ACTIVATE' });
+    await tab.load((await ui([etcd], ['--command-timeout=40s'])).link);
+    await tab.screen('Doctor');
+    await tab.press('Examine');
+    const findings = tab.page.getByRole('article');
+    await tab.reads(findings, /Critical.*NOSPACE.*alarm disarm/s);
+    await tab.reads(tab.page.getByRole('main'), /Passed: .*reachability/);
+    await tab.screen('Leases');
+    await tab.screen('Doctor');
+    await tab.reads(findings, 'NOSPACE');
   },
 
   async 'hot spots and slow requests, or a note on a server without them'({ tab, cluster, ui }) {

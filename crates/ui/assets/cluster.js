@@ -6,7 +6,7 @@ import { bytes, latency, memberName, number, visible } from './format.js';
 import { screen, tile } from './screen.js';
 import { trafficCard } from './traffic.js';
 import { disarm } from './upkeep.js';
-import { badge, button, card, mono, note, table } from './widgets.js';
+import { badge, card, mono, note, table } from './widgets.js';
 
 const ALARMS = {
   NOSPACE: 'The database has reached its quota, and the cluster refuses new data. Compact and defragment it or raise the quota, then disarm the alarm with etcdctl alarm disarm. The screen Usage shows what fills it.',

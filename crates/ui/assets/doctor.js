@@ -9,7 +9,7 @@ const SEVERITIES = { critical: ['Critical', 'bad'], warning: ['Warning', 'warn']
 
 // This screen keeps its report while others are shown.
 export function doctorScreen(app) {
-  const about = 'The checks of etcdctl doctor only read. To compare hashes, each member reads its whole database.';
+  const about = 'The checks of etcdctl doctor only read. To compare hashes, each member reads its whole database, unless that is large.';
   const content = h('div.cards', null, h('div.card', null, empty('Look for problems in the cluster', about)));
   const start = button('Examine', run, 'primary');
   async function run() {
@@ -27,7 +27,7 @@ export function doctorScreen(app) {
 }
 
 function report(app, { findings, not_checked: missing, passed }) {
-  const isWell = missing.length === 0 && findings.every(({ severity }) => severity === 'info');
+  const isWell = missing.every(({ skipped }) => skipped) && findings.every(({ severity }) => severity === 'info');
   const counts = `${findings.length > 0 ? plural(findings.length, 'finding') : 'No findings'} at ${new Date().toLocaleTimeString('en-GB')}. `;
   const summary = note(isWell ? 'good' : 'warn', h('strong', null, counts), passed.length > 0 && `Passed: ${passed.join(', ')}.`);
   summary.role = 'status';

@@ -1,7 +1,9 @@
-//! The routes about the cluster itself: members, database size, rates, upkeep, hot spots, leases, users and roles.
+//! The routes about the cluster itself: members, database size, rates, upkeep, hot spots, leases, users and
+//! roles, and the findings of the doctor.
 
 mod auth;
 mod busy;
+mod examination;
 mod forecast;
 mod leases;
 mod overview;
@@ -11,6 +13,7 @@ mod upkeep;
 
 pub(crate) use auth::auth;
 pub(crate) use busy::busy;
+pub(crate) use examination::examine;
 pub(crate) use leases::{lease, leases, revoke};
 pub(crate) use overview::{Overviews, latest};
 pub(crate) use sampler::sample;

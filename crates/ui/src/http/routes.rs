@@ -41,6 +41,7 @@ pub(crate) struct App {
     streams: Arc<Semaphore>,
     /// Admits one import file at a time, which bounds the memory that they take.
     upload: Arc<Semaphore>,
+    examination: Semaphore,
 }
 
 impl App {
@@ -60,6 +61,7 @@ impl App {
             write: options.write,
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             upload: Arc::new(Semaphore::new(1)),
+            examination: Semaphore::new(1),
         }
     }
 
@@ -110,6 +112,7 @@ pub(super) async fn dispatch(
             cluster::defragment(store, &overview, parse(&body)?).await?
         }
         "disarm" => cluster::disarm(store, parse(&body)?).await?,
+        "doctor" => cluster::examine(store, &app.examination).await?,
         "busy" => cluster::busy(store, &*cluster::latest(&app.overviews).await?).await,
         "leases" => cluster::leases(store, parse(&body)?).await?,
         "lease" => cluster::lease(store, parse(&body)?).await?,
