@@ -13,7 +13,7 @@ use crate::wire::Base64;
 
 const LIMIT: usize = 20;
 const LIMIT_MAX: usize = 200;
-/// A page ends after this time, which matters for large values.
+/// A page ends after this time, which matters for large values; but not before it has two versions to compare.
 const BUDGET: Duration = Duration::from_millis(100);
 /// The search for a deleted key tries each of this many revisions, and then goes back in growing steps.
 const RECENT_REVISIONS: i64 = 8;
@@ -69,7 +69,8 @@ pub(crate) async fn history(store: &Store, request: HistoryRequest) -> Result<Va
         if kv.version <= 1 {
             break Some(End::Created);
         }
-        if page.versions.len() == limit || begun.elapsed() > BUDGET {
+        let is_late = page.versions.len() > 1 && begun.elapsed() > BUDGET;
+        if page.versions.len() == limit || is_late {
             page.next = Some(revision);
             break None;
         }
