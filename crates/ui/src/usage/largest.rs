@@ -216,7 +216,8 @@ mod tests {
             assert_eq!(outermost.map(|row| row.sums.keys).sum::<u64>(), keys.len() as u64);
             let sizes = |rows: &[Row]| {
                 let mut sizes = Vec::from_iter(rows.iter().map(|row| row.sums.bytes));
-                sizes.sort_by(|a, b| b.cmp(a));
+                sizes.sort_unstable();
+                sizes.reverse();
                 sizes
             };
             assert_eq!(sizes(&short), sizes(&all)[..7]);
