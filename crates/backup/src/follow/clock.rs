@@ -22,6 +22,8 @@ const MARKS_MAX: usize = 1 << 20;
 const STEP_BACK_MAX: Duration = Duration::from_secs(1);
 /// How long a member that has failed a probe gets for the next, once another member has answered.
 const LAST_CHANCE: Duration = Duration::from_secs(1);
+/// The key that a probe reads. It need not exist; its name explains the probes in the hot spots and the access log.
+const PROBE_KEY: &str = "(probe of etcdutl backup follow)";
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
@@ -33,7 +35,7 @@ pub(super) struct Probe {
 impl Probe {
     pub(super) async fn send(client: &Client) -> Result<Self> {
         let until = now();
-        let header = client.get([0]).count_only().await?.header.unwrap_or_default();
+        let header = client.get(PROBE_KEY).count_only().await?.header.unwrap_or_default();
         let mark = Mark { revision: header.revision, reached: now(), until };
         Ok(Self { cluster: header.cluster_id, member: header.member_id, mark })
     }

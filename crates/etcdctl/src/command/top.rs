@@ -168,13 +168,10 @@ impl Top {
     }
 
     fn text(&self, sample: &Sample, choice: Choice) -> String {
-        let paint = Paint::stdout();
+        let canvas = Canvas { columns: terminal::columns(), paint: Paint::stdout() };
         match sample {
-            Sample::Overview(picture) => overview::view::text(picture, self.pause, paint),
-            Sample::Busy(report) => {
-                let canvas = Canvas { columns: terminal::columns(), paint };
-                busy::view::text(report, choice, canvas, &self.zone)
-            }
+            Sample::Overview(picture) => overview::view::text(picture, self.pause, canvas),
+            Sample::Busy(report) => busy::view::text(report, choice, canvas, &self.zone),
         }
     }
 }

@@ -84,6 +84,22 @@ impl Canvas {
     }
 }
 
+/// Leaves out the columns with these titles, one by one, until the table fits into `room`.
+pub(super) fn drop_columns(rows: &mut [Vec<Cell>], titles: &[&str], room: usize) {
+    for title in titles {
+        let column = rows[0].iter().position(|cell| cell.text == *title);
+        if let Some(column) = column.filter(|_| total_width(&widths(rows)) > room) {
+            for row in rows.iter_mut() {
+                row.remove(column);
+            }
+        }
+    }
+}
+
+fn total_width(widths: &[usize]) -> usize {
+    widths.iter().sum::<usize>() + GAP.len() * widths.len().saturating_sub(1)
+}
+
 /// The width of each column's widest cell.
 fn widths(rows: &[Vec<Cell>]) -> Vec<usize> {
     let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
@@ -100,8 +116,7 @@ fn narrowed(rows: &[Vec<Cell>], room: usize) -> Vec<usize> {
     let cells = rows.last().into_iter().flatten().enumerate();
     let names: Vec<usize> =
         cells.filter(|(_, cell)| cell.kind == Kind::Name).map(|(column, _)| column).collect();
-    let total = widths.iter().sum::<usize>() + GAP.len() * widths.len().saturating_sub(1);
-    for _ in room..total {
+    for _ in room..total_width(&widths) {
         // Of equally wide columns, the last one, which has the key, gives way last.
         let widest = names.iter().copied().rev().max_by_key(|&column| widths[column]);
         match widest {

@@ -6,7 +6,7 @@ use api::etcdserverpb::StatusResponse;
 use gotext::size;
 
 use super::{Look, Picture};
-use crate::command::top::layout::{Cell, UNKNOWN, duration, lay_out};
+use crate::command::top::layout::{Canvas, Cell, UNKNOWN, drop_columns, duration, lay_out};
 use crate::gojson::{self, Object, array};
 use crate::printable::escape;
 use crate::terminal::{Paint, Style};
@@ -65,8 +65,12 @@ impl<'p> Rates<'p> {
     }
 }
 
-/// Three tables, which fit the usual width of a terminal, below a summary line.
-pub(crate) fn text(picture: &Picture, pause: Duration, paint: Paint) -> String {
+/// Three tables below a summary line. In a narrow terminal, they lose their least important columns.
+pub(crate) fn text(
+    picture: &Picture,
+    pause: Duration,
+    Canvas { columns, paint }: Canvas,
+) -> String {
     let mut state = vec![titles(
         &["MEMBER", "ENDPOINT", "VERSION", "ROLE"],
         &["TERM", "INDEX", "BEHIND", "DB SIZE", "IN USE", "QUOTA"],
@@ -82,10 +86,14 @@ pub(crate) fn text(picture: &Picture, pause: Duration, paint: Paint) -> String {
         state.push(state_row(picture, look));
         load.push(load_row(picture, look));
         latency.push(latency_row(picture, look));
-        for trouble in trouble_of(look) {
+        for trouble in trouble_of(picture, look) {
             let line = escape(&format!("{}: {trouble}", look.endpoint));
             troubles += &format!("{}\n", paint.on(Style::Bad, &line));
         }
+    }
+    if let Some(room) = columns {
+        drop_columns(&mut state, &["TERM", "INDEX", "VERSION", "ENDPOINT"], room);
+        drop_columns(&mut load, &["PROPOSALS/S", "TXNS/S", "DELETES/S"], room);
     }
     let summary = summary(picture, pause, paint);
     let tables = [&state, &load, &latency].map(|table| lay_out(table, paint)).join("\n");
@@ -93,10 +101,16 @@ pub(crate) fn text(picture: &Picture, pause: Duration, paint: Paint) -> String {
 }
 
 /// The errors that the member reports, or why it does not answer.
-fn trouble_of(look: &Look) -> Vec<&str> {
+fn trouble_of(picture: &Picture, look: &Look) -> Vec<String> {
+    // An alarm reads `memberID:12 alarm:NOSPACE`, with the id in decimal.
+    let as_alarm = |error: &str| {
+        let (id, alarm) = error.strip_prefix("memberID:")?.split_once("alarm:")?;
+        Some(format!("alarm {alarm} on member {}", name(picture, id.trim().parse().ok()?)))
+    };
+    let readable = |error: &str| as_alarm(error).unwrap_or_else(|| error.to_owned());
     match &look.status {
-        Ok(status) => status.errors.iter().map(|error| error.trim()).collect(),
-        Err(why) => vec![why],
+        Ok(status) => status.errors.iter().map(|error| readable(error.trim())).collect(),
+        Err(why) => vec![why.clone()],
     }
 }
 

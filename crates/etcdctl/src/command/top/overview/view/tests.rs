@@ -3,10 +3,12 @@ use std::time::Duration;
 use api::etcdserverpb::{ResponseHeader, StatusResponse};
 use tokio::time::Instant;
 
-use super::{Look, Picture, duration, json, short, text};
+use super::{Canvas, Look, Picture, duration, json, short, text};
 use crate::metrics::Metrics;
 use crate::printable::tests::{HOSTILE, assert_harmless};
 use crate::terminal::Paint;
+
+const PIPE: Canvas = Canvas { columns: None, paint: Paint::NONE };
 
 fn status(id: u64, index: u64) -> StatusResponse {
     StatusResponse {
@@ -59,7 +61,7 @@ fn picture() -> Picture {
 fn members_are_shown_in_tables() {
     let expected = "\
 leader one, term 4, 2 of 3 members answer, interval 2s
-b:1: memberID:2 alarm:NOSPACE
+b:1: alarm NOSPACE on member 2
 c:1: context deadline exceeded
 
 MEMBER  ENDPOINT  VERSION  ROLE      TERM  INDEX  BEHIND  DB SIZE  IN USE  QUOTA
@@ -77,8 +79,17 @@ one               -    -      500µs  990µs           -    -
 2                 -    -          -      -           -    -
 -                 -    -          -      -           -    -
 ";
-    let found = text(&picture(), Duration::from_secs(2), Paint::NONE);
+    let found = text(&picture(), Duration::from_secs(2), PIPE);
     assert_eq!(found, expected, "{found}");
+}
+
+#[test]
+fn sizes_and_slow_watchers_fit_into_80_columns() {
+    let mut picture = picture();
+    picture.now[0].endpoint = "https://10.20.30.40:2379".to_owned();
+    let found = text(&picture, Duration::from_secs(2), Canvas { columns: Some(79), ..PIPE });
+    assert!(found.lines().all(|line| line.len() <= 79), "{found}");
+    assert!(found.contains("IN USE  QUOTA") && found.contains("WATCHERS  SLOW"), "{found}");
 }
 
 #[test]
@@ -105,7 +116,7 @@ fn the_overview_passes_on_no_control_characters() {
     picture.now[1].status = Ok(StatusResponse { version, errors, ..status(2, 90) });
     picture.now[2].status = Err(HOSTILE.to_owned());
     picture.now[2].endpoint = HOSTILE.to_owned();
-    let found = text(&picture, Duration::from_secs(2), Paint::NONE);
+    let found = text(&picture, Duration::from_secs(2), PIPE);
     assert_harmless(&found);
     assert_eq!(found.lines().count(), 18, "no line is added: {found}");
 }
