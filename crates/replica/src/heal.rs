@@ -29,7 +29,7 @@ pub(crate) mod successor;
 mod vacancy;
 mod witness;
 
-pub use admission::{Admission, Answer, Applicant, Round, Start, Step};
+pub use admission::{Admission, Answer, Applicant, Join, Round, Start, Step};
 pub use audit::{Audit, Verdict, check_pages, local_hash};
 pub use files::{Files, Loss};
 pub use history::History;

@@ -18,6 +18,7 @@ use std::time::Duration;
 use platform::OsDisk;
 use replica::BootError;
 use replica::heal::{Files, Loss, Start};
+use settings::ExtraSettings;
 use tracing::{error, warn};
 use transport::Tls;
 
@@ -32,9 +33,19 @@ use crate::{Config, StartError};
 #[non_exhaustive]
 pub struct RestartToHeal;
 
+/// Refuses `--join` without self-healing, which carries it out.
+pub(crate) fn check_join(config: &Config, extra: &ExtraSettings) -> Result<(), StartError> {
+    if extra.join() && !config.self_heal {
+        let text = "--join needs --self-heal, without --self-heal-dry-run";
+        return Err(StartError::Unsupported(text.to_owned()));
+    }
+    Ok(())
+}
+
 /// Calls `start` once the member is admitted. If that finds the data damaged, goes back to the admission.
 pub(crate) fn launch<T>(
     config: &Config,
+    extra: &ExtraSettings,
     tls: &Tls,
     report: &StartReport,
     start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, StartError>,
@@ -42,7 +53,7 @@ pub(crate) fn launch<T>(
     let files = files(config);
     let failed = |err| disk_error(&files, &err);
     loop {
-        let admitted = admission::admit(config, tls, &files, report)?;
+        let admitted = admission::admit(config, extra, tls, &files, report)?;
         let record = HealRecord::new(files.history().map_err(failed)?, false);
         match start(&admitted, Some(Arc::new(record))) {
             // The operator has declared the data of a forced start to be the right one, so there is no other.

@@ -4,6 +4,7 @@ mod client_ports;
 pub(crate) mod connection_limit;
 pub(crate) mod listener;
 pub(crate) mod peer_port;
+pub(crate) mod probe_port;
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};

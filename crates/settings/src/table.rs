@@ -247,8 +247,12 @@ declare! {
         SELF_HEAL_DRY_RUN: Bool = flag("self-heal-dry-run", "false").not_in_etcd()
             => extra(self_heal_dry_run, with_self_heal_dry_run);
 
-        /// Client URLs of a cluster that this member joins as a learner if it has no data and is not a member yet.
-        JOIN: List = flag("join", "").not_in_etcd() => extra(join, with_join);
+        /// With --self-heal: add this member to the running cluster of --initial-cluster if it has no data and is not a member.
+        JOIN: Bool = flag("join", "false").not_in_etcd() => extra(join, with_join);
+
+        /// With --join: a removed member joins again once this text, such as the UID of its pod, has changed since the removal.
+        JOIN_INCARNATION: Text = flag("join-incarnation", "").not_in_etcd()
+            => extra(join_incarnation, with_join_incarnation);
 
         /// Highest version, such as 3.5, to which this member lets the cluster's version rise (empty is no limit).
         MAX_CLUSTER_VERSION: Text = flag("max-cluster-version", "").not_in_etcd()

@@ -1,5 +1,7 @@
 //! Tests of `--self-heal` and `AutoPromoteLearners`. `tests/faults` has those under load.
 
+mod join;
+
 use std::fs;
 
 use api::etcdserverpb as pb;

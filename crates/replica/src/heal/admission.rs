@@ -1,6 +1,7 @@
 //! Decides under which id a member may start, and replaces the member if it has lost its data.
 
 mod first_start;
+mod join;
 mod proof;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use platform::Disk;
 use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 
 use self::first_start::may_have_run;
+pub use self::join::Join;
 use super::audit::is_majority;
 use super::holdings::Holdings;
 use super::journal::{Journal, Notes, Stage};
@@ -110,6 +112,8 @@ pub struct Admission<D> {
     files: Files<D>,
     journal: Journal,
     applicant: Applicant,
+    /// Set if the member may add itself to a cluster that does not know it.
+    join: Option<Join>,
     /// The data of the member's own that a replacement would give up.
     holdings: Option<Holdings>,
     /// A copy from the leader that was never verified. It needs no proof, but the others may have lost their data since.
@@ -176,6 +180,7 @@ impl<D: Disk> Admission<D> {
             files,
             journal,
             applicant,
+            join: None,
             is_proven: holdings.is_none(),
             holdings,
             copy,
@@ -239,6 +244,9 @@ impl<D: Disk> Admission<D> {
     /// # Errors
     /// If the disk fails.
     pub fn step(&mut self, round: &Round) -> io::Result<Step> {
+        if self.stays_removed() {
+            return Ok(Step::Refuse(Refusal::Removed));
+        }
         let step = self.decide(round)?;
         // The others may lose their data, too, so each step of a replacement needs a proof of its own.
         if matches!(step, Step::Propose { .. } | Step::Wait(Obstacle::NoQuorum)) {
@@ -250,6 +258,9 @@ impl<D: Disk> Admission<D> {
         let reason = match &step {
             Step::Wait(Obstacle::NoQuorum) if self.has_turn_to_return(round) => {
                 Obstacle::Needed.to_string()
+            }
+            Step::Wait(Obstacle::NoQuorum | Obstacle::Unanswered) if self.waits_to_join(round) => {
+                return Ok(Step::Wait(Obstacle::NoQuorumToJoin));
             }
             _ if !self.may_resume => return Ok(step),
             Step::Refuse(refusal) => refusal.to_string(),
@@ -352,6 +363,7 @@ impl<D: Disk> Admission<D> {
         let vacancy = self.vacancy(round);
         let was_unlisted =
             std::mem::replace(&mut self.is_unlisted, listed.is_none() && !is_replacing);
+        let is_stranger = self.is_unlisted && vacancy.is_none();
         Ok(match (self.journal.stage, listed) {
             (_, Some(member)) if self.is_new() && !may_have_run(member, cluster) => {
                 Step::Start(Start::First(member.id))
@@ -359,10 +371,8 @@ impl<D: Disk> Admission<D> {
             (_, Some(member)) if member.is_started() && member.name != self.applicant.name => {
                 Step::Refuse(Refusal::OtherName(member.name.clone()))
             }
-            _ if self.is_unlisted && vacancy.is_none() => match was_unlisted {
-                true => Step::Refuse(Refusal::NotListed),
-                false => Step::Wait(Obstacle::Unlisted),
-            },
+            _ if is_stranger && !was_unlisted => Step::Wait(Obstacle::Unlisted),
+            _ if is_stranger && !self.may_join() => Step::Refuse(Refusal::NotListed),
             _ if !self.has_quorum(cluster, round, |_, _| true) => Step::Wait(Obstacle::NoQuorum),
             _ if !self.is_proven => Step::Wait(Obstacle::Unproven),
             (Stage::Replacing { old, new }, Some(member))
@@ -380,6 +390,7 @@ impl<D: Disk> Admission<D> {
             }
             _ if !has_room => Step::Wait(Obstacle::NoRoom),
             (_, Some(member)) => self.remove(member, contact, round)?,
+            (_, None) if is_stranger || self.is_joining() => self.join(contact, round)?,
             (Stage::Replacing { new, .. }, None) => self.add(new, contact),
             (_, None) => {
                 let Vacancy { old, new } = vacancy.expect("others were refused");
@@ -436,20 +447,11 @@ impl<D: Disk> Admission<D> {
     }
 
     fn begin_replacement(&mut self, old_id: u64, new_id: u64, cluster: &Cluster) -> io::Result<()> {
-        let is_continued = matches!(self.journal.stage, Stage::Replacing { .. });
-        let notes = &mut self.journal.notes;
         if known_bug!("heal-aside") {
             self.files.discard_aside()?;
         }
-        if let Some(holdings) = &self.holdings {
-            if !is_continued {
-                // These files belong to a predecessor of verified data.
-                self.files.discard_aside()?;
-            }
-            // The proof can be repeated when some files have moved already.
-            notes.history = holdings.history.clone();
-            notes.has_known_origin = true;
-        }
+        self.prepare_to_set_aside()?;
+        let notes = &mut self.journal.notes;
         let reason = match std::mem::take(&mut notes.reason) {
             reason if reason.is_empty() => {
                 "the log or the whole data directory was gone".to_owned()
@@ -461,6 +463,19 @@ impl<D: Disk> Admission<D> {
         self.journal.attempts = self.journal.attempts.saturating_add(1);
         self.journal.advance(Stage::Replacing { old: old_id, new: new_id }, cluster);
         self.may_resume = false;
+        Ok(())
+    }
+
+    /// Makes room for the holdings among the files that are kept aside, and notes what has proved that they may go there.
+    fn prepare_to_set_aside(&mut self) -> io::Result<()> {
+        let Some(holdings) = &self.holdings else { return Ok(()) };
+        if !matches!(self.journal.stage, Stage::Replacing { .. }) {
+            // These files belong to a predecessor of verified data.
+            self.files.discard_aside()?;
+        }
+        // The proof can be repeated when some files have moved already.
+        self.journal.notes.history = holdings.history.clone();
+        self.journal.notes.has_known_origin = true;
         Ok(())
     }
 

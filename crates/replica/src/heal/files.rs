@@ -34,6 +34,7 @@ impl Loss {
             Self::Membership => Stage::Removed,
         };
         reason.clone_into(&mut journal.notes.reason);
+        journal.notes.removed_in = None;
     }
 }
 

@@ -19,11 +19,12 @@ pub(super) enum Stage {
     Resuming,
     /// Its log lacks entries that it has acknowledged. It votes under its id again only if it cannot be replaced.
     Lost,
-    /// The cluster has removed its id, and lists a successor in its place.
+    /// The cluster has removed its id: for a successor, or as [`Notes::removed_in`] says.
     Removed,
     /// It stays away from members with another history, and starts again when they are gone.
     Foreign,
-    /// It has decided on the replacement. If `old` is missing among the members, that is its own doing.
+    /// It has decided on the replacement. If `old` is missing among the members, that is its own doing. For a
+    /// member that joins, `old` is 0.
     Replacing { old: u64, new: u64 },
     /// It may have run as `id` on data that it got from the others and has not verified yet.
     Verifying { id: u64 },
@@ -62,6 +63,9 @@ pub(super) struct Notes {
     pub(super) resumptions: u32,
     /// Why it has stopped.
     pub(super) reason: String,
+    /// The [incarnation](super::Join::incarnation) in which a member with `--join` has learned that an operator removed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) removed_in: Option<String>,
     pub(super) replacements: u64,
     pub(super) last_replacement: Option<Replacement>,
 }

@@ -184,6 +184,17 @@ impl<D: Disk> Monitor<D> {
         self.files.save(&journal)
     }
 
+    /// Records that an operator has removed the member in this [incarnation](super::Join::incarnation).
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn record_removal(&self, incarnation: &str) -> io::Result<()> {
+        let mut journal = self.journal.clone();
+        Loss::Membership.record("the member was removed", &mut journal);
+        journal.notes.removed_in = Some(incarnation.to_owned());
+        self.files.save(&journal)
+    }
+
     fn is_verifying(&self) -> bool {
         self.journal.notes.is_provisional
     }

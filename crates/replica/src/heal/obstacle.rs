@@ -18,6 +18,12 @@ pub enum Obstacle {
          with `etcdctl member add` and empty data directories"
     )]
     NoQuorum,
+    /// The cluster that the member wants to join cannot commit its addition.
+    #[error(
+        "this member waits to join, but the cluster has no quorum. Start its other members. If some of them are gone for good, \
+         see what the remaining ones log"
+    )]
+    NoQuorumToJoin,
     /// Too few sound voters would be left.
     #[error(
         "the quorum needs this member, so it keeps running. Start or repair the other voters; it is replaced as soon as they \
@@ -27,7 +33,7 @@ pub enum Obstacle {
     /// The cluster takes no further learner.
     #[error(
         "this member has to return as a learner, but the cluster has as many as --max-learners permits. Unless another member \
-         is healing, promote or remove a learner"
+         is healing or joining, promote or remove a learner"
     )]
     NoRoom,
     /// The other members do not dial this process.
@@ -77,6 +83,18 @@ pub enum Refusal {
          and start it with an empty data directory and --initial-cluster-state=existing"
     )]
     NotListed,
+    /// It was removed, and its incarnation has not changed since.
+    #[error(
+        "this member was removed from the cluster, and stays out. To let it join again, move its data directory away, or start \
+         it with another --join-incarnation; in the Helm chart, delete its pod"
+    )]
+    Removed,
+    /// It would join under the name of a member with these other URLs.
+    #[error(
+        "the cluster already has a member of this name, at {0:?}. Correct --name or --initial-advertise-peer-urls, or give \
+         that member its new URLs with `etcdctl member update`"
+    )]
+    NameTaken(Vec<String>),
     /// Its URLs belong to a member with this other name.
     #[error(
         "these peer URLs belong to the member {0:?}. Correct --name or --initial-advertise-peer-urls"

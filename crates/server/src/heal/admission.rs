@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use cluster::{Cluster, InitialCluster, Member, hex};
 use daemon::log::List;
-use platform::{Disk, OsDisk};
-use replica::heal::{Admission, Applicant, Files, Obstacle, Precheck, Start, Step};
+use platform::{Clock, Disk, OsClock, OsDisk};
+use replica::heal::{Admission, Applicant, Files, Join, Obstacle, Precheck, Start, Step};
+use settings::ExtraSettings;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -17,6 +18,7 @@ use super::{disk_error, short_wait};
 use crate::ports::connection_limit::ConnectionLimits;
 use crate::ports::listener::Stopper;
 use crate::ports::peer_port::PeerPort;
+use crate::ports::probe_port::ProbePort;
 use crate::shared::spawn::{join, new_runtime};
 use crate::start::systemd_report::StartReport;
 use crate::start::{discovery, resolve};
@@ -36,6 +38,7 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 /// Returns how the member starts. Blocks for as long as a start is not safe.
 pub(super) fn admit(
     config: &Config,
+    extra: &ExtraSettings,
     tls: &Tls,
     files: &Files<OsDisk>,
     report: &StartReport,
@@ -56,9 +59,13 @@ pub(super) fn admit(
     }
     // If the port is taken, the member may be running, and must not be replaced.
     let port = PeerPort::bind(config)?;
+    let _probes = extra.join().then(|| ProbePort::open(config)).transpose()?;
     let has_journal = OsDisk.exists(&files.journal_path()).map_err(failed)?;
     let mut admission =
         Admission::new(files.clone(), applicant(config, has_journal)?).map_err(failed)?;
+    if extra.join() {
+        admission = admission.with_join(join_options(config, extra));
+    }
     let text = if admission.is_empty_founder() { EMPTY } else { "this member waits to join" };
     let runtime = new_runtime()?;
     let stopper = Stopper::new().map_err(|err| StartError::Listen(err.to_string()))?;
@@ -138,6 +145,16 @@ fn applicant(config: &Config, has_journal: bool) -> Result<Applicant, StartError
         max_learners: config.max_learners,
         patience: 2 * short_wait(config),
     })
+}
+
+fn join_options(config: &Config, extra: &ExtraSettings) -> Join {
+    let initial = InitialCluster::parse(&config.initial_cluster);
+    let is_named = initial.is_ok_and(|initial| initial.verify_join(&config.name).is_ok());
+    Join {
+        incarnation: extra.join_incarnation(),
+        is_wanted: is_named || config.discovery.is_some(),
+        seed: OsClock::new().unix_time().as_nanos() as u64,
+    }
 }
 
 /// Whether the URLs of this member in the initial cluster are the advertised ones, perhaps with names for addresses.

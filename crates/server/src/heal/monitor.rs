@@ -80,7 +80,7 @@ pub(crate) fn start(
     shared.state.set_self_heal(monitor.status());
     super::metrics::show(&shared.metrics, &shared.state);
     let (queue, inputs) = mpsc::channel();
-    let thread = MonitorThread {
+    let mut thread = MonitorThread {
         monitor,
         auditor: Auditor {
             requests: Arc::clone(requests),
@@ -88,6 +88,8 @@ pub(crate) fn start(
             survey: Survey { tls: requests.tls.clone(), timeout: super::short_wait(config) },
         },
         audits_before_serving: config.feature_gates.initial_corrupt_check && !record.is_dry_run,
+        incarnation: shared.extra.join().then(|| shared.extra.join_incarnation()),
+        is_refused: false,
         clock: shared.clock,
         started: Instant::now(),
         reminded: Instant::now(),
@@ -107,6 +109,7 @@ pub(crate) fn start(
                 _ = stopped => {}
             }
         });
+        thread.record_removal();
         // The member does not wait for the hash of a large database.
         runtime.shutdown_background();
     })?;
@@ -118,6 +121,10 @@ struct MonitorThread {
     auditor: Auditor,
     /// Whether clients wait for the first audit, which takes the place of etcd's `InitialCorruptCheck`.
     audits_before_serving: bool,
+    /// `--join-incarnation`, if the member has `--join`.
+    incarnation: Option<String>,
+    /// Whether another member has said that this one was removed, and no successor is the reason.
+    is_refused: bool,
     clock: OsClock,
     started: Instant,
     /// When the alarm was last logged.
@@ -131,7 +138,7 @@ struct MonitorThread {
 }
 
 impl MonitorThread {
-    async fn run(mut self) {
+    async fn run(&mut self) {
         let record = Arc::clone(&self.auditor.record);
         tokio::select! {
             () = self.watch() => {}
@@ -140,7 +147,7 @@ impl MonitorThread {
     }
 
     /// Ends the member as etcd does, unless it was removed by its own replacement. It then runs on data from before that.
-    async fn on_removed(&self) {
+    async fn on_removed(&mut self) {
         let own = self.auditor.requests.state.cluster();
         let mut asking = JoinSet::new();
         let others = own.members().filter(|member| member.id != own.local_id());
@@ -159,7 +166,20 @@ impl MonitorThread {
                 super::restart(reason, self.monitor.record_loss(Loss::Membership, reason));
             }
         }
+        self.is_refused = true;
         self.notices.report_removed();
+    }
+
+    /// Notes in the journal if a member with `--join` ends because it was removed. It has either applied its removal, or was
+    /// refused first.
+    fn record_removal(&self) {
+        let cluster = self.auditor.requests.state.cluster();
+        if let Some(incarnation) = &self.incarnation
+            && (self.is_refused || cluster.is_removed(cluster.local_id()))
+            && let Err(err) = self.monitor.record_removal(incarnation)
+        {
+            fatal(JOURNAL_FAILED, &err);
+        }
     }
 
     async fn watch(&mut self) {

@@ -1,0 +1,83 @@
+//! Tests of `--join`. `tests/chart` has those under load.
+
+use api::etcdserverpb as pb;
+use testkit::etcd::{Cluster, Launch, refused};
+use testkit::{Scratch, eventually};
+
+use super::{KEYS, empty, filled};
+
+/// Starts a member whose flags would also found a cluster of `size`.
+fn joining(cluster: &Cluster, number: usize, size: usize, incarnation: &str) -> Launch {
+    cluster.launch(number, size, "new").flags(&["--join", "--join-incarnation", incarnation])
+}
+
+/// Removes a running member, and waits for its end.
+fn remove(cluster: &mut Cluster, number: usize) {
+    let request = pb::MemberRemoveRequest { id: cluster.id(number) };
+    let remove = || cluster.server(0).client().call("Cluster/MemberRemove", &request).ok();
+    let _: pb::MemberRemoveResponse = eventually("the removal", remove);
+    assert_eq!(cluster.take(number).wait().code(), 0);
+}
+
+/// A founder, and a member that has joined it and was removed in the incarnation `first`.
+fn with_removed_member(name: &str) -> Cluster {
+    let mut cluster = Cluster::start(name, 1, &["--self-heal", "--strict-reconfig-check=false"]);
+    (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));
+    cluster.insert(1, joining(&cluster, 1, 2, "first").start());
+    remove(&mut cluster, 1);
+    cluster
+}
+
+#[test]
+fn two_empty_members_join_a_single_one_and_found_no_cluster() {
+    let mut cluster = filled("join-two", 1);
+    cluster.start_together(1..3, |cluster, number| joining(cluster, number, 3, ""));
+    assert_eq!(cluster.agree(), KEYS);
+    let members = cluster.list(0);
+    assert_eq!(members.iter().filter(|member| !member.is_learner).count(), 3, "{members:?}");
+}
+
+#[test]
+fn a_removed_member_returns_only_in_another_incarnation_and_if_it_is_wanted() {
+    let mut cluster = with_removed_member("join-removed");
+    assert!(refused(&joining(&cluster, 1, 2, "first").end()).contains("stays out"));
+    assert!(refused(&joining(&cluster, 1, 1, "second").end()).contains("it was removed"));
+    assert_eq!(cluster.list(0).len(), 1);
+
+    cluster.insert(1, joining(&cluster, 1, 2, "second").start());
+    assert_eq!(cluster.agree(), KEYS);
+    assert!(cluster.data(1).join("member/damaged/snap/db").exists());
+}
+
+#[test]
+fn a_removed_member_keeps_data_that_the_cluster_has_lost() {
+    let mut cluster = with_removed_member("join-ahead");
+    empty(&mut cluster, 0);
+    cluster.insert(0, cluster.launch(0, 1, "new").start());
+    let mut removed = joining(&cluster, 1, 2, "second").start_waiting();
+    removed.wait_for_text("this member has data that the other members lack");
+    assert_eq!(cluster.list(0).len(), 1);
+    assert!(cluster.data(1).join("member/snap/db").exists());
+}
+
+#[test]
+fn a_member_joins_neither_without_a_quorum_nor_under_a_name_that_is_taken() {
+    let mut cluster = filled("join-refused", 2);
+    let name = cluster.list(0).into_iter().find(|it| it.id == cluster.id(1)).expect("listed").name;
+    let initial = format!("other={},{name}={}", cluster.peer_url(0), cluster.peer_url(2));
+    let namesake =
+        joining(&cluster, 2, 3, "").flags(&["--name", &name, "--initial-cluster", &initial]);
+    assert!(refused(&namesake.end()).contains("already has a member of this name"));
+
+    cluster.take(1).kill();
+    let mut waiting = joining(&cluster, 2, 3, "").start_waiting();
+    waiting.wait_for_text("this member waits to join, but the cluster has no quorum");
+    assert!(!cluster.data(2).exists());
+}
+
+#[test]
+fn joining_needs_self_healing() {
+    let scratch = Scratch::new("join-alone");
+    let end = Launch::new(&scratch.join("data")).flags(&["--join"]).end();
+    assert!(refused(&end).contains("--join needs --self-heal"));
+}

@@ -1,0 +1,88 @@
+//! `--join`: a member that the cluster does not know adds itself, as a successor without a predecessor.
+
+use std::io;
+
+use cluster::Member;
+use platform::Disk;
+
+use super::{Admission, Contact, Round, Step};
+use crate::heal::journal::Stage;
+use crate::heal::{Obstacle, Refusal, successor};
+
+/// The old id in [`Stage::Replacing`] for a member that joins. No member has it.
+const NO_PREDECESSOR: u64 = 0;
+
+/// What a member needs to add itself to a cluster.
+#[derive(Clone, Debug)]
+pub struct Join {
+    /// A text that stays the same while a supervisor only restarts the member. A removed member stays out until it changes.
+    /// Otherwise it would return between its removal and the end of its pod, and the quorum would count on it.
+    pub incarnation: String,
+    /// Whether the initial cluster names the member. One that was dropped from there does not join.
+    pub is_wanted: bool,
+    /// A number that differs at each start. The cluster never takes an id twice, and does not show the removed ones.
+    pub seed: u64,
+}
+
+impl<D: Disk> Admission<D> {
+    /// Lets the member add itself if the cluster does not list it.
+    #[must_use]
+    pub fn with_join(self, join: Join) -> Self {
+        Self { join: Some(join), ..self }
+    }
+
+    /// The incarnation in which the member has learned of its removal.
+    fn removed_in(&self) -> Option<&String> {
+        self.journal.notes.removed_in.as_ref().filter(|_| self.journal.stage == Stage::Removed)
+    }
+
+    pub(super) fn stays_removed(&self) -> bool {
+        self.join.as_ref().is_some_and(|join| self.removed_in() == Some(&join.incarnation))
+    }
+
+    /// Whether the member may add itself: it has no data, or that of a member which was removed in an earlier incarnation.
+    pub(super) fn may_join(&self) -> bool {
+        let is_empty = self.holdings.is_none() && self.copy.is_none();
+        self.join.as_ref().is_some_and(|join| join.is_wanted)
+            && (is_empty || self.removed_in().is_some())
+    }
+
+    pub(super) fn is_joining(&self) -> bool {
+        matches!(self.journal.stage, Stage::Replacing { old: NO_PREDECESSOR, .. })
+    }
+
+    /// Whether a cluster that has served answers, and does not count on this member.
+    pub(super) fn waits_to_join(&self, round: &Round) -> bool {
+        let lists = || round.answers.values().filter_map(|answer| self.list_in(answer));
+        let members = || lists().flat_map(|list| list.members());
+        (self.may_join() || self.is_joining())
+            && members().any(Member::is_published)
+            && !members().any(|member| self.is_local(member))
+    }
+
+    /// Adds the member as a learner. The caller has checked that the voters have a quorum, all of the member's data, and room.
+    pub(super) fn join(&mut self, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
+        let cluster = contact.cluster;
+        let Some(seed) = self.join.as_ref().filter(|join| join.is_wanted).map(|join| join.seed)
+        else {
+            return Ok(Step::Refuse(Refusal::NotListed));
+        };
+        if let Some(namesake) = cluster.member_by_name(&self.applicant.name) {
+            return Ok(Step::Refuse(Refusal::NameTaken(namesake.peer_urls.clone())));
+        }
+        // Only the witnesses show whether a place is kept for this member.
+        let is_heard = |_: &Member, url: &str| round.witnesses.contains_key(url);
+        if !self.is_joining() && !self.has_quorum(cluster, round, is_heard) {
+            return Ok(Step::Wait(Obstacle::Unlisted));
+        }
+        // The id of an earlier start is not tried again, because an operator may have removed it since.
+        let new = successor::id_to_join(&self.applicant.peer_urls, seed);
+        let stage = Stage::Replacing { old: NO_PREDECESSOR, new };
+        if self.journal.stage != stage {
+            self.prepare_to_set_aside()?;
+            self.journal.advance(stage, cluster);
+            self.files.save(&self.journal)?;
+        }
+        Ok(self.add(new, contact))
+    }
+}

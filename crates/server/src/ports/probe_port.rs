@@ -1,0 +1,78 @@
+//! Answers probes at the ports for metrics while a member with `--join` waits for its admission. That can take any time, and a
+//! liveness probe would end the process if the port were closed.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use rpc::Socket;
+
+use super::connection_limit::ConnectionLimits;
+use super::listener::{Listener, Stopper, accept_loop};
+use crate::shared::spawn::{join, start_thread};
+use crate::{Config, StartError, Url};
+
+/// How long a connection may be silent.
+const IO_TIMEOUT: Duration = Duration::from_secs(1);
+/// How many requests are answered at a time, each on a thread.
+const CONNECTIONS_MAX: usize = 16;
+/// How much of a request is read.
+const REQUEST_BYTES_MAX: u64 = 8 << 10;
+
+/// The URLs of `--listen-metrics-urls` without TLS. They are served until this is dropped.
+#[derive(Debug)]
+pub(crate) struct ProbePort {
+    stopper: Stopper,
+    acceptor: Option<JoinHandle<()>>,
+}
+
+impl ProbePort {
+    pub(crate) fn open(config: &Config) -> Result<Self, StartError> {
+        let urls = config.listen_metrics_urls.iter();
+        let urls = urls.filter(|url| !url.is_secure() && url.socket_path().is_none());
+        let bind = |url: &Url| Listener::bind(url, config.socket_reuse_port).map(|it| (it, ()));
+        let listeners = urls.map(bind).collect::<Result<Vec<_>, _>>()?;
+        let mut limit = ConnectionLimits::by_descriptors(config)?.metrics;
+        limit.max = limit.max.min(CONNECTIONS_MAX);
+        let stopper = Stopper::new().map_err(|err| StartError::Listen(err.to_string()))?;
+        let stopped = stopper.share();
+        let acceptor = start_thread("probe-acceptor", move || {
+            accept_loop(&listeners, &limit, &stopped, |socket, permit, ()| {
+                let Socket::Tcp(stream) = socket else { return };
+                // If either fails, the probe fails and is repeated.
+                let _ = start_thread("probe", move || {
+                    let _ = answer(&stream);
+                    drop(permit);
+                });
+            });
+        })?;
+        Ok(Self { stopper, acceptor: Some(acceptor) })
+    }
+}
+
+impl Drop for ProbePort {
+    fn drop(&mut self) {
+        self.stopper.stop();
+        self.acceptor.take().into_iter().for_each(join);
+    }
+}
+
+/// Answers one request: the process is alive, and has nothing else to show.
+fn answer(mut stream: &TcpStream) -> io::Result<()> {
+    stream.set_nonblocking(false)?;
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    let lines = BufReader::new(stream.take(REQUEST_BYTES_MAX)).lines();
+    // Closing a socket with unread bytes would reset the connection, so the whole head is read.
+    let head = lines.take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
+    let head = head.collect::<io::Result<Vec<_>>>()?;
+    let path = head.first().and_then(|line| line.split([' ', '?']).nth(1));
+    let (status, body) = match path {
+        Some("/livez") => ("200 OK", "ok\n"),
+        _ => ("503 Service Unavailable", "this member waits to join or to heal; see its log\n"),
+    };
+    let length = body.len();
+    let headers =
+        format!("Content-Type: text/plain\r\nContent-Length: {length}\r\nConnection: close");
+    stream.write_all(format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}").as_bytes())
+}
