@@ -1,7 +1,165 @@
-//! The command `scale`.
+//! The command `member scale`, which removes the members of a StatefulSet's last pods before those pods go.
 
-use cobra::Command;
+mod plan;
 
-use crate::session::Action;
+use std::thread;
+use std::time::{Duration, Instant};
 
-pub(crate) const COMMAND: Command<Action> = Command::<Action>::new("scale", "", |_| Ok(())).extra();
+use api::etcdserverpb::Member;
+use client::{Client, Code};
+use cobra::{Command, Flag, Kind};
+
+use self::plan::{Health, Seat, Step};
+use crate::exit::{ERROR, Exit};
+use crate::session::{Action, Session};
+use crate::{output, printable};
+
+pub(crate) const COMMAND: Command<Action> = Command::<Action>::new(
+    "scale <count>",
+    "Removes the members whose ordinal is <count> or more",
+    run,
+)
+.long(LONG)
+.flags(&[Flag::new("wait", Kind::Duration, "1m0s", "how long to wait for each step")])
+.extra();
+
+const LONG: &str = "Removes the members whose ordinal is <count> or more, one at a time. The ordinal is the number at the\n\
+                    end of a name such as etcd-4, as a StatefulSet gives it. Run this before the pods go.\n\n\
+                    A member is removed only while all that stay are healthy voters, and after the leadership has\n\
+                    moved to one of them. The command adds no members, and may be repeated.\n";
+
+/// The pause before a step that is held up is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// Why a step was not taken.
+enum Failure {
+    /// This may pass.
+    HeldUp(String),
+    /// This needs an operator.
+    Refused(String),
+}
+
+impl Failure {
+    fn of(what: &str, error: &client::Error) -> Self {
+        let text = format!("{what}: {error}");
+        match error.code() {
+            Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument => {
+                Self::Refused(format!("{text}. Run this command as a user with the role root"))
+            }
+            _ => Self::HeldUp(text),
+        }
+    }
+}
+
+fn run(session: &mut Session) -> Result<(), Exit> {
+    let count = count(session)?;
+    let patience = Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
+    session.configure(&[])?;
+    let cluster = session.connect(session.endpoints()).map_err(|exit| {
+        let why = exit.message.unwrap_or_default();
+        let advice = "Check the credentials, and that the cluster has a quorum";
+        Exit::new(exit.code, format!("cannot connect: {why}. {advice}. No member was removed"))
+    })?;
+    let cluster = cluster.with_timeout(session.timeout());
+    let mut stepped_at = Instant::now();
+    let mut last_reason = String::new();
+    loop {
+        let reason = match take_step(session, &cluster, count) {
+            Ok(Some(done)) => {
+                output::line(&printable::escape(&done));
+                stepped_at = Instant::now();
+                continue;
+            }
+            Ok(None) => {
+                output::line(&format!("No member has an ordinal of {count} or more"));
+                return Ok(());
+            }
+            Err(Failure::HeldUp(reason)) if stepped_at.elapsed() < patience => reason,
+            Err(Failure::HeldUp(reason) | Failure::Refused(reason)) => {
+                let text = format!("{reason}. Keep all pods until this command has succeeded");
+                return Err(Exit::new(ERROR, text).printable());
+            }
+        };
+        if reason != last_reason {
+            output::stderr(&format!("Waiting: {}\n", printable::escape(&reason)));
+            last_reason = reason;
+        }
+        thread::sleep(RETRY_PAUSE);
+    }
+}
+
+fn count(session: &Session) -> Result<usize, Exit> {
+    session.expect_args(1, "member scale needs the number of members that stay")?;
+    match session.arg(0).parse::<usize>() {
+        Ok(count) if count % 2 == 1 => Ok(count),
+        Ok(count @ 2..) => Err(Exit::arguments(format!(
+            "{count} members survive no more failures than {}; choose an odd number",
+            count - 1
+        ))),
+        _ => Err(Exit::arguments(format!("{:?} is not a positive number", session.arg(0)))),
+    }
+}
+
+/// Looks at the cluster anew, and makes one change. Returns what it has done, or `None` if nothing is left to do.
+fn take_step(session: &Session, cluster: &Client, count: usize) -> Result<Option<String>, Failure> {
+    let list = session.wait(cluster.member_list());
+    let list = list.map_err(|error| Failure::of("no member with a quorum answers", &error))?;
+    let ordinals = plan::ordinals(&list.members).map_err(Failure::Refused)?;
+    if ordinals.iter().all(|ordinal| *ordinal < count) {
+        return Ok(None);
+    }
+    let mut seats = Vec::new();
+    let mut clients = Vec::new();
+    for (member, ordinal) in list.members.iter().zip(ordinals) {
+        let (health, client) = match examine(session, member) {
+            Ok((health, client)) => (health, Some(client)),
+            Err(Failure::HeldUp(why)) => (Health::Down(why), None),
+            Err(refused) => return Err(refused),
+        };
+        seats.push(Seat { member, ordinal, health });
+        clients.push(client);
+    }
+    let client_at =
+        |index: usize| clients[index].as_ref().expect("the plan asks only members that answer");
+    match plan::next_step(&seats, count).map_err(Failure::HeldUp)? {
+        Step::MoveLeader { from, to } => {
+            let change = format!("the leadership from {} to {}", seats[from], seats[to]);
+            let moved = session.wait(client_at(from).move_leader(seats[to].member.id));
+            moved.map_err(|error| Failure::of(&format!("cannot move {change}"), &error))?;
+            Ok(Some(format!("Moved {change}")))
+        }
+        Step::Remove { seat, leader } => {
+            let seat = &seats[seat];
+            let removed = session.wait(client_at(leader).member_remove(seat.member.id));
+            removed.map_err(|error| Failure::of(&format!("cannot remove {seat} yet"), &error))?;
+            Ok(Some(format!("Removed {seat}")))
+        }
+    }
+}
+
+/// Asks a member itself how it is, at the first of its client URLs that leads to it.
+fn examine(session: &Session, member: &Member) -> Result<(Health, Client), Failure> {
+    let mut result = Err(Failure::HeldUp("it has not started".to_owned()));
+    for url in member.client_urls.iter().filter(|_| !member.is_learner) {
+        result = examine_at(session, member.id, url);
+        if !matches!(result, Err(Failure::HeldUp(_))) {
+            break;
+        }
+    }
+    result
+}
+
+fn examine_at(session: &Session, id: u64, url: &str) -> Result<(Health, Client), Failure> {
+    let client = session.client_at(url);
+    let client = client
+        .map_err(|exit| Failure::HeldUp(format!("{url}: {}", exit.message.unwrap_or_default())))?;
+    // This read is linearizable, so the member has caught up with a quorum.
+    let list = session.wait(client.member_list()).map_err(|error| Failure::of(url, &error))?;
+    let status = session.wait(client.status(url)).map_err(|error| Failure::of(url, &error))?;
+    // A URL may be that of a service for all members.
+    if [list.header, status.header].iter().any(|it| it.is_none_or(|it| it.member_id != id)) {
+        return Err(Failure::HeldUp(format!("another member answers at {url}")));
+    }
+    let alarm = status.errors.into_iter().next();
+    Ok((Health::Up { leads: status.leader == id, alarm }, client))
+}

@@ -1,0 +1,135 @@
+//! The command `auth apply`, which brings users and roles to the state in a file, and enables authentication. Unlike the
+//! single commands it may be repeated, so a job needs no shell around it.
+
+mod file;
+
+use std::path::Path;
+
+use client::auth::KeyRange;
+use client::{Client, EtcdError};
+use cobra::Command;
+
+use self::file::{Permission, ROOT, User, Wanted};
+use crate::exit::{ERROR, Exit, INVALID_INPUT};
+use crate::session::{Action, Session};
+use crate::{output, printable};
+
+pub(crate) const COMMAND: Command<Action> = Command::<Action>::new(
+    "apply <file>",
+    "Sets the users and roles in a file, and enables authentication",
+    run,
+)
+.long(LONG)
+.extra();
+
+const LONG: &str = r#"Sets the users and roles in a JSON file, and enables authentication. It changes only what differs, and may
+be repeated. Users and roles that the file does not name stay as they are.
+
+  {"users": {"root": {"passwordFile": "root.txt", "roles": ["root"]},
+             "app": {"passwordFile": "app.txt", "roles": ["app"]}},
+   "roles": {"app": [{"access": "readwrite", "prefix": "/app/"}, {"access": "read", "key": "version"}]}}
+
+A user without a passwordFile logs in with a certificate.
+"#;
+
+fn run(session: &mut Session) -> Result<(), Exit> {
+    session.expect_args(1, "auth apply needs a file as its argument")?;
+    let wanted = Wanted::read(Path::new(&session.arg(0)));
+    let wanted = wanted.map_err(|why| Exit::new(INVALID_INPUT, why).printable())?;
+    let client = session.timed_client()?;
+    session.wait(apply(&client, &wanted)).map_err(Exit::printable)
+}
+
+async fn apply(client: &Client, wanted: &Wanted) -> Result<(), Exit> {
+    let mut roles = client.role_list().await?.roles;
+    if !roles.iter().any(|role| role == ROOT) && wanted.users.contains_key(ROOT) {
+        roles.push(ROOT.to_owned());
+        client.role_add(ROOT).await?;
+    }
+    let granted = wanted.users.values().flat_map(|user| &user.roles);
+    let mut unknown = granted.filter(|it| !roles.contains(it) && !wanted.roles.contains_key(*it));
+    if let Some(role) = unknown.next() {
+        let text = format!("the role {role:?} is neither in the file nor in the cluster");
+        return Err(Exit::new(INVALID_INPUT, text));
+    }
+    for (role, permissions) in &wanted.roles {
+        if !roles.contains(role) {
+            client.role_add(role).await?;
+            report(&format!("Role {role} created"));
+        }
+        set_permissions(client, role, permissions).await?;
+    }
+    let is_enabled = client.auth_status().await?.enabled;
+    let users = client.user_list().await?.users;
+    for (name, user) in &wanted.users {
+        let result = set_user(client, name, user, users.contains(name)).await;
+        result.map_err(|error| Exit::new(ERROR, format!("user {name:?}: {error}")))?;
+    }
+    if !is_enabled {
+        client.auth_enable().await?;
+    }
+    report("Authentication Enabled");
+    Ok(())
+}
+
+async fn set_permissions(client: &Client, role: &str, wanted: &[Permission]) -> client::Result<()> {
+    let present = client.role_get(role).await?.perm;
+    let present: Vec<Permission> = present.into_iter().map(Permission::from).collect();
+    let range = |it: &Permission| KeyRange::range(it.key.clone(), it.end.clone());
+    // A grant replaces the access to the same keys. Grants come first, so that clients never lack a permission that stays.
+    let missing: Vec<_> = wanted.iter().filter(|it| !present.contains(it)).collect();
+    for permission in &missing {
+        client.role_grant_permission(role, range(permission), permission.access).await?;
+    }
+    let is_wanted = |old: &Permission| wanted.iter().any(|it| it.has_keys_of(old));
+    let surplus: Vec<_> = present.iter().filter(|it| !is_wanted(it)).collect();
+    for permission in &surplus {
+        client.role_revoke_permission(role, range(permission)).await?;
+    }
+    if !missing.is_empty() || !surplus.is_empty() {
+        report(&format!("Role {role} updated"));
+    }
+    Ok(())
+}
+
+async fn set_user(client: &Client, name: &str, user: &User, exists: bool) -> client::Result<()> {
+    match (&user.password, exists) {
+        (Some(password), true) if !has_password(client, name, password).await? => {
+            client.user_change_password(name, password).await?;
+            report(&format!("Password of user {name} updated"));
+        }
+        (_, true) => {}
+        (password, false) => {
+            match password {
+                Some(password) => client.user_add(name, password).await?,
+                None => client.user_add_without_password(name).await?,
+            };
+            report(&format!("User {name} created"));
+        }
+    }
+    let present = client.user_get(name).await?.roles;
+    for role in user.roles.iter().filter(|role| !present.contains(role)) {
+        client.user_grant_role(name, role).await?;
+        report(&format!("Role {role} is granted to user {name}"));
+    }
+    for role in present.iter().filter(|role| !user.roles.contains(role)) {
+        client.user_revoke_role(name, role).await?;
+        report(&format!("Role {role} is revoked from user {name}"));
+    }
+    Ok(())
+}
+
+/// Whether a login succeeds. Setting a password ends the user's sessions, so the same one is not set again.
+async fn has_password(client: &Client, name: &str, password: &str) -> client::Result<bool> {
+    match client.authenticate(name, password).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.is(EtcdError::AuthFailed) || error.is(EtcdError::AuthNotEnabled) => {
+            Ok(false)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn report(line: &str) {
+    output::line(&printable::escape(line));
+}

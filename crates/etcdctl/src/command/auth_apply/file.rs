@@ -1,0 +1,196 @@
+//! Reads the file of `auth apply`, and the passwords that it names.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use client::auth::PermissionType;
+use serde::Deserialize;
+
+/// The name of the user and of the role that may do everything.
+pub(super) const ROOT: &str = "root";
+/// The largest file that is read.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The users and roles as they should be, by name.
+pub(super) struct Wanted {
+    pub(super) users: BTreeMap<String, User>,
+    pub(super) roles: BTreeMap<String, Vec<Permission>>,
+}
+
+pub(super) struct User {
+    pub(super) password: Option<String>,
+    pub(super) roles: Vec<String>,
+}
+
+/// The access to a range of keys, which is written as the server stores it.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Permission {
+    pub(super) access: PermissionType,
+    pub(super) key: Vec<u8>,
+    pub(super) end: Vec<u8>,
+}
+
+impl Permission {
+    pub(super) fn has_keys_of(&self, other: &Self) -> bool {
+        self.key == other.key && self.end == other.end
+    }
+}
+
+impl From<client::auth::Permission> for Permission {
+    fn from(stored: client::auth::Permission) -> Self {
+        Self {
+            access: stored.perm_type(),
+            key: stored.key.to_vec(),
+            end: stored.range_end.to_vec(),
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Document {
+    #[serde(default)]
+    users: BTreeMap<String, UserEntry>,
+    #[serde(default)]
+    roles: BTreeMap<String, Vec<PermissionEntry>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct UserEntry {
+    password_file: Option<PathBuf>,
+    #[serde(default)]
+    roles: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PermissionEntry {
+    access: Access,
+    key: Option<String>,
+    prefix: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Access {
+    Read,
+    Write,
+    ReadWrite,
+}
+
+impl Wanted {
+    /// Reads the file. The paths of passwords are relative to its folder.
+    pub(super) fn read(path: &Path) -> Result<Self, String> {
+        let folder = path.parent().unwrap_or(Path::new(""));
+        Self::parse(&read_text(path)?, folder).map_err(|why| format!("{}: {why}", path.display()))
+    }
+
+    fn parse(text: &str, folder: &Path) -> Result<Self, String> {
+        let document: Document = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        let mut wanted = Self { users: BTreeMap::new(), roles: BTreeMap::new() };
+        for (name, UserEntry { password_file, mut roles }) in document.users {
+            if name == ROOT {
+                roles.push(ROOT.to_owned());
+            }
+            roles.sort_unstable();
+            roles.dedup();
+            let password =
+                password_file.map(|file| read_password(&folder.join(file))).transpose()?;
+            wanted.users.insert(name, User { password, roles });
+        }
+        for (name, entries) in document.roles {
+            let permissions =
+                permissions(entries).map_err(|why| format!("role {name:?}: {why}"))?;
+            wanted.roles.insert(name, permissions);
+        }
+        Ok(wanted)
+    }
+}
+
+fn permissions(entries: Vec<PermissionEntry>) -> Result<Vec<Permission>, &'static str> {
+    let mut permissions: Vec<Permission> = Vec::new();
+    for entry in entries {
+        let (key, end) = match (entry.key, entry.prefix) {
+            (Some(key), None) if !key.is_empty() => (key.into_bytes(), Vec::new()),
+            (None, Some(prefix)) if prefix.is_empty() => (vec![0], vec![0]),
+            (None, Some(prefix)) => {
+                let end = client::prefix_end(prefix.as_bytes()).to_vec();
+                (prefix.into_bytes(), end)
+            }
+            _ => return Err("each permission needs either a key that is not empty, or a prefix"),
+        };
+        let access = match entry.access {
+            Access::Read => PermissionType::Read,
+            Access::Write => PermissionType::Write,
+            Access::ReadWrite => PermissionType::Readwrite,
+        };
+        let permission = Permission { access, key, end };
+        if permissions.iter().any(|other| other.has_keys_of(&permission)) {
+            return Err("two permissions have the same keys; use one with the access readwrite");
+        }
+        permissions.push(permission);
+    }
+    Ok(permissions)
+}
+
+/// Reads a password, without the line break that editors add.
+fn read_password(path: &Path) -> Result<String, String> {
+    match read_text(path)?.trim_end_matches(['\r', '\n']) {
+        "" => Err(format!("the password in {} is empty", path.display())),
+        password => Ok(password.to_owned()),
+    }
+}
+
+/// Reads UTF-8, without a byte order mark.
+fn read_text(path: &Path) -> Result<String, String> {
+    let mut text = String::new();
+    let read =
+        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
+    match read {
+        Ok(length) if length as u64 > FILE_BYTES_MAX => {
+            Err(format!("{} is larger than 1 MiB", path.display()))
+        }
+        Ok(_) => Ok(text.trim_start_matches('\u{feff}').to_owned()),
+        Err(error) => Err(format!("cannot read {}: {error}", path.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Result<Wanted, String> {
+        Wanted::parse(text, Path::new("no-such-folder"))
+    }
+
+    #[test]
+    fn keys_and_prefixes_become_ranges_and_root_keeps_its_role() {
+        let text = r#"{"users": {"root": {}}, "roles": {"r": [
+            {"access": "read", "key": "a"}, {"access": "write", "prefix": "a"}, {"access": "readwrite", "prefix": ""}]}}"#;
+        let wanted = parse(text).expect("a valid file");
+        let ranges: Vec<_> =
+            wanted.roles["r"].iter().map(|it| [&it.key[..], &it.end[..]].join(&b' ')).collect();
+        assert_eq!(ranges, [&b"a "[..], b"a b", b"\0 \0"]);
+        assert_eq!(wanted.users[ROOT].roles, [ROOT]);
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (text, reason) in [
+            (r#"{"users": {"a": {"password": "x"}}}"#, "unknown field `password`"),
+            (r#"{"users": {"a": {"passwordFile": "x"}}}"#, "cannot read no-such-folder"),
+            (r#"{"roles": {"r": [{"access": "all", "key": "a"}]}}"#, "unknown variant `all`"),
+            (r#"{"roles": {"r": [{"access": "read"}]}}"#, "either a key"),
+            (
+                r#"{"roles": {"r": [{"access": "read", "key": "a"}, {"access": "write", "key": "a"}]}}"#,
+                "the same keys",
+            ),
+        ] {
+            let error = parse(text).err().expect("a mistake");
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+}

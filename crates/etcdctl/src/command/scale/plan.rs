@@ -1,0 +1,154 @@
+//! Decides the next step of `member scale` from the members and their health.
+
+use std::cmp::Reverse;
+use std::fmt;
+
+use api::etcdserverpb::Member;
+
+/// What a member says about itself.
+pub(super) enum Health {
+    /// It has completed a linearizable read.
+    Up { leads: bool, alarm: Option<String> },
+    /// It has not, for this reason.
+    Down(String),
+}
+
+/// A member with its place in the StatefulSet.
+pub(super) struct Seat<'a> {
+    pub(super) member: &'a Member,
+    pub(super) ordinal: usize,
+    pub(super) health: Health,
+}
+
+impl fmt::Display for Seat<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({:x})", pod_name(self.member), self.member.id)
+    }
+}
+
+/// One change. The numbers are indexes of seats.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    MoveLeader { from: usize, to: usize },
+    Remove { seat: usize, leader: usize },
+}
+
+/// A member's name. One that has not started has none, but its pod's name begins the host of its peer URL.
+fn pod_name(member: &Member) -> &str {
+    let host = || member.peer_urls.first()?.split_once("://")?.1.split(['.', ':']).next();
+    if member.name.is_empty() { host().unwrap_or_default() } else { &member.name }
+}
+
+/// The ordinal of each member. Fails unless their names can be those of one StatefulSet.
+pub(super) fn ordinals(members: &[Member]) -> Result<Vec<usize>, String> {
+    let mut set_name = None;
+    let mut ordinals = Vec::new();
+    for member in members {
+        let name = pod_name(member);
+        let (stem, digits) = name.rsplit_once('-').unwrap_or_default();
+        let ordinal = digits.parse::<usize>().ok().filter(|it| it.to_string() == digits);
+        match ordinal.filter(|it| *set_name.get_or_insert(stem) == stem && !ordinals.contains(it)) {
+            Some(ordinal) => ordinals.push(ordinal),
+            None => {
+                let names: Vec<&str> = members.iter().map(pod_name).collect();
+                return Err(format!(
+                    "the members {names:?} are not named like the pods of one StatefulSet: NAME-0, NAME-1 and so on. \
+                     Remove the others with `etcdctl member remove`"
+                ));
+            }
+        }
+    }
+    Ok(ordinals)
+}
+
+/// The next step towards `count` members, or what holds it up. Some seat must have an ordinal of `count` or more.
+pub(super) fn next_step(seats: &[Seat<'_>], count: usize) -> Result<Step, String> {
+    let position = |ordinal| seats.iter().position(|seat| seat.ordinal == ordinal);
+    for ordinal in 0..count {
+        let Some(seat) = position(ordinal).map(|index| &seats[index]) else {
+            return Err(format!(
+                "the member with the ordinal {ordinal} would stay, but has not joined"
+            ));
+        };
+        match &seat.health {
+            _ if seat.member.is_learner => {
+                return Err(format!("{seat} would stay, but is still a learner"));
+            }
+            Health::Down(why) | Health::Up { alarm: Some(why), .. } => {
+                return Err(format!("{seat} would stay, but is not healthy: {why}"));
+            }
+            Health::Up { alarm: None, .. } => {}
+        }
+    }
+    let leads = |seat: &Seat<'_>| matches!(seat.health, Health::Up { leads: true, .. });
+    let leader = seats.iter().position(leads).ok_or("no member that answers is the leader")?;
+    if seats[leader].ordinal >= count {
+        return Ok(Step::MoveLeader { from: leader, to: position(0).expect("checked above") });
+    }
+    // Members that are down go first. The quorum could otherwise come to need them.
+    let leaving = seats.iter().enumerate().filter(|(_, seat)| seat.ordinal >= count);
+    let first = leaving
+        .min_by_key(|(_, seat)| (matches!(seat.health, Health::Up { .. }), Reverse(seat.ordinal)));
+    Ok(Step::Remove { seat: first.expect("a member has to go").0, leader })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn named(name: &str) -> Member {
+        Member { name: name.to_owned(), ..Member::default() }
+    }
+
+    /// One letter for each ordinal: a leader, a follower, a member with an alarm, one that is down, a learner, or none.
+    fn step(states: &str, count: usize) -> Result<Step, String> {
+        let member = |(ordinal, state)| Member {
+            is_learner: state == 'n',
+            ..named(&format!("e-{ordinal}"))
+        };
+        let members: Vec<Member> = states.chars().enumerate().map(member).collect();
+        let seats =
+            members.iter().zip(states.chars()).enumerate().filter(|(_, (_, it))| *it != '-');
+        let seats = seats.map(|(ordinal, (member, state))| {
+            let health = match state {
+                'd' | 'n' => Health::Down("timeout".to_owned()),
+                _ => Health::Up {
+                    leads: state == 'L',
+                    alarm: (state == 'a').then(|| "NOSPACE".to_owned()),
+                },
+            };
+            Seat { member, ordinal, health }
+        });
+        next_step(&seats.collect::<Vec<_>>(), count)
+    }
+
+    #[test]
+    fn the_leadership_moves_first_and_members_that_are_down_go_before_the_others() {
+        assert_eq!(step("fffLf", 3), Ok(Step::MoveLeader { from: 3, to: 0 }));
+        assert_eq!(step("fLfff", 3), Ok(Step::Remove { seat: 4, leader: 1 }));
+        assert_eq!(step("Ldf", 1), Ok(Step::Remove { seat: 1, leader: 0 }));
+    }
+
+    #[test]
+    fn nothing_changes_unless_all_that_stay_are_healthy_voters() {
+        for (states, reason) in [
+            ("Ldfff", "e-1 (0) would stay, but is not healthy: timeout"),
+            ("Lfaff", "e-2 (0) would stay, but is not healthy: NOSPACE"),
+            ("Lnfff", "e-1 (0) would stay, but is still a learner"),
+            ("L-fff", "the member with the ordinal 1 would stay, but has not joined"),
+            ("ffffd", "no member that answers is the leader"),
+        ] {
+            assert_eq!(step(states, 3), Err(reason.to_owned()));
+        }
+    }
+
+    #[test]
+    fn ordinals_are_those_of_one_stateful_set() {
+        let unstarted =
+            Member { peer_urls: vec!["https://a-b-10.a-b.svc:2380".to_owned()], ..named("") };
+        assert_eq!(ordinals(&[named("a-b-0"), unstarted]), Ok(vec![0, 10]));
+        for stranger in ["b-1", "a-0", "a-01", "a-+1", "a1", ""] {
+            assert!(ordinals(&[named("a-0"), named(stranger)]).is_err(), "{stranger}");
+        }
+    }
+}
