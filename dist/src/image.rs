@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::command::{output, run, tool};
-use crate::release::Release;
+use crate::release::{Release, VERSION};
 use crate::{Result, files};
 
 /// The folders that begin empty, with their modes.
@@ -22,7 +22,13 @@ pub(crate) const NONROOT: &str = "65532";
 const AUTHORITIES: &str = "/usr/share/ca-certificates/mozilla";
 const ZONES: &str = "/usr/share/zoneinfo";
 
-/// Writes `image/root.tar`. Unlike a folder, it keeps owners and modes on its way into the image.
+/// The tags of the image: our version for the Helm chart, and etcd's in two spellings. etcd-operator and Talos use that of etcd's
+/// own image, and kubeadm that of Kubernetes' build.
+fn tags() -> [String; 3] {
+    [VERSION.to_owned(), format!("v{}", api::ETCD_VERSION), format!("{}-0", api::ETCD_VERSION)]
+}
+
+/// Writes `image/tags` and `image/root.tar`. Unlike a folder, that keeps owners and modes on its way into the image.
 pub(crate) fn build(release: &Release) -> Result {
     let root = release.scratch("image-root")?;
     for name in ["passwd", "group"] {
@@ -35,6 +41,7 @@ pub(crate) fn build(release: &Release) -> Result {
         run(tool("install", &root).args(["-d", "-m", mode, folder]))?;
     }
     let archive = files::empty_folder(release.out.join("image"))?.join("root.tar");
+    files::write(&archive.with_file_name("tags"), &format!("{}\n", tags().join("\n")))?;
     let pack = |action: &str, owner: &str, folder: &str| {
         let mut tar = tool("tar", &root);
         tar.args([action, "--sort=name", "--numeric-owner", "--owner", owner, "--group", owner]);

@@ -22,12 +22,15 @@ pub(super) fn check(release: &Release, binaries: &Binaries) -> Result {
         buildah.arg("--runroot").arg(scratch.join("run"));
         buildah
     };
+    let tags = files::read(&release.out.join("image/tags"))?;
     output(
         buildah()
-            .args(["build", "--isolation=chroot", "--file=Containerfile", "--tag", NAME])
+            .args(["build", "--isolation=chroot", "--file=Containerfile"])
+            .args(tags.lines().map(|tag| format!("--tag={NAME}/etcd:{tag}")))
             .arg(&release.out),
     )?;
-    let container = output(buildah().args(["from", "--pull-never", NAME]))?;
+    let image = format!("{NAME}/etcd:v{}", api::ETCD_VERSION);
+    let container = output(buildah().args(["from", "--pull-never", &image]))?;
     let root = output(buildah().args(["mount", container.trim()]))?;
     let root = Path::new(root.trim());
     content(root)?;
