@@ -1,0 +1,24 @@
+# Takes over a release of Bitnami's etcd chart with its defaults; see docs/helm.md in the repository.
+# Also set replicas, persistence and tls as that release has them.
+
+# This gives the same names, selector and peer URLs.
+nameOverride: etcd
+# The volumes have data. If they are not found, no empty cluster may take their place.
+initialClusterState: existing
+
+# The password and the key for tokens stay in their secrets. Turn this off if the release has auth.rbac.create=false.
+auth:
+  enabled: true
+  token: jwt
+
+# The owner of the files on the volumes.
+podSecurityContext:
+  runAsUser: 1001
+  runAsGroup: 1001
+  fsGroup: 1001
+
+tls:
+  client:
+    keys: {cert: cert.pem, key: key.pem}
+  peer:
+    keys: {cert: cert.pem, key: key.pem}

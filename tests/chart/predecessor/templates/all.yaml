@@ -1,0 +1,63 @@
+{{- $labels := dict "app.kubernetes.io/name" "etcd" "app.kubernetes.io/instance" "demo" "app.kubernetes.io/component" "etcd" | toJson }}
+{{- $domain := printf "demo-etcd-headless.%s.svc.cluster.local" .Release.Namespace -}}
+apiVersion: v1
+kind: Secret
+metadata: {name: demo-etcd}
+data: {etcd-root-password: {{ b64enc .Values.password }}}
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: demo-etcd-jwt-token}
+data: {jwt-token.pem: {{ genPrivateKey "rsa" | b64enc }}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: demo-etcd-headless}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{ $labels }}
+  ports: [{name: client, port: 2379}, {name: peer, port: 2380}]
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: demo-etcd}
+spec:
+  replicas: 3
+  serviceName: demo-etcd-headless
+  podManagementPolicy: Parallel
+  selector: {matchLabels: {{ $labels }}}
+  template:
+    metadata: {labels: {{ $labels }}}
+    spec:
+      securityContext: {runAsNonRoot: true, runAsUser: 1001, seccompProfile: {type: RuntimeDefault}}
+      containers:
+        - name: etcd
+          image: registry.test/predecessor/etcd
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          command: [etcd]
+          env:
+            - {name: ETCD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: ETCD_DATA_DIR, value: /bitnami/etcd/data}
+            - {name: ETCD_AUTH_TOKEN, value: "jwt,priv-key=/token/jwt-token.pem,sign-method=RS256,ttl=10m"}
+            - {name: ETCD_LISTEN_CLIENT_URLS, value: "http://0.0.0.0:2379"}
+            - {name: ETCD_LISTEN_PEER_URLS, value: "https://0.0.0.0:2380"}
+            - {name: ETCD_ADVERTISE_CLIENT_URLS, value: "http://$(ETCD_NAME).{{ $domain }}:2379"}
+            - {name: ETCD_INITIAL_ADVERTISE_PEER_URLS, value: "https://$(ETCD_NAME).{{ $domain }}:2380"}
+            - {name: ETCD_INITIAL_CLUSTER_TOKEN, value: etcd-cluster-k8s}
+            - name: ETCD_INITIAL_CLUSTER
+              value: {{ range until 3 }}{{ if . }},{{ end }}demo-etcd-{{ . }}=https://demo-etcd-{{ . }}.{{ $domain }}:2380{{ end }}
+            - {name: ETCD_PEER_CERT_FILE, value: /peers/tls.crt}
+            - {name: ETCD_PEER_KEY_FILE, value: /peers/tls.key}
+            - {name: ETCD_PEER_TRUSTED_CA_FILE, value: /peers/ca.crt}
+          readinessProbe: {httpGet: {path: /health, port: 2379}}
+          volumeMounts:
+            - {name: data, mountPath: /bitnami/etcd}
+            - {name: token, mountPath: /token}
+            - {name: peers, mountPath: /peers}
+      volumes:
+        - {name: token, secret: {secretName: demo-etcd-jwt-token}}
+        - {name: peers, secret: {secretName: peers}}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 8Gi}}}

@@ -1,0 +1,178 @@
+//! A namespace as a story sees it. While the story waits for something, [`controllers`] and the pods do their work.
+
+mod controllers;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use harness::process;
+use serde_json::{Value, json};
+
+use super::Kube;
+use super::api::Objects;
+use super::helm::Helm;
+use super::issuer::Issuer;
+use super::pod::{self, Pod};
+use crate::{PATIENCE, Result};
+
+/// The pause between two rounds of the controllers and the probes.
+const ROUND_PAUSE: Duration = Duration::from_millis(250);
+
+pub(crate) struct Namespace<'a> {
+    kube: &'a Kube,
+    pub(crate) name: &'static str,
+    pub(crate) folder: PathBuf,
+    /// The objects as they were last read. Only Helm and the story change them.
+    pub(crate) objects: Objects,
+    pub(crate) pods: BTreeMap<String, Pod>,
+    /// The pods that are not created, as if no node had room for them.
+    pub(crate) pending: BTreeSet<String>,
+    /// Whether the end of a job is kept from Helm, as by a slow controller.
+    pub(crate) delays_jobs: bool,
+    /// The log of the last job that has ended.
+    pub(crate) job_log: String,
+    helm: Option<Helm>,
+    issuer: Issuer,
+    pods_made: usize,
+    begun: Instant,
+}
+
+impl<'a> Namespace<'a> {
+    pub(super) fn create(kube: &'a Kube, name: &'static str) -> Result<Self> {
+        let labels = json!({"pod-security.kubernetes.io/enforce": "restricted"});
+        kube.api
+            .post("api/v1/namespaces", &json!({"metadata": {"name": name, "labels": labels}}))?;
+        let folder = kube.work.join(name);
+        fs::create_dir(&folder)?;
+        Ok(Self {
+            kube,
+            name,
+            folder,
+            objects: Objects::default(),
+            pods: BTreeMap::new(),
+            pending: BTreeSet::new(),
+            delays_jobs: false,
+            job_log: String::new(),
+            helm: None,
+            issuer: Issuer::new()?,
+            pods_made: 0,
+            begun: Instant::now(),
+        })
+    }
+
+    /// Prints what the story does next.
+    pub(crate) fn step(&self, what: &str) {
+        println!("{}: {:3} s: {what}", self.name, self.begun.elapsed().as_secs());
+    }
+
+    /// Runs Helm, which must succeed.
+    pub(crate) fn helm(&mut self, args: &[String]) -> Result<String> {
+        self.start_helm(args)?;
+        self.finish_helm()
+    }
+
+    /// Runs Helm, which must fail, and returns what it has printed.
+    pub(crate) fn refused_helm(&mut self, args: &[String]) -> Result<String> {
+        self.start_helm(args)?;
+        Ok(self.wait_for_helm()?.err().ok_or(format!("helm {args:?} has succeeded"))?)
+    }
+
+    pub(crate) fn start_helm(&mut self, args: &[String]) -> Result {
+        self.report_status()?;
+        self.helm = Some(Helm::start(self.kube, self.name, &self.folder, args)?);
+        Ok(())
+    }
+
+    pub(crate) fn finish_helm(&mut self) -> Result<String> {
+        Ok(self.wait_for_helm()?.map_err(|output| format!("helm: {output}{}", self.job_log))?)
+    }
+
+    fn wait_for_helm(&mut self) -> Result<std::result::Result<String, String>> {
+        let mut result = None;
+        self.wait("the end of helm", |it| {
+            result = it.helm.as_mut().ok_or("helm does not run")?.result()?;
+            Ok(result.is_some())
+        })?;
+        // This round sees Helm's last changes.
+        self.reconcile()?;
+        self.helm = None;
+        Ok(result.expect("the wait has ended"))
+    }
+
+    /// Runs the cluster until a condition holds.
+    pub(crate) fn wait(
+        &mut self,
+        what: &str,
+        mut condition: impl FnMut(&mut Self) -> Result<bool>,
+    ) -> Result {
+        let deadline = Instant::now() + PATIENCE;
+        while Instant::now() < deadline {
+            self.reconcile()?;
+            if condition(self)? {
+                return Ok(());
+            }
+            thread::sleep(ROUND_PAUSE);
+        }
+        let unready = self.pods.iter().filter(|(_, pod)| !pod.is_ready).map(|(name, pod)| {
+            let why = pod.obstacle.clone().unwrap_or_else(|| process::last_lines(&pod.log(), 3));
+            format!("\n{name} is not ready: {why}")
+        });
+        Err(format!("waited in vain for {what}{}", unready.collect::<String>()).into())
+    }
+
+    /// Waits until all pods exist, have their newest template, and are ready.
+    pub(crate) fn wait_for_rollout(&mut self) -> Result {
+        self.wait("the rollout", |it| Ok(it.is_rolled_out()))
+    }
+
+    pub(crate) fn wait_for_log(&mut self, pod: &str, part: &str) -> Result {
+        let has_logged =
+            |it: &mut Self| Ok(it.pods.get(pod).is_some_and(|pod| pod.log().contains(part)));
+        self.wait(&format!("{part:?} in the log of {pod}"), has_logged)
+    }
+
+    pub(crate) fn pod(&self, name: &str) -> Result<&Pod> {
+        Ok(self.pods.get(name).ok_or(format!("no pod {name}"))?)
+    }
+
+    /// Ends these pods at the same time. Their controller makes new ones, unless they are [pending](Self::pending).
+    pub(crate) fn delete_pods(&mut self, names: &[impl AsRef<str>]) -> Result {
+        pod::terminate(names.iter().filter_map(|name| self.pods.remove(name.as_ref())).collect())
+    }
+
+    /// The folder of a persistent volume.
+    pub(crate) fn volume(&self, claim: &str) -> PathBuf {
+        self.folder.join("volumes").join(claim)
+    }
+
+    /// Kills a member's pod, and deletes its volume.
+    pub(crate) fn lose_volume(&mut self, pod: &str) -> Result {
+        self.pods.remove(pod);
+        Ok(fs::remove_dir_all(self.volume(&format!("data-{pod}")))?)
+    }
+
+    pub(crate) fn create_secret(&mut self, name: &str, data: &Value) -> Result {
+        let secret = json!({"metadata": {"name": name}, "stringData": data});
+        self.kube.api.post(&self.path("api/v1", "secrets"), &secret)?;
+        self.objects = self.kube.api.objects(self.name)?;
+        Ok(())
+    }
+
+    /// Makes a secret like one of cert-manager, for the `spec` of a Certificate.
+    pub(crate) fn issue(&mut self, spec: &Value) -> Result {
+        self.create_secret(super::text(&spec["secretName"]), &self.issuer.issue(spec)?)
+    }
+
+    /// Runs one of our programs outside of any pod, which must succeed.
+    pub(crate) fn run(&self, program: &str, args: &[&str]) -> Result<String> {
+        let mut command = Command::new(self.kube.ours.with_file_name(program));
+        Ok(process::succeed(command.current_dir(&self.folder).args(args), PATIENCE)?)
+    }
+
+    fn path(&self, group: &str, resource: &str) -> String {
+        format!("{group}/namespaces/{}/{resource}", self.name)
+    }
+}

@@ -1,0 +1,59 @@
+//! A release with the names, volumes and secrets of Bitnami's chart is upgraded to ours under writes.
+
+use serde_json::json;
+
+use super::upgrade;
+use crate::clients::{Access, Writer};
+use crate::kube::{Namespace, chart};
+use crate::{Result, ensure};
+
+const NAME: &str = "demo-etcd";
+const PASSWORD: &str = "from the old release";
+
+pub(super) fn tell(it: &mut Namespace<'_>) -> Result {
+    it.step("the predecessor");
+    // The members find each other by reverse lookups, since this has only a wildcard.
+    let names = [format!("*.{NAME}-headless.{}.svc.cluster.local", it.name)];
+    it.issue(&json!({"secretName": "peers", "dnsNames": names, "usages": ["server auth", "client auth"]}))?;
+    let predecessor = format!("{}/predecessor", env!("CARGO_MANIFEST_DIR"));
+    it.helm(
+        &["install", "demo", &predecessor, &format!("--set=password={PASSWORD}")]
+            .map(str::to_owned),
+    )?;
+    it.wait_for_rollout()?;
+    let anonymous = Access::plain(NAME, it);
+    anonymous.ask(0, async |it| {
+        it.user_add("root", PASSWORD).await?;
+        it.role_add("root").await?;
+        it.user_grant_role("root", "root").await?;
+        it.auth_enable().await
+    })?;
+    let root = Access { login: Some(("root", PASSWORD.to_owned())), ..anonymous };
+    let writer = Writer::start(&root);
+    writer.expect_all_kept(it, &root, 3)?;
+    let members = root.voters()?;
+    let key = it.objects.value("Secret", "demo-etcd-jwt-token", "jwt-token.pem")?;
+
+    it.step("the upgrade");
+    let mut args = upgrade(&[
+        &format!("--values={}/values-bitnami.yaml", chart()),
+        "--set=tls.peer.enabled=true,tls.peer.existingSecret=peers",
+        "--set=tls.peer.keys.cert=tls.crt,tls.peer.keys.key=tls.key",
+    ]);
+    args.retain(|arg| arg != "--reuse-values");
+    it.helm(&args)?;
+    writer.expect_all_kept(it, &root, 3)?;
+    ensure(root.voters()? == members, "the members have changed")?;
+    ensure(
+        it.objects.value("Secret", NAME, "etcd-root-password")? == PASSWORD,
+        "the password has changed",
+    )?;
+    ensure(
+        it.objects.value("Secret", "demo-etcd-jwt-token", "jwt-token.pem")? == key,
+        "the key has changed",
+    )?;
+
+    it.step("pod 1 loses its volume");
+    it.lose_volume("demo-etcd-1")?;
+    writer.expect_all_kept(it, &root, 3)
+}
