@@ -22,6 +22,7 @@ spec:
       {{- end }}
     spec:
       {{- include "quorate.pod" . | nindent 6 }}
+      serviceAccountName: {{ $name }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}

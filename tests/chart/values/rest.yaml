@@ -15,7 +15,7 @@ backup:
   enabled: true
   store: s3://bucket/prefix
   envSecret: s3
-  serviceAccountName: backup
+  serviceAccountName: default
   recipients: [age1example]
   resources: {limits: {memory: 1Gi}}
 service: {annotations: {a: b}}

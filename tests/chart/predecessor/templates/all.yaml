@@ -11,6 +11,10 @@ metadata: {name: demo-etcd-jwt-token}
 data: {jwt-token.pem: {{ genPrivateKey "rsa" | b64enc }}}
 ---
 apiVersion: v1
+kind: ServiceAccount
+metadata: {name: demo-etcd}
+---
+apiVersion: v1
 kind: Service
 metadata: {name: demo-etcd-headless}
 spec:
@@ -30,6 +34,7 @@ spec:
   template:
     metadata: {labels: {{ $labels }}}
     spec:
+      serviceAccountName: demo-etcd
       securityContext: {runAsNonRoot: true, runAsUser: 1001, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: etcd

@@ -57,7 +57,6 @@ impl Api {
                 "--service-account-key-file=certificates/server.crt",
                 "--service-account-signing-key-file=certificates/server.key",
                 "--service-cluster-ip-range=10.0.0.0/24",
-                "--disable-admission-plugins=ServiceAccount",
                 "--token-auth-file=tokens.csv",
             ],
         );

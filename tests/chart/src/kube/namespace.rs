@@ -45,6 +45,8 @@ impl<'a> Namespace<'a> {
         let labels = json!({"pod-security.kubernetes.io/enforce": "restricted"});
         kube.api
             .post("api/v1/namespaces", &json!({"metadata": {"name": name, "labels": labels}}))?;
+        let account = json!({"metadata": {"name": "default"}});
+        kube.api.post(&format!("api/v1/namespaces/{name}/serviceaccounts"), &account)?;
         let folder = kube.work.join(name);
         fs::create_dir(&folder)?;
         Ok(Self {

@@ -16,9 +16,10 @@ pub(super) fn tell(it: &mut Namespace<'_>) -> Result {
     let names = [format!("*.{NAME}-headless.{}.svc.cluster.local", it.name)];
     it.issue(&json!({"secretName": "peers", "dnsNames": names, "usages": ["server auth", "client auth"]}))?;
     let predecessor = format!("{}/predecessor", env!("CARGO_MANIFEST_DIR"));
+    let password = format!("--set=password={PASSWORD}");
+    // Such releases were installed by Helm 3, which has no server-side apply.
     it.helm(
-        &["install", "demo", &predecessor, &format!("--set=password={PASSWORD}")]
-            .map(str::to_owned),
+        &["install", "demo", &predecessor, &password, "--server-side=false"].map(str::to_owned),
     )?;
     it.wait_for_rollout()?;
     let anonymous = Access::plain(NAME, it);
