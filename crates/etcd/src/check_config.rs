@@ -179,7 +179,9 @@ fn check_options(options: &Options) -> Vec<Problem> {
     let problem = |error: StartError| {
         let mut problem = Problem::error(error.to_string());
         if matches!(error, StartError::Initial(_)) {
-            problem.details.push("the member has no data here, so this is a first start".to_owned());
+            problem
+                .details
+                .push("the member has no data here, so this is a first start".to_owned());
         }
         problem
     };

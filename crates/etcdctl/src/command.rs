@@ -3,6 +3,7 @@
 
 pub(crate) mod alarm;
 pub(crate) mod auth;
+pub(crate) mod auth_apply;
 pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod completion;

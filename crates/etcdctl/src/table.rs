@@ -116,6 +116,7 @@ const COMMANDS: &[Command<Action>] = &[
         command("enable", "Enables authentication", auth::enable),
         command("disable", "Disables authentication", auth::disable),
         command("status", "Returns authentication status", auth::status),
+        crate::command::auth_apply::COMMAND,
     ]).long("Enable or disable authentication").group(AUTHENTICATION),
     Command::parent("user <subcommand>", "User related commands. Use `etcdctl user --help` to see subcommands", USER)
         .long("User related commands").group(AUTHENTICATION),

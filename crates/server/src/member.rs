@@ -137,6 +137,7 @@ impl Member {
             // an empty one means the default.
             config.advertise_client_urls.clear();
         }
+        heal::check_join(&config, &options.extra)?;
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);
         let pipes = StartPipes::find(&config);
@@ -167,7 +168,13 @@ impl Member {
         let assemble = |start: &Start, record| Self::assemble(&launch, start, record);
         let config = &launch.config;
         match config.self_heal {
-            true => heal::launch(config, &launch.security.peers, &launch.report, assemble),
+            true => heal::launch(
+                config,
+                &options.extra,
+                &launch.security.peers,
+                &launch.report,
+                assemble,
+            ),
             false if options.extra.self_heal_dry_run() => heal::launch_dry(config, assemble),
             false => assemble(&heal::plain_start(config), None),
         }
