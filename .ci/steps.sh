@@ -9,9 +9,9 @@ readonly DEFAULT_MINUTES_MAX=30
 readonly CHECKS=(toolchain fmt tidy runner workflow deny lint clippy doc portable)
 readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # The default run has no time for an optimised build. Its samples of the long suites use the programs that the tests have built.
-readonly DEFAULT=("${CHECKS[@]}" build tests raft-scripts peers conformance-sample cases-sample suite-sample faults-sample)
+readonly DEFAULT=("${CHECKS[@]}" build tests raft-scripts peers manual conformance-sample cases-sample suite-sample faults-sample)
 readonly ALL=(
-    "${CHECKS[@]}" clippy-plain oldest-rust build tests tests-threads raft-scripts peers
+    "${CHECKS[@]}" clippy-plain oldest-rust build tests tests-threads raft-scripts peers manual chart
     release cost dist conformance cases suite faults robustness
     sim sim-heal sim-mistakes sim-twice sim-found sim-quiet crash semver
 )
@@ -173,6 +173,24 @@ step_raft_scripts() { "$debug/raft-scripts"; }
 step peers 15m 'members of etcd as peers of the crates transport and raft' --needs build --totals 'peers: '
 step_peers() { "$debug/peers"; }
 
+step manual 15m "the commands of the manual's pages" --needs build --totals 'manual: '
+step_manual() {
+    install_for_tests
+    from_debian curl
+    from_debian jq
+    from_debian adduser
+    "$debug/manual" --ours "$debug/etcd"
+}
+
+step chart 20m 'the Helm chart in a real API server, with its pods as processes' --needs build --totals 'chart: '
+step_chart() {
+    install_for_tests
+    from_debian curl
+    from_conda kubernetes-helm 4.2.0
+    from_conda kubernetes-server 1.34.3
+    "$debug/chart" --ours "$debug/etcd"
+}
+
 # Samples of the long suites.
 
 step conformance-sample 15m "etcd's tools, client library and JSON gateway" --needs build --totals 'conformance: '
@@ -218,6 +236,7 @@ step_conformance() {
     from_debian /usr/lib/postgresql/15/bin/initdb postgresql-15
     from_debian nghttp nghttp2-client
     from_debian chromium
+    from_debian strace
     from_debian curl
     "$debug/conformance" --all
 }

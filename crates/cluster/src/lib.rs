@@ -29,8 +29,8 @@ pub use cluster::{Cluster, Downgrade, MEMBERS_REMOVED_VALUE};
 pub use conf_change::{ConfChangeError, MembershipChange};
 pub use initial::{InitialCluster, InitialError, parse_urls};
 pub use member::{
-    Attributes, JsonError, Member, cluster_id, hex, member_id, members_from_json, members_to_json,
-    promote_context,
+    Attributes, JsonError, Member, SHADOW_NAME, cluster_id, hex, member_id, members_from_json,
+    members_to_json, promote_context,
 };
 pub use names::Names;
 pub use persist::{

@@ -6,6 +6,10 @@ use sha1::{Digest, Sha1};
 
 use crate::json::{put_string, put_strings};
 
+/// The name under which `etcdctl migrate shadow` adds its learner. A server of this name advertises no client URL, so no
+/// leader promotes it by itself.
+pub const SHADOW_NAME: &str = "quorate-shadow";
+
 /// Bytes that are not the JSON of a member.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]

@@ -16,7 +16,6 @@ use std::process::ExitCode;
 use cobra::goflag::UsageError;
 use serde_json::{Value, json};
 use server::{LaunchOptions, StartError};
-use settings::table;
 
 use crate::options::{self, Options, Refusal, Request};
 use crate::{Environment, commandline};
@@ -103,9 +102,6 @@ fn check(arguments: &[String], environment: &Environment) -> Vec<Problem> {
     let (flags, mut problems) = separate_refused(arguments);
     match options::read(&flags, environment) {
         Ok(Request::Run(options)) => {
-            if options.file.is_some() {
-                problems.extend(ignored_beside_file(&flags, environment));
-            }
             let (errors, warnings) = warnings::collect(|| check_options(&options));
             problems.extend(errors.into_iter().chain(warnings));
         }
@@ -154,21 +150,6 @@ fn usage_problem(error: UsageError) -> Problem {
     }
 }
 
-/// A configuration file replaces all flags and variables.
-fn ignored_beside_file(flags: &[String], environment: &Environment) -> Option<Problem> {
-    let parsed = commandline::parse(flags).ok()?;
-    let is_variable =
-        |name: &str| environment.iter().any(|(own, it)| own == name && !it.is_empty());
-    let mut details = Vec::new();
-    for setting in settings::flags().filter(|setting| !setting.is(&table::CONFIG_FILE)) {
-        details.extend(parsed.value(setting.name).map(|_| format!("--{}", setting.name)));
-        details.extend(Some(setting.variable()).filter(|name| is_variable(name)));
-    }
-    let problem = Problem::warning("flags and variables are ignored beside a configuration file");
-    let problem = problem.with_advice("move them into the file, or remove them");
-    (!details.is_empty()).then_some(Problem { details, ..problem })
-}
-
 /// Makes the checks of `run` and of the member's launch, and returns their errors.
 fn check_options(options: &Options) -> Vec<Problem> {
     options.log_notes();
@@ -177,7 +158,7 @@ fn check_options(options: &Options) -> Vec<Problem> {
     }
     let launch = LaunchOptions::default().with_extra_settings(options.extra.clone());
     let problem = |error: StartError| {
-        let mut problem = Problem::error(error.to_string());
+        let mut problem = Problem { advice: error.advice(), ..Problem::error(error.to_string()) };
         if matches!(error, StartError::Initial(_)) {
             problem
                 .details

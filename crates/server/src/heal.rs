@@ -33,15 +33,6 @@ use crate::{Config, StartError};
 #[non_exhaustive]
 pub struct RestartToHeal;
 
-/// Refuses `--join` without self-healing, which carries it out.
-pub(crate) fn check_join(config: &Config, extra: &ExtraSettings) -> Result<(), StartError> {
-    if extra.join() && !config.self_heal {
-        let text = "--join needs --self-heal, without --self-heal-dry-run";
-        return Err(StartError::Unsupported(text.to_owned()));
-    }
-    Ok(())
-}
-
 /// Calls `start` once the member is admitted. If that finds the data damaged, goes back to the admission.
 pub(crate) fn launch<T>(
     config: &Config,

@@ -30,9 +30,6 @@ use crate::threads::publisher::Publisher;
 use crate::threads::{self, Threads};
 use crate::{AccessLogFile, Config, ETCD_VERSION, LaunchOptions, MemberNotice, StartError, heal};
 
-/// The name that `etcdctl migrate shadow` gives its learner.
-const SHADOW_NAME: &str = "quorate-shadow";
-
 /// A running member of a cluster.
 #[derive(Debug)]
 pub struct Member {
@@ -132,12 +129,13 @@ impl Member {
         let resources = Resources::read();
         config.front_door_threads = options::front_door_threads(&config, resources);
         config.self_heal &= !options.extra.self_heal_dry_run();
-        if config.name == SHADOW_NAME {
+        if config.name == cluster::SHADOW_NAME {
+            // DIFF(etcd): a name means nothing to etcd.
             // Without client URLs, no client finds a member, and no leader promotes it by itself. The flag cannot say that:
             // an empty one means the default.
             config.advertise_client_urls.clear();
         }
-        heal::check_join(&config, &options.extra)?;
+        config.check_join(&options.extra)?;
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);
         let pipes = StartPipes::find(&config);

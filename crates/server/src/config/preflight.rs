@@ -2,9 +2,11 @@
 
 use cluster::{InitialCluster, InitialError, Names};
 use platform::OsDisk;
+use settings::ExtraSettings;
 
 use super::options;
 use super::security::Security;
+use super::version_hold::VersionHold;
 use crate::{Config, LaunchOptions, StartError};
 
 impl Config {
@@ -15,14 +17,24 @@ impl Config {
     pub fn preflight(&self, options: &LaunchOptions) -> Vec<StartError> {
         let config = self.clone().with_defaults().without_auto_tls();
         let is_first_start = wal::exists(&OsDisk, &config.wal_dir()).is_ok_and(|exists| !exists);
-        let uses_list =
-            is_first_start && config.discovery.is_none() && options.extra.join().is_empty();
+        let uses_list = is_first_start && config.discovery.is_none() && !options.extra.join();
         let errors = [
+            VersionHold::read(&options.extra).err().map(StartError::Unsupported),
+            config.check_join(&options.extra).err(),
             Security::load(&config).err(),
             options::login(&config).err(),
             uses_list.then(|| config.check_initial_cluster().err()).flatten().map(Into::into),
         ];
         errors.into_iter().flatten().collect()
+    }
+
+    /// Refuses `--join` without self-healing, which carries it out.
+    pub(crate) fn check_join(&self, extra: &ExtraSettings) -> Result<(), StartError> {
+        if extra.join() && (!self.self_heal || extra.self_heal_dry_run()) {
+            let text = "--join needs --self-heal, without --self-heal-dry-run";
+            return Err(StartError::Unsupported(text.to_owned()));
+        }
+        Ok(())
     }
 
     /// Leaves out the ports for which the member would make a certificate and write it to its directory.

@@ -27,7 +27,7 @@ use Settings::{File, Flags, Variables};
 
 /// The settings, the doctor's exit code, and texts in its findings. Certificates are in `../tls`.
 #[rustfmt::skip]
-const CASES: [(Settings, i32, &[&str]); 19] = [
+const CASES: [(Settings, i32, &[&str]); 21] = [
     (Flags("--snapshot-count 10000"), 0, &[]),
     (Flags("--enable-v2 --experimental-initial-corrupt-check=true --logger zap --proxy off"), 2, &["-enable-v2", "-experimental-initial-corrupt-check", "-proxy"]),
     (Flags("--pre-vote false"), 2, &["is not a valid flag"]),
@@ -39,13 +39,15 @@ const CASES: [(Settings, i32, &[&str]); 19] = [
     (Flags("--peer-cert-file=missing.crt --peer-key-file=../tls/server.key"), 2, &["missing.crt"]),
     (Flags("--peer-cert-file=../tls/server.crt --peer-key-file=../tls/alice.key"), 2, &["does not match"]),
     (Flags("--peer-cert-file=../tls/expired-server.crt --peer-key-file=../tls/expired-server.key"), 1, &["has expired", "scheme is HTTP"]),
+    (Flags("--max-cluster-version=3.4"), 2, &["--max-cluster-version must be"]),
+    (Flags("--join"), 2, &["--join needs --self-heal"]),
     (Flags("--backend-bbolt-freelist-type=array"), 1, &["has no effect"]),
     (Variables("# a comment\nETCD_SNAPSHOT_COUNT=\"10000\"\nOTHER=1\n"), 0, &[]),
     (Variables("ETCD_ENABLE_V2=true\nETCD_ROOT_PASSWORD=hunter2\n"), 1, &["ETCD_ENABLE_V2", "ETCD_ROOT_PASSWORD"]),
     (Variables("ETCD_MAX_WALS=many\n"), 2, &["ETCD_MAX_WALS"]),
     (Variables("ETCD_NAME=twice\n"), 2, &["conflicting environment variable", "ETCD_NAME"]),
     (File("snapshot-count: 10000\n", ""), 0, &[]),
-    (File("enable-v2: true\n", "--max-wals=3"), 1, &["enable-v2", "ignored beside", "--max-wals"]),
+    (File("enable-v2: true\n", "--max-wals=3"), 1, &["enable-v2", "these are ignored", "--max-wals"]),
     (File("max-wals: [1\n", ""), 2, &["line"]),
 ];
 

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use client::cluster::Member;
 use client::maintenance::StatusResponse;
 use client::{Client, EtcdError};
+pub(super) use cluster::SHADOW_NAME;
 use cluster::Version;
 
 use super::hashes::{HASH_TIMEOUT, Hash, HashError, Replica};
@@ -13,9 +14,6 @@ use super::readings::Readings;
 use crate::exit::{BAD_CONNECTION, ERROR, Exit};
 use crate::session::{CLIENT_LOG, Session};
 
-/// The name under which a shadow is a member. A server of this name advertises no client URL, so no leader promotes it
-/// by itself.
-pub(super) const SHADOW_NAME: &str = "quorate-shadow";
 /// The oldest release whose members can read what quorate writes to the log.
 pub(super) const OLDEST: Version = Version::new(3, 5, 0);
 
