@@ -37,7 +37,7 @@ pub(super) fn members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         }
     }
     let voters = cluster.voters().count();
-    if voters > 0 && voters % 2 == 0 && cluster.voters().all(|voter| voter.has_started()) {
+    if voters > 0 && voters.is_multiple_of(2) && cluster.voters().all(|voter| voter.has_started()) {
         let failures = voters / 2 - 1;
         sheet.find(
             Warning,

@@ -28,7 +28,7 @@ pub(super) enum Login {
     },
     Token(String),
     /// With the name in the client's certificate.
-    Certificate(tls::Options),
+    Certificate(Box<tls::Options>),
 }
 
 impl Login {
@@ -41,7 +41,9 @@ impl Login {
             _ if !status.enabled => Self::Unneeded,
             (Credentials::Password { name, password }, _) => Self::Password { name, password },
             (Credentials::Token(token), _) => Self::Token(token),
-            (Credentials::Anonymous, Some(tls)) if tls.has_cert() => Self::Certificate(tls.clone()),
+            (Credentials::Anonymous, Some(tls)) if tls.has_cert() => {
+                Self::Certificate(Box::new(tls.clone()))
+            }
             (Credentials::Anonymous, _) => {
                 return Err(failure(
                     "authentication is on; give a user with the role root (--user)",
@@ -57,7 +59,8 @@ impl Login {
 
     /// With a certificate, the shadow presents that same one, and trusts only it.
     pub(super) fn server_flags(&self) -> Vec<String> {
-        let Self::Certificate(tls::Options { cert: Some(cert), key: Some(key), .. }) = self else {
+        let Self::Certificate(options) = self else { return Vec::new() };
+        let (Some(cert), Some(key)) = (&options.cert, &options.key) else {
             return Vec::new();
         };
         vec![
@@ -84,7 +87,7 @@ impl Login {
             Self::Token(token) => config.token(token),
             Self::Certificate(options) => {
                 // The private folder guarantees who listens at the socket.
-                let mut options = options.clone();
+                let mut options = tls::Options::clone(options);
                 options.insecure_skip_verify = true;
                 config.tls(options.into())
             }
