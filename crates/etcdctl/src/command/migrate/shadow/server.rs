@@ -64,6 +64,8 @@ impl Server {
             format!("--initial-advertise-peer-urls={}", options.peer_url),
             format!("--listen-peer-urls={},{private_peer_url}", options.listen_url),
             format!("--listen-client-urls={client_url}"),
+            // The flag is required, but a server with the shadow's name advertises nothing.
+            "--advertise-client-urls=http://localhost:0".to_owned(),
             format!("--listen-metrics-urls={metrics_url}"),
             // A member that exceeds its own quota raises an alarm that stops the writes of the whole cluster.
             "--quota-backend-bytes=-1".to_owned(),
