@@ -103,7 +103,7 @@ impl Successor {
         Some(match self {
             Self::Gate(gate) => {
                 let gates = place.assign(&table::FEATURE_GATES, &format!("{gate}=true"))?;
-                format!("it is now a feature gate: {gates} turns it on")
+                format!("it is now a feature gate; turn it on with {gates}")
             }
             Self::Flag(name) => place.renamed(settings::find(name)?),
             Self::LogLevel(level) => {
@@ -184,7 +184,7 @@ mod tests {
             (Place::Key, "peer-transport-security.keyfile", Some("did you mean peer-transport-security.key-file?")),
             (Place::Key, "config-file", Some("the configuration file cannot set --config-file; remove the key")),
             (Place::Key, "experimental-snapshot-catch-up-entries", Some("it is now called snapshot-catchup-entries")),
-            (Place::Key, "experimental-initial-corrupt-check", Some("it is now a feature gate: feature-gates: InitialCorruptCheck=true turns it on")),
+            (Place::Key, "experimental-initial-corrupt-check", Some("it is now a feature gate; turn it on with feature-gates: InitialCorruptCheck=true")),
             (Place::Change, "log-levle", Some("did you mean log-level?")),
         ];
         for (place, name, expected) in table {

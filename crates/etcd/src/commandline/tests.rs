@@ -18,7 +18,7 @@ fn go_syntax() {
         ("--name a foo --name b", r#"[("name", "a")] ["foo", "--name", "b"]"#),
         ("--name a -- -x", r#"[("name", "a")] ["-x"]"#),
         ("--nope", "flag provided but not defined: -nope"),
-        ("--experimental-initial-corrupt-check", "flag provided but not defined: -experimental-initial-corrupt-check; it is now a feature gate: --feature-gates=InitialCorruptCheck=true turns it on"),
+        ("--experimental-initial-corrupt-check", "flag provided but not defined: -experimental-initial-corrupt-check; it is now a feature gate; turn it on with --feature-gates=InitialCorruptCheck=true"),
         ("--data-dri=a", "flag provided but not defined: -data-dri; did you mean --data-dir?"),
         ("--enable-v2", "flag provided but not defined: -enable-v2; remove it: the v2 API is gone, so its clients must use the v3 API"),
         ("--name", "flag needs an argument: -name"),

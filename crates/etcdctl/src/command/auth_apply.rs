@@ -29,7 +29,7 @@ be repeated. Users and roles that the file does not name stay as they are.
              "app": {"passwordFile": "app.txt", "roles": ["app"]}},
    "roles": {"app": [{"access": "readwrite", "prefix": "/app/"}, {"access": "read", "key": "version"}]}}
 
-A user without a passwordFile logs in with a certificate.
+A new user without a passwordFile logs in with a certificate. One that exists keeps its password.
 "#;
 
 fn run(session: &mut Session) -> Result<(), Exit> {
@@ -37,10 +37,20 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let wanted = Wanted::read(Path::new(&session.arg(0)));
     let wanted = wanted.map_err(|why| Exit::new(INVALID_INPUT, why).printable())?;
     let client = session.timed_client()?;
-    session.wait(apply(&client, &wanted)).map_err(Exit::printable)
+    let has_certificate = session.access().tls.as_ref().is_some_and(tls::Options::has_cert);
+    session.wait(apply(&client, &wanted, has_certificate)).map_err(Exit::printable)
 }
 
-async fn apply(client: &Client, wanted: &Wanted) -> Result<(), Exit> {
+async fn apply(client: &Client, wanted: &Wanted, has_certificate: bool) -> Result<(), Exit> {
+    let users = client.user_list().await.map_err(|error| match error.is(EtcdError::UserEmpty) {
+        true => Exit::new(ERROR, format!("{error}; authentication is on, so add --user root")),
+        false => error.into(),
+    })?;
+    let users = users.users;
+    if !users.iter().any(|name| name == ROOT) {
+        check_new_root(wanted.users.get(ROOT), has_certificate)
+            .map_err(|why| Exit::new(INVALID_INPUT, format!("{why}. Nothing was changed")))?;
+    }
     let mut roles = client.role_list().await?.roles;
     if !roles.iter().any(|role| role == ROOT) && wanted.users.contains_key(ROOT) {
         roles.push(ROOT.to_owned());
@@ -60,7 +70,6 @@ async fn apply(client: &Client, wanted: &Wanted) -> Result<(), Exit> {
         set_permissions(client, role, permissions).await?;
     }
     let is_enabled = client.auth_status().await?.enabled;
-    let users = client.user_list().await?.users;
     for (name, user) in &wanted.users {
         let result = set_user(client, name, user, users.contains(name)).await;
         result.map_err(|error| Exit::new(ERROR, format!("user {name:?}: {error}")))?;
@@ -70,6 +79,17 @@ async fn apply(client: &Client, wanted: &Wanted) -> Result<(), Exit> {
     }
     report("Authentication Enabled");
     Ok(())
+}
+
+/// Refuses a file after which no one could log in as root, for a cluster that does not have this user yet.
+fn check_new_root(root: Option<&User>, has_certificate: bool) -> Result<(), &'static str> {
+    match root {
+        None => Err("authentication needs the user root; add it to the file"),
+        Some(User { password: None, .. }) if !has_certificate => Err(
+            "root would have no password, and this command has no certificate; give root a passwordFile, or use --cert",
+        ),
+        Some(_) => Ok(()),
+    }
 }
 
 async fn set_permissions(client: &Client, role: &str, wanted: &[Permission]) -> client::Result<()> {
@@ -132,4 +152,21 @@ async fn has_password(client: &Client, name: &str, password: &str) -> client::Re
 
 fn report(line: &str) {
     output::line(&printable::escape(line));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_root_must_be_able_to_log_in() {
+        let root = |password: Option<&str>| User {
+            password: password.map(str::to_owned),
+            roles: Vec::new(),
+        };
+        assert!(check_new_root(None, true).is_err());
+        assert!(check_new_root(Some(&root(None)), false).is_err());
+        assert_eq!(check_new_root(Some(&root(None)), true), Ok(()));
+        assert_eq!(check_new_root(Some(&root(Some("a"))), false), Ok(()));
+    }
 }

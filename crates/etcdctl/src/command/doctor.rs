@@ -115,7 +115,8 @@ fn connect(session: &Session) -> Result<Client, Exit> {
     match (session.connect(endpoints), endpoints.first()) {
         (Err(Exit { code: BAD_CONNECTION, message }), Some(first)) => {
             let client = session.anonymous_client_at(first)?;
-            client.set_endpoints(endpoints)?;
+            // The client starts a task for each new endpoint.
+            session.wait(async { client.set_endpoints(endpoints) })?;
             let why = escape(&message.unwrap_or_default());
             output::stderr(&format!(
                 "Warning: continuing without a login, which has failed: {why}\n"

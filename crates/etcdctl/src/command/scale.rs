@@ -71,7 +71,9 @@ fn run(session: &mut Session) -> Result<(), Exit> {
                 continue;
             }
             Ok(None) => {
-                output::line(&format!("No member has an ordinal of {count} or more"));
+                output::line(&format!(
+                    "No member has an ordinal of {count} or more. This command adds no members"
+                ));
                 return Ok(());
             }
             Err(Failure::HeldUp(reason)) if stepped_at.elapsed() < patience => reason,

@@ -83,7 +83,10 @@ impl Story {
         it.finish_helm()?;
         expect_text(&it.job_log, "Moved the leadership from demo-quorate-4")?;
         let again = it.run("etcdctl", &["member", "scale", "3", "--endpoints", &endpoints[0]])?;
-        ensure(again == "No member has an ordinal of 3 or more\n", &again)?;
+        ensure(
+            again == "No member has an ordinal of 3 or more. This command adds no members\n",
+            &again,
+        )?;
         self.expect(it, 3)
     }
 

@@ -89,7 +89,11 @@ impl Wanted {
     }
 
     fn parse(text: &str, folder: &Path) -> Result<Self, String> {
-        let document: Document = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        let document: Document =
+            serde_json::from_str(text).map_err(|error| match error.is_syntax() {
+                true => format!("the file must be JSON: {error}"),
+                false => error.to_string(),
+            })?;
         let mut wanted = Self { users: BTreeMap::new(), roles: BTreeMap::new() };
         for (name, UserEntry { password_file, mut roles }) in document.users {
             if name == ROOT {

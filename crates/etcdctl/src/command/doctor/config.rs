@@ -113,13 +113,15 @@ fn arguments(session: &Session) -> Result<Vec<String>, Exit> {
     let files = session.input.list("env-file").iter();
     let mut arguments: Vec<String> = files.map(|path| format!("--env-file={path}")).collect();
     if session.input.changed("config-file") {
-        arguments.push(format!("--config-file={}", session.input.text("config-file")));
+        let path = session.input.text("config-file");
+        std::fs::metadata(&path).map_err(|error| Exit::arguments(format!("{path}: {error}")))?;
+        arguments.push(format!("--config-file={path}"));
     }
     for (index, word) in session.args().iter().enumerate() {
         let word = String::from_utf8(word.clone())
             .map_err(|_| Exit::arguments("the member's flags are not in UTF-8"))?;
         // A copied command line begins with the program.
-        let is_program = index == 0 && !word.starts_with('-') && Path::new(&word).ends_with("etcd");
+        let is_program = index == 0 && !word.starts_with('-');
         if !is_program {
             arguments.push(word);
         }

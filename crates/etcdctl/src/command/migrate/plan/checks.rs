@@ -97,8 +97,8 @@ pub(super) fn version(
     goal: Goal,
 ) -> Check {
     let name = match goal {
-        Goal::Move => "the version is held",
-        Goal::Close | Goal::Back(_) => "the version fits",
+        Goal::Move if version.is_none_or(|it| it < NEWEST) => "the version is held",
+        Goal::Move | Goal::Close | Goal::Back(_) => "the version fits",
     };
     let mut problems: Vec<String> =
         nodes.iter().filter_map(|node| node.check_release().err()).collect();

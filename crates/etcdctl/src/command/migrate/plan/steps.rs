@@ -80,6 +80,9 @@ pub(super) fn advice(steps: &[Step], next: Option<&Step>, version: Version, goal
             Goal::Move if version < NEWEST => format!(
                 "Done: all members run quorate, and the way back to etcd {shown} is open. `etcdctl migrate plan --close` plans its end."
             ),
+            Goal::Move | Goal::Close if version >= NEWEST => format!(
+                "Done: all members run quorate. The cluster has version {shown}, on which no older etcd starts."
+            ),
             Goal::Move | Goal::Close => "Done: all members run quorate.".to_owned(),
         };
     };
@@ -97,6 +100,12 @@ pub(super) fn advice(steps: &[Step], next: Option<&Step>, version: Version, goal
         "Next: stop {} with SIGTERM, and on its data directory start {start}. Then run this command again.",
         next.name
     );
+    if version < NEWEST
+        && !matches!(goal, Goal::Back(_))
+        && matches!(next.server, Server::Etcd { .. })
+    {
+        text += " Before you stop it, check its flags with `etcdctl doctor config`.";
+    }
     if next.role != Role::Learner && steps.iter().filter(|it| it.role != Role::Learner).count() < 3
     {
         text += " With fewer than three voters, the cluster does not serve meanwhile.";

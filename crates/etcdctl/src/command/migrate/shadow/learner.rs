@@ -35,7 +35,7 @@ pub(super) async fn add(client: &Client, peer_url: &str) -> Result<(u64, Vec<Mem
                 let nameless = || NotAdded::InDoubt("the cluster did not name the learner".into());
                 return Ok((answer.member.ok_or_else(nameless)?.id, answer.members));
             }
-            Err(error) if error.is(EtcdError::Unhealthy) && Instant::now() < deadline => {
+            Err(error) if is_passing(&error) && Instant::now() < deadline => {
                 sleep(RETRY_PAUSE).await;
             }
             Err(error) => break error,
@@ -55,6 +55,12 @@ pub(super) async fn add(client: &Client, peer_url: &str) -> Result<(u64, Vec<Mem
         Some(learner) => Ok((learner.id, members)),
         None => Err(NotAdded::InDoubt(format!("the learner may have been added: {error}"))),
     }
+}
+
+/// A member's id is made of its URL and the current second. So within the second in which an earlier shadow was added,
+/// the id is that of a removed member, which the cluster reports as not found.
+fn is_passing(error: &client::Error) -> bool {
+    error.is(EtcdError::Unhealthy) || error.is(EtcdError::MemberNotFound)
 }
 
 /// Waits until each voter has applied the addition. The server asks any of them for the members, and does not start if

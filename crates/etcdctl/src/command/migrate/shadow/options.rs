@@ -105,6 +105,9 @@ fn urls(advertised: &str, listen: &str) -> Result<(Url, Url), String> {
         return Err("--peer-url is required: an address of this machine that the members can reach, with a free port, such as https://10.0.0.9:2390".to_owned());
     }
     let parse = |flag: &str, text: &str| {
+        if !text.contains("://") {
+            return Err(format!("--{flag}: {text} must begin with http:// or https://"));
+        }
         let url = Url::parse(text).map_err(|why| format!("--{flag}: {why}"))?;
         match url.host_port().map(|(_, port)| port.parse::<u16>()) {
             Some(Ok(1..)) => Ok(url),
