@@ -35,7 +35,7 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Parsed, UsageError> {
     })
 }
 
-/// Adds the [`advice`] to Go's error about an unknown flag.
+/// Adds the [`advice()`] to Go's error about an unknown flag.
 fn with_advice(error: String) -> String {
     match error.strip_prefix(goflag::UNDEFINED).and_then(|name| advice(name, Place::Flag)) {
         Some(advice) => format!("{error}; {advice}"),
