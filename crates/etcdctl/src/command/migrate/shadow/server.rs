@@ -12,14 +12,13 @@ use std::time::Duration;
 
 use client::cluster::Member;
 use tokio::time::{sleep, timeout};
-use transport::{Call, HashKv, PeerUrl};
 
 use super::failure;
 use super::folder::Folder;
 use super::options::{self, Options};
 use super::ranges::Login;
 use crate::command::migrate::POLL_PAUSE;
-use crate::command::migrate::hashes::{HASH_TIMEOUT, Hash, HashError, Replica};
+use crate::command::migrate::hashes::{Hash, HashError, Replica};
 use crate::command::migrate::readings::Readings;
 use crate::command::migrate::survey::SHADOW_NAME;
 use crate::exit::Exit;
@@ -34,7 +33,7 @@ pub(super) struct Server {
     log: PathBuf,
     pub(super) client_url: String,
     metrics_url: String,
-    private_peer_url: PeerUrl,
+    private_peer_url: String,
 }
 
 impl Server {
@@ -50,7 +49,7 @@ impl Server {
             |scheme: &str, name: &str| format!("{scheme}://{}", folder.file(name).display());
         let client_url = socket(login.scheme(), "client.sock");
         let metrics_url = socket("unix", "metrics.sock");
-        let private_peer_url = PeerUrl::parse(&socket("unix", "peer.sock")).map_err(failure)?;
+        let private_peer_url = socket("unix", "peer.sock");
         let log = folder.file("server.log");
         let log_file = File::create(&log)
             .map_err(|error| failure(format!("cannot create {}: {error}", log.display())))?;
@@ -141,22 +140,38 @@ impl Replica for Server {
     }
 
     async fn hash(&self, revision: i64) -> Result<Hash, HashError> {
-        let failed = |why: &dyn std::fmt::Display| HashError::Failed(why.to_string());
-        let call = Call {
-            content: Some(("application/json", format!("{{\"revision\":{revision}}}").into())),
-            ..Call::get(self.private_peer_url.clone(), "/members/hashkv", HASH_TIMEOUT)
-        };
-        let answer = Box::pin(call.send()).await.map_err(|error| failed(&error))?;
-        if answer.status != 200 {
-            return Err(failed(&String::from_utf8_lossy(&answer.body).trim()));
-        }
-        let hash = HashKv::from_json(&answer.body).map_err(|error| failed(&error))?;
-        Ok(Hash {
-            value: hash.hash,
-            revision: hash.hash_revision,
-            compact_revision: hash.compact_revision,
-        })
+        hash_for_peers(&self.private_peer_url, revision).await.map_err(HashError::Failed)
     }
+}
+
+/// Asks for a hash as a peer does.
+#[cfg(unix)]
+async fn hash_for_peers(url: &str, revision: i64) -> Result<Hash, String> {
+    use transport::{Call, HashKv, PeerUrl};
+
+    use crate::command::migrate::hashes::HASH_TIMEOUT;
+
+    let url = PeerUrl::parse(url).map_err(|error| error.to_string())?;
+    let call = Call {
+        content: Some(("application/json", format!("{{\"revision\":{revision}}}").into())),
+        ..Call::get(url, "/members/hashkv", HASH_TIMEOUT)
+    };
+    let answer = Box::pin(call.send()).await.map_err(|error| error.to_string())?;
+    if answer.status != 200 {
+        return Err(String::from_utf8_lossy(&answer.body).trim().to_owned());
+    }
+    let hash = HashKv::from_json(&answer.body).map_err(|error| error.to_string())?;
+    Ok(Hash {
+        value: hash.hash,
+        revision: hash.hash_revision,
+        compact_revision: hash.compact_revision,
+    })
+}
+
+/// The crate `transport` exists only where the server does. The command refuses to run elsewhere.
+#[cfg(not(unix))]
+fn hash_for_peers(_: &str, _: i64) -> std::future::Ready<Result<Hash, String>> {
+    std::future::ready(Err("this system has no Unix sockets".to_owned()))
 }
 
 impl Drop for Server {
