@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use api::etcdserverpb as pb;
 use serde_json::Value;
-use testkit::etcd::{Cluster, Launch};
+use testkit::etcd::{Cluster, Launch, THREADS_VARIABLE};
 use testkit::{End, Scratch};
 
 const MISMATCH: &str = "request sent was ignored by remote peer due to cluster ID mismatch";
@@ -154,6 +154,8 @@ fn settings_that_have_no_effect_are_named() {
         .expect("a file");
     let launch =
         Launch::bare(scratch.path()).flags(&["--config-file=etcd.yml"]).env("ETCD_VERSION", "3");
+    // The server would inherit this one, and name it.
+    let launch = launch.env(THREADS_VARIABLE, "");
     let end = launch.start().terminate();
     assert_advice(
         &end,

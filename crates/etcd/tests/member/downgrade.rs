@@ -106,7 +106,8 @@ fn the_version_follows_the_limit_up_but_not_down() {
     let server = launch("3.5").start();
     assert!(server.page("/version").contains(r#""etcdcluster":"3.7.0""#));
     server.client().put(b"a", b"b").expect("put");
-    assert!(server.terminate().log().contains("is above --max-cluster-version"));
+    server.terminate();
+    launch("3.5").start_waiting().wait_for_text("is above --max-cluster-version");
 }
 
 #[test]
