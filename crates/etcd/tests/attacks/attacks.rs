@@ -67,6 +67,15 @@ const CALM: u32 = 11;
 const RESETS: End = End::SentAway(CALM, "too many resets");
 const IDLE: End = End::SentAway(CALM, "too many frames that make no progress");
 
+/// Ends the honest client also when a wait fails. The test would otherwise hang instead of failing.
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
 /// Runs an attack until the honest client has had its calls and each attacker has done all of it at least once.
 fn withstand(server: &Server, attack: &Attack) {
     let name = attack.name;
@@ -79,6 +88,7 @@ fn withstand(server: &Server, attack: &Attack) {
     let bytes = AtomicUsize::new(0);
     let mut peak_mib = before.memory_mib;
     thread::scope(|scope| {
+        let _end = SetOnDrop(&is_over);
         let honest = scope.spawn(|| be_honest(address, &calls_done, &is_over));
         let attackers: Vec<_> = (0..ATTACKERS)
             .map(|_| {
@@ -100,7 +110,6 @@ fn withstand(server: &Server, attack: &Attack) {
             let is_done = calls_done.load(Ordering::Relaxed) >= HONEST_CALLS;
             honest.is_finished() || (is_done && attackers.iter().all(|it| it.is_finished()))
         });
-        is_over.store(true, Ordering::Relaxed);
     });
     wait_until(&format!("{name}: connections and calls are left over"), || {
         let (started, handled) = calls(server);
