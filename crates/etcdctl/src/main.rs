@@ -22,6 +22,7 @@ mod member_pages;
 mod metrics;
 mod printable;
 mod printer;
+mod server_program;
 mod session;
 mod table;
 mod terminal;

@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use crate::exit::{ERROR, Exit};
 use crate::printable::escape;
+use crate::server_program;
 use crate::session::{Action, Session};
 use crate::table::text;
 
@@ -39,9 +40,6 @@ const FLAGS: &[Flag] = &[
 ];
 
 const CHECK: &str = "settings";
-
-/// The line of `etcd --version` that Go's etcd does not have.
-const OUR_VERSION: &str = "quorate Version:";
 
 /// The output of `etcd check-config`.
 #[derive(Deserialize)]
@@ -157,12 +155,7 @@ fn find_server(given: &str) -> Result<PathBuf, Exit> {
     })
 }
 
-/// Any etcd ends after `--version`. It gets none of the variables, so that it opens no log either.
+/// A program that cannot be run is passed over, like Go's etcd.
 fn is_ours(program: &Path) -> bool {
-    let mut command = process::Command::new(program);
-    for (name, _) in env::vars_os().filter(|(name, _)| is_of_server(name)) {
-        command.env_remove(name);
-    }
-    let output = command.arg("--version").output();
-    output.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains(OUR_VERSION))
+    server_program::is_quorate(program).unwrap_or(false)
 }

@@ -1,7 +1,6 @@
 //! Reads and checks the command line of a shadow, before anything is asked of the cluster.
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::PathBuf;
 use std::time::Duration;
 use std::{env, fs};
 
@@ -11,6 +10,7 @@ use cobra::{Flag, Kind};
 use crate::command::migrate::duration;
 use crate::command::migrate::survey::SHADOW_NAME;
 use crate::exit::Exit;
+use crate::server_program;
 use crate::session::Session;
 
 #[rustfmt::skip]
@@ -155,27 +155,11 @@ fn program(given: &str) -> Result<PathBuf, String> {
             .with_file_name("etcd"),
         given => PathBuf::from(given),
     };
-    let output = command(&path).arg("--version").output();
-    let output =
-        output.map_err(|error| format!("cannot run {}: {error}; {ADVICE}", path.display()))?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    match text.lines().any(|line| line.starts_with("quorate Version: ")) {
+    let is_quorate = server_program::is_quorate(&path);
+    match is_quorate.map_err(|error| format!("cannot run {}: {error}; {ADVICE}", path.display()))? {
         true => Ok(path),
         false => Err(format!("{} is not quorate; {ADVICE}", path.display())),
     }
-}
-
-/// A command for the server that does not inherit etcd's variables. On a member's machine they may name that member's
-/// configuration file or data directory, and those of etcdctl may hold a password.
-pub(super) fn command(program: &Path) -> Command {
-    let mut command = Command::new(program);
-    for (name, _) in env::vars_os() {
-        if name.as_encoded_bytes().starts_with(b"ETCD") || name == "NOTIFY_SOCKET" {
-            command.env_remove(name);
-        }
-    }
-    command.stdin(Stdio::null());
-    command
 }
 
 #[cfg(test)]

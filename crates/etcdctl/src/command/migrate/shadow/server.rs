@@ -15,13 +15,14 @@ use tokio::time::{sleep, timeout};
 
 use super::failure;
 use super::folder::Folder;
-use super::options::{self, Options};
+use super::options::Options;
 use super::ranges::Login;
 use crate::command::migrate::POLL_PAUSE;
 use crate::command::migrate::hashes::{Hash, HashError, Replica};
 use crate::command::migrate::readings::Readings;
 use crate::command::migrate::survey::SHADOW_NAME;
 use crate::exit::Exit;
+use crate::server_program;
 
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much of the end of the log is searched for the last complaint.
@@ -54,7 +55,7 @@ impl Server {
         let log_file = File::create(&log)
             .map_err(|error| failure(format!("cannot create {}: {error}", log.display())))?;
 
-        let mut command = options::command(&options.program);
+        let mut command = server_program::command(&options.program);
         command.args([
             format!("--name={SHADOW_NAME}"),
             format!("--data-dir={}", folder.data().display()),
@@ -103,7 +104,7 @@ impl Server {
         }
     }
 
-    /// The last warning or error in the log, as an addition to a sentence; empty if there is none.
+    /// Returns "; its log says: " and the server's last warning or error, to end an error message. It is empty if the log is.
     pub(super) fn complaint(&self) -> String {
         let mut tail = Vec::new();
         let _ = File::open(&self.log).and_then(|mut file| {
