@@ -41,7 +41,7 @@ pub(crate) struct Endpoint {
     pub(crate) lacks_leader: bool,
 }
 
-/// Who has answered.
+/// The cluster and the member that a status names as its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) cluster_id: u64,

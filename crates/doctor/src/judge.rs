@@ -162,13 +162,13 @@ impl<'a> Seen<'a> {
         format!("etcdctl --endpoints={} {words}", shell_word(&self.url))
     }
 
-    /// Its last metrics. If there are none, the check has failed for this member.
+    /// Returns the metrics of the second look at this member. Without them, notes on `sheet` that the check could not be made.
     fn metrics(self, sheet: &mut Sheet) -> Option<&'a Metrics> {
         let metrics = self.observation.last.metrics.as_ref();
         metrics.inspect_err(|failure| sheet.fail_for(self.member, &failure.text)).ok()
     }
 
-    /// The last value of a metric. If there is none, the check has failed for this member.
+    /// Reads a metric from the second look at this member. If it is missing, notes on `sheet` that the check could not be made.
     fn number(self, name: &str, sheet: &mut Sheet) -> Option<i64> {
         let number = self.metrics(sheet)?.number(name);
         if number.is_none() {
