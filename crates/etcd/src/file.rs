@@ -4,7 +4,6 @@
 //! unambiguous forms that etcd refuses: numbers in quotes, durations written as for flags, and a single text instead of
 //! a list.
 
-mod encoding;
 mod go_fields;
 mod value;
 mod yaml;
@@ -14,9 +13,9 @@ use std::io::{self, Read as _};
 use std::rc::Rc;
 
 use settings::{Declaration, FileSection, Given, Source, Values};
+use stdio::encoding::decode;
 
 use crate::options::Note;
-use encoding::decode;
 use value::to_text;
 use yaml::{Node, Value};
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use client::auth::PermissionType;
 use serde::Deserialize;
+use stdio::encoding;
 
 /// The name of the user and of the role that may do everything.
 pub(super) const ROOT: &str = "root";
@@ -148,16 +149,13 @@ fn read_password(path: &Path) -> Result<String, String> {
     }
 }
 
-/// Reads UTF-8, without a byte order mark.
 fn read_text(path: &Path) -> Result<String, String> {
-    let mut text = String::new();
-    let read =
-        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-    match read {
+    let mut bytes = Vec::new();
+    match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)) {
         Ok(length) if length as u64 > FILE_BYTES_MAX => {
             Err(format!("{} is larger than 1 MiB", path.display()))
         }
-        Ok(_) => Ok(text.trim_start_matches('\u{feff}').to_owned()),
+        Ok(_) => encoding::decode(&bytes).map_err(|why| format!("{}: {why}", path.display())),
         Err(error) => Err(format!("cannot read {}: {error}", path.display())),
     }
 }
@@ -179,6 +177,26 @@ mod tests {
             wanted.roles["r"].iter().map(|it| [&it.key[..], &it.end[..]].join(&b' ')).collect();
         assert_eq!(ranges, [&b"a "[..], b"a b", b"\0 \0"]);
         assert_eq!(wanted.users[ROOT].roles, [ROOT]);
+    }
+
+    #[test]
+    fn the_file_and_its_passwords_are_read_as_people_save_them() {
+        let scratch = testkit::Scratch::new("auth-apply");
+        let encodings: [fn(&str) -> Vec<u8>; 3] = [
+            |text| text.into(),
+            |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        ];
+        for (encode, mark) in encodings.into_iter().flat_map(|it| [(it, ""), (it, "\u{feff}")]) {
+            for (name, text) in
+                [("users", r#"{"users": {"a": {"passwordFile": "secret"}}}"#), ("secret", "süß")]
+            {
+                let bytes = encode(&format!("{mark}{text}\r\n"));
+                std::fs::write(scratch.join(name), bytes).expect("written");
+            }
+            let wanted = Wanted::read(&scratch.join("users")).expect("valid files");
+            assert_eq!(wanted.users["a"].password.as_deref(), Some("süß"));
+        }
     }
 
     #[test]

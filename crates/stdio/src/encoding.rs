@@ -1,7 +1,10 @@
-//! The encodings that a configuration file may have.
+//! The encodings that a text file may have.
 
 /// Decodes a file in UTF-8, or in UTF-16 as Windows writes it, with or without a byte order mark.
-pub(super) fn decode(bytes: &[u8]) -> Result<String, String> {
+///
+/// # Errors
+/// If it has another encoding.
+pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (units, odd) = bytes.as_chunks::<2>();
         let text = char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<_, _>>();
