@@ -54,6 +54,8 @@ pub struct Command<A: 'static> {
     pub extra: bool,
     /// Whether long flags may also have one dash, as in Go's `flag`.
     pub single_dash: bool,
+    /// The exit code if its flags or arguments are refused.
+    pub refusal_code: u8,
     /// The action; `None` if the command only has subcommands.
     pub action: Option<A>,
 }
@@ -101,6 +103,7 @@ impl<A: Copy> Command<A> {
             hidden: false,
             extra: false,
             single_dash: false,
+            refusal_code: 1,
             action: None,
         }
     }
@@ -127,6 +130,12 @@ impl<A: Copy> Command<A> {
     #[must_use]
     pub const fn extra(self) -> Self {
         Self { extra: true, ..self }
+    }
+
+    /// Sets the exit code for refused flags or arguments, for a command that gives cobra's 1 another meaning.
+    #[must_use]
+    pub const fn refusal_code(self, refusal_code: u8) -> Self {
+        Self { refusal_code, ..self }
     }
 
     /// Sets the subcommands that another program has.
@@ -254,6 +263,7 @@ impl<A: Copy> Node<A> {
                 hidden: command.hidden,
                 extra: command.extra,
                 single_dash: command.single_dash,
+                refusal_code: command.refusal_code,
                 action: command.action.map(Step::Action),
             },
             children,
@@ -339,7 +349,8 @@ impl<A: Copy> Program<A> {
         let command = &found.last().command;
         let refuse = |why: &str| {
             let stderr = format!("Error: {why}\n{}\n", usage::usage(self, &found.path));
-            Outcome::Print(Text { stderr, code: 1, error: Some(why.to_owned()), ..Text::default() })
+            let code = command.refusal_code;
+            Outcome::Print(Text { stderr, code, error: Some(why.to_owned()), ..Text::default() })
         };
         if matches!(command.arguments, Arguments::Raw) {
             input.args.clone_from(&found.words);

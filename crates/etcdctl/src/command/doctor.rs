@@ -33,6 +33,7 @@ pub(crate) const COMMAND: Command<Action> = Command {
     )
     .long(LONG)
     .flags(FLAGS)
+    .refusal_code(UNKNOWN)
     .extra()
 };
 

@@ -73,3 +73,18 @@ fn the_doctor_reports_after_a_failed_login_with_any_number_of_endpoints() {
         assert!(run.code == 2 && run.stdout.contains("reachability"), "{endpoints}: {run:?}");
     }
 }
+
+#[test]
+fn monitoring_does_not_take_a_wrong_command_line_of_the_doctor_for_a_finding() {
+    for line in [
+        "doctor --nonsense",
+        "doctor --observe=soon",
+        "doctor --observe=0s",
+        "doctor --skip=nonsense",
+        "doctor confg",
+        "doctor config --nonsense",
+    ] {
+        let run = etcdctl(&line.split(' ').collect::<Vec<_>>());
+        assert!(run.code == 3 && run.stderr.starts_with("Error: "), "{line}: {run:?}");
+    }
+}

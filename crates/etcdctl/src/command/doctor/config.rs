@@ -20,7 +20,8 @@ pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
     run,
 )
 .long(LONG)
-.flags(FLAGS);
+.flags(FLAGS)
+.refusal_code(super::UNKNOWN);
 
 const LONG: &str = "Says whether quorate's server would start with a member's flags, environment or
 configuration file, and what to change. Nothing is started or written.
