@@ -69,7 +69,7 @@ fn note_missing_members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         match &member.observation {
             Ok(_) => {}
             Err(failure) if failure.is_denied => sheet.fail_for(member, &failure.text),
-            Err(_) => sheet.fail_for(member, "it does not answer"),
+            Err(_) => sheet.fail_for(member, "it does not answer. Those that do were checked"),
         }
     }
 }
