@@ -6,7 +6,8 @@ pub enum Obstacle {
     /// It is unknown whether the member has run before.
     #[error(
         "this member has no data, and cannot tell a first start from an emptied disk until all other members answer, or a \
-         quorum of them. Start the other members. To found a cluster without some of them, start once without --self-heal"
+         quorum of them. Start the other members, and check that --initial-cluster has their peer URLs. To found a cluster \
+         without some of them, start once without --self-heal"
     )]
     Unanswered,
     /// The other members cannot commit the replacement.
@@ -80,7 +81,8 @@ pub enum Refusal {
     /// It is not a member.
     #[error(
         "the cluster has no member with these peer URLs: it was removed, or never added. To add it, run `etcdctl member add`, \
-         and start it with an empty data directory and --initial-cluster-state=existing"
+         and start it with an empty data directory and --initial-cluster-state=existing. With --join, an empty member that \
+         --initial-cluster names adds itself"
     )]
     NotListed,
     /// It was removed, and its incarnation has not changed since.

@@ -220,6 +220,9 @@ fn expect_status(page: &transport::Answer, status: u16) -> Result<(), String> {
 }
 
 fn read_members(page: transport::Answer) -> Result<Cluster, String> {
+    if page.status == 404 {
+        return Err("status 404: this is not a peer port. Is it the one for clients?".to_owned());
+    }
     expect_status(&page, 200)?;
     let members = cluster::members_from_json(&page.body).map_err(|err| err.to_string())?;
     let id = page.headers.get("x-etcd-cluster-id");

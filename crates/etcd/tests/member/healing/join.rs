@@ -76,6 +76,15 @@ fn a_member_joins_neither_without_a_quorum_nor_under_a_name_that_is_taken() {
 }
 
 #[test]
+fn a_member_that_is_given_a_client_port_says_so() {
+    let cluster = filled("join-client-port", 1);
+    let initial = format!("other=http://{},new={}", cluster.server(0).address, cluster.peer_url(1));
+    let launch = joining(&cluster, 1, 2, "").flags(&["--name=new", "--initial-cluster", &initial]);
+    launch.start_waiting().wait_for_text("this is not a peer port");
+    assert_eq!(cluster.list(0).len(), 1);
+}
+
+#[test]
 fn joining_needs_self_healing() {
     let scratch = Scratch::new("join-alone");
     let end = Launch::new(&scratch.join("data")).flags(&["--join"]).end();
