@@ -148,6 +148,24 @@ fn the_version_of_a_lone_member_follows_its_server() {
     }
 }
 
+#[test]
+fn a_member_warns_if_the_way_back_is_about_to_close_or_closed() {
+    let scratch = directory("way-back", &[]);
+    let old = [(META, "storageVersion", None), (CLUSTER, "clusterVersion", Some("3.5.0"))];
+    change(&scratch.data(), &old);
+    let launch = || Launch::new(&scratch.data());
+    let warnings_until = |launch: Launch, version: &str| {
+        let server = serves(&launch);
+        let shown = format!("\"etcdcluster\":\"{version}\"");
+        eventually("the version", || server.page("/version").contains(&shown).then_some(()));
+        server.terminate().log().matches("does not hold the cluster's version").count()
+    };
+    assert_eq!(warnings_until(launch().flags(&["--max-cluster-version=3.6"]), "3.6.0"), 0);
+    assert_eq!(warnings_until(launch(), "3.7.0"), 1);
+    let mut late = launch().flags(&["--max-cluster-version=3.5"]).start_waiting();
+    late.wait_for_text("the cluster's version is above --max-cluster-version");
+}
+
 /// Releases 3.5.1 to 3.5.19 did not store that a learner was promoted, and old releases kept removed members.
 #[test]
 fn members_of_old_releases_are_made_right() {

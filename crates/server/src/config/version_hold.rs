@@ -49,6 +49,11 @@ impl VersionHold {
         if held < VERSION.cluster() { held } else { VERSION }
     }
 
+    /// Whether this member lets a cluster leave the version `current`, although no setting says so and it could be held.
+    pub(crate) fn is_missing(self, current: Version) -> bool {
+        self.0.is_none() && (Version::STORAGE_MIN..VERSION.cluster()).contains(&current)
+    }
+
     /// Adds the metric `etcd_server_max_cluster_version`, if there is a limit. `etcdctl migrate plan` reads it.
     pub(crate) fn show(self, metrics: &Metrics) {
         let Some(version) = self.0 else { return };

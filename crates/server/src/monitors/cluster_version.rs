@@ -40,14 +40,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
         checks_in_term = if now == term { checks_in_term + 1 } else { 0 };
         term = now;
         let cluster = requests.state.cluster();
-        if let Some(version) = cluster.version().filter(|it| *it > highest && !has_warned) {
-            has_warned = true;
-            warn!(
-                "cluster-version" = version.major_minor(),
-                "max-cluster-version" = highest.major_minor(),
-                "the cluster's version is above --max-cluster-version, which cannot lower it; that release cannot start on this data without a downgrade"
-            );
-        }
+        has_warned = has_warned || warn_about_way_back(&cluster, hold);
         // Apply sets the first version. At the beginning of a term, other members may still be starting, so they are
         // asked only if the version may have to change.
         if !requests.state.is_leader()
@@ -73,6 +66,26 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
             requests.propose(OpRef::ClusterVersionSet(&request.encode_to_vec()), Some(term));
         }
     }
+}
+
+/// Warns if the way back to an older etcd is closed or about to close. Returns whether it did.
+fn warn_about_way_back(cluster: &Cluster, hold: VersionHold) -> bool {
+    let Some(version) = cluster.version() else { return false };
+    if version > hold.highest() {
+        warn!(
+            "cluster-version" = version.major_minor(),
+            "max-cluster-version" = hold.highest().major_minor(),
+            "the cluster's version is above --max-cluster-version, which cannot lower it; that release cannot start on this data without a downgrade"
+        );
+    } else if hold.is_missing(version) && !cluster.downgrade().enabled {
+        warn!(
+            "cluster-version" = version.major_minor(),
+            "this member does not hold the cluster's version; it rises once no older member is left, and that release then cannot start on this data. To keep the way back open, set --max-cluster-version"
+        );
+    } else {
+        return false;
+    }
+    true
 }
 
 /// Checks at each `interval` whether a downgrade is complete, and ends it then. Runs as long as the runtime.
