@@ -5,6 +5,7 @@
 #   machines.sh connect NAME=ADDRESS...   makes the network
 #   machines.sh create NAME PROGRAM...    gives a machine a new disk with these programs; one that runs is killed first
 #   machines.sh install NAME              does what installing the Debian package does
+#   machines.sh put NAME MODE FROM TO     copies a file to a machine
 #   machines.sh crash NAME                kills all processes of a machine
 #   machines.sh run NAME SECONDS SCRIPT   runs a script as a user who needs sudo, and stops at the first command that fails
 set -euo pipefail
@@ -93,7 +94,7 @@ run() {
 }
 
 case $1 in
-    connect | create | crash | run) "$@" ;;
+    connect | create | put | crash | run) "$@" ;;
     install) install_package "$2" ;;
     *) echo "machines.sh: unknown command: $1" >&2; exit 2 ;;
 esac

@@ -71,6 +71,11 @@ impl Machines {
         manage("install", [name]).map(drop)
     }
 
+    /// Copies a further program to a machine.
+    pub(crate) fn add_program(&self, name: &str, source: &Path, target: &str) -> Result {
+        manage("put", [name.as_ref(), "755".as_ref(), source, target.as_ref()]).map(drop)
+    }
+
     /// Kills all processes of a machine. Its disk stays.
     pub(crate) fn crash(&self, name: &str) -> Result {
         manage("crash", [name]).map(drop)

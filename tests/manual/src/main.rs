@@ -29,8 +29,15 @@ type Result<T = ()> = std::result::Result<T, String>;
 
 const USAGE: &str = "usage: cargo xtask manual [--ours PATH]";
 /// The pages in `docs` whose shell blocks must all be run, or marked.
-const PAGES: [&str; 6] =
-    ["cluster.md", "runbooks.md", "monitoring.md", "api.md", "recipes.md", "activity.md"];
+const PAGES: [&str; 7] = [
+    "cluster.md",
+    "runbooks.md",
+    "monitoring.md",
+    "api.md",
+    "recipes.md",
+    "activity.md",
+    "migration.md",
+];
 /// What the machines need of this one, besides the base system of Debian.
 const NEEDED: [&str; 5] =
     ["/usr/sbin/adduser", "/usr/bin/curl", "/sbin/ip", "/usr/bin/jq", "/usr/bin/openssl"];
@@ -72,12 +79,13 @@ fn run(ours: Option<PathBuf>) -> Result<bool> {
     Ok(outcome.success())
 }
 
-/// Finds or downloads Prometheus. The error says what this machine lacks.
+/// Finds or downloads Prometheus and etcd 3.5. The error says what this machine lacks.
 fn prepare() -> Result<Programs> {
     if let Some(missing) = NEEDED.iter().find(|file| !Path::new(file).exists()) {
         return Err(format!("there is no {missing}"));
     }
     machines::can_isolate().map_err(|why| format!("namespaces need root: {why}"))?;
+    harness::tools::folders()?.install_35()?;
     Programs::find()
 }
 

@@ -1,6 +1,7 @@
-//! The life of one cluster, from the tutorial through each runbook to the recipes.
+//! The life of one cluster, from the tutorial through each runbook to the recipes, and then the move of one of etcd.
 
 mod examples;
+mod migration;
 mod runbooks;
 
 use crate::machines::{MEMBERS, Machines};
@@ -10,7 +11,7 @@ use crate::{Result, prometheus};
 type Chapter = fn(&mut Reader<'_>, &Machines) -> Result;
 
 /// Each chapter begins in a new shell, with the cluster that the one before has left.
-pub(crate) const CHAPTERS: [(&str, Chapter); 17] = [
+pub(crate) const CHAPTERS: [(&str, Chapter); 21] = [
     ("three machines with TLS", set_up),
     ("the ports admit only whom the page says", check_ports),
     ("probes, and Prometheus on a healthy cluster", monitor),
@@ -28,6 +29,10 @@ pub(crate) const CHAPTERS: [(&str, Chapter); 17] = [
     ("rules and dashboard find their series", |_, machines| prometheus::check_queries(machines)),
     ("the flags of Talos", examples::talos),
     ("a user for Patroni", examples::patroni),
+    ("a new cluster of etcd 3.5", migration::set_up_etcd),
+    ("the doctor and the shadow", migration::try_out),
+    ("replace the members, and go back", migration::there_and_back),
+    ("close the way back", migration::close),
 ];
 
 /// The number of keys below `/kept/`, which every runbook must preserve.
@@ -37,6 +42,11 @@ fn set_up(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     for name in MEMBERS {
         machines.install_package(name)?;
     }
+    found_cluster(reader, machines)
+}
+
+/// Follows the tutorial on machines that have the package.
+fn found_cluster(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     reader.follow("cluster.md", "Three machines with TLS")?;
     machines.admin(&format!("for n in $(seq {KEPT}); do etcdctl put /kept/$n $n; done"))?;
     check_whole(machines)

@@ -1,0 +1,95 @@
+//! The chapters for migration.md. The tutorial's cluster is founded again with etcd 3.5, which goes to our server and back.
+
+use super::{check_whole, found_cluster};
+use crate::Result;
+use crate::machines::{MEMBERS, Machines, WORKSTATION, contains};
+use crate::reader::Reader;
+
+const PAGE: &str = "migration.md";
+const OURS: &str = "/usr/bin/etcd";
+const ETCD_35: &str = "/usr/bin/etcd-3.5";
+
+pub(super) fn set_up_etcd(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    let etcd = harness::tools::folders()?.bin35("etcd");
+    machines.exchange(WORKSTATION)?;
+    for name in MEMBERS {
+        machines.exchange(name)?;
+        machines.install_package(name)?;
+        machines.add_program(name, &etcd, ETCD_35)?;
+        choose_program(machines, name, ETCD_35)?;
+    }
+    reader.open_shell()?;
+    found_cluster(reader, machines)?;
+    expect_version(machines, "3.5")
+}
+
+pub(super) fn try_out(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    reader.type_in(". ./admin.env")?;
+    // This release has a known fault, so the doctor warns.
+    let warns = [("etcdctl doctor", "etcdctl doctor || test $? = 1")];
+    contains(&reader.follow_with(PAGE, "1. Examine the cluster", &warns)?, "WARNING versions")?;
+    machines.admin("etcdutl snapshot status before-the-move.db")?;
+
+    reader.follow(PAGE, "A certificate for the shadow")?;
+    let briefly = [("--work-dir", "--duration=1s --work-dir")];
+    contains(&reader.follow_with(PAGE, "Start the shadow", &briefly)?, "Removed the learner")?;
+    contains(&reader.follow(PAGE, "After a shadow was killed")?, "No shadow has left anything")?;
+    check_whole(machines)
+}
+
+pub(super) fn there_and_back(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    reader.type_in(". ./admin.env")?;
+    // The page shows this leader.
+    machines
+        .eventually("etcdctl move-leader $(etcdctl member list | grep ', m3, ' | cut -d, -f1)")?;
+    reader.follow(PAGE, "Get the plan")?;
+    replace_all(reader, machines)?;
+
+    for _ in MEMBERS {
+        let name = next_member(&reader.follow(PAGE, "Go back")?)?;
+        choose_program(machines, name, ETCD_35)?;
+        machines.run(name, "sudo systemctl restart etcd")?;
+    }
+    contains(&reader.follow(PAGE, "Go back")?, "Done: all members run etcd")?;
+    check_whole(machines)
+}
+
+pub(super) fn close(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    reader.type_in(". ./admin.env")?;
+    replace_all(reader, machines)?;
+    for _ in MEMBERS {
+        let name = next_member(&reader.follow(PAGE, "Plan the restarts")?)?;
+        reader.follow_with(PAGE, "Restart a member", &[("m1", name)])?;
+    }
+    expect_version(machines, "3.7")?;
+    check_whole(machines)
+}
+
+fn replace_all(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    let plan = || machines.admin("etcdctl migrate plan --wait=1m");
+    for _ in MEMBERS {
+        let name = next_member(&plan()?)?;
+        choose_program(machines, name, OURS)?;
+        reader.follow_with(PAGE, "Replace a member", &[("m1", name)])?;
+        machines.run(name, "sudo systemctl restart etcd")?;
+    }
+    contains(&plan()?, "the way back to etcd 3.5 is open")?;
+    check_whole(machines)
+}
+
+/// Stands in for the installation of a package: the next start runs this program.
+fn choose_program(machines: &Machines, name: &str, program: &str) -> Result {
+    let edit = format!("s|^ExecStart=[^ ]*|ExecStart={program}|");
+    machines.run(name, &format!("sudo sed -i '{edit}' /lib/systemd/system/etcd.service")).map(drop)
+}
+
+fn next_member(plan: &str) -> Result<&'static str> {
+    let is_next = |name: &&str| plan.contains(&format!("Next: stop {name} "));
+    MEMBERS.into_iter().find(is_next).ok_or_else(|| format!("no member is next in:\n{plan}"))
+}
+
+fn expect_version(machines: &Machines, version: &str) -> Result {
+    let page =
+        "curl -sS --cacert ca.crt --cert root.crt --key root.key https://10.0.0.1:2379/version";
+    machines.eventually(&format!("{page} | jq -e '.etcdcluster == \"{version}.0\"'")).map(drop)
+}
