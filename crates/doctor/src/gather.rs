@@ -53,9 +53,10 @@ impl From<client::Error> for Failure {
         let text = match error {
             client::Error::DeadlineExceeded { connection: Some(reason) } => reason,
             client::Error::DeadlineExceeded { connection: None } => "no answer in time".to_owned(),
-            error if is_denied => {
+            error if error.is(EtcdError::UserEmpty) => {
                 format!("{error}; log in as a user with the role root. A login needs a quorum")
             }
+            error if is_denied => format!("{error}; log in as a user with the role root"),
             error => error.to_string(),
         };
         Self { text, is_denied }
