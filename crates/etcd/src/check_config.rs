@@ -87,8 +87,8 @@ fn read_env_files(paths: &[&str]) -> Result<(Environment, Vec<Problem>), String>
     let mut problems = Vec::new();
     for path in paths {
         let in_file = |why: String| format!("{path}: {why}");
-        let text = crate::file::read_text(path).map_err(in_file)?;
-        let warnings = env_file::read(&text, &mut variables).map_err(in_file)?;
+        let bytes = crate::file::read_bytes(path).map_err(|err| in_file(gotext::os_error(&err)))?;
+        let warnings = env_file::read(&bytes, &mut variables).map_err(in_file)?;
         problems.extend(warnings.into_iter().map(in_file).map(Problem::warning));
     }
     variables.retain(|name, _| name.starts_with("ETCD_"));

@@ -40,12 +40,8 @@ pub(crate) fn read(path: &str) -> Result<Contents, String> {
     parse(&bytes).map_err(|why| format!("{path}: {why}"))
 }
 
-/// Reads another text file, with the limit and the encodings of the configuration file.
-pub(crate) fn read_text(path: &str) -> Result<String, String> {
-    decode(&read_bytes(path).map_err(|err| gotext::os_error(&err))?)
-}
-
-fn read_bytes(path: &str) -> io::Result<Vec<u8>> {
+/// Reads a file that is no larger than a configuration file may be.
+pub(crate) fn read_bytes(path: &str) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {

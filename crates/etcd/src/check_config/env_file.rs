@@ -11,10 +11,23 @@ type Variables = BTreeMap<String, String>;
 /// The longest value. Replacements could otherwise double it with each line.
 const VALUE_BYTES_MAX: usize = 128 << 10;
 
-/// Adds the assignments in `text` to `variables`, and returns warnings. No message has a value, which may be a password.
-pub(super) fn read(text: &str, variables: &mut Variables) -> Result<Vec<String>, String> {
-    let text = text.replace("\r\n", "\n");
+/// Adds the assignments in a file to `variables`, and returns warnings. No message has a value, which may be a password.
+pub(super) fn read(bytes: &[u8], variables: &mut Variables) -> Result<Vec<String>, String> {
+    // The verdict must hold for what the member gets, so nothing is repaired that its reader would stumble over.
+    let text = stdio::encoding::decode(bytes)?;
+    if text.as_bytes() != bytes {
+        return Err(
+            "systemd and shells read neither a byte order mark nor UTF-16; save the file as plain UTF-8"
+                .to_owned(),
+        );
+    }
     let is_shell = text.lines().any(|line| line.split_whitespace().next() == Some("export"));
+    if is_shell && text.contains("\r\n") {
+        return Err(
+            "a shell keeps the CR of each CRLF as part of the value; save the file with LF".to_owned()
+        );
+    }
+    let text = text.replace("\r\n", "\n");
     let mut reader = Reader { rest: &text, line: 1, is_shell };
     let mut warnings = Vec::new();
     loop {

@@ -2,7 +2,7 @@ use super::*;
 
 fn variables(text: &str) -> Result<String, String> {
     let mut variables = BTreeMap::new();
-    let warnings = env_file::read(text, &mut variables)?;
+    let warnings = env_file::read(text.as_bytes(), &mut variables)?;
     let pairs = variables.iter().map(|(name, value)| format!("{name}=<{value}>"));
     Ok(pairs.chain(warnings).collect::<Vec<_>>().join(" "))
 }
@@ -45,6 +45,16 @@ fn what_cannot_be_read_is_named_by_its_line() {
     ] {
         let error = variables(text).expect_err(text);
         assert!(error.starts_with(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_file_that_the_member_would_get_otherwise_is_refused() {
+    for (text, cause) in
+        [("\u{feff}A=1\n", "byte order mark"), ("A\0=\0", "UTF-16"), ("export A=1\r\n", "CRLF")]
+    {
+        let error = variables(text).expect_err(text);
+        assert!(error.contains(cause), "{error}");
     }
 }
 
