@@ -27,6 +27,8 @@ use crate::server_program;
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much of the end of the log is searched for the last complaint.
 const LOG_TAIL_BYTES: u64 = 64 << 10;
+/// Each server logs this with the default settings.
+const USUAL_WARNING: &str = "simple token is not cryptographically signed";
 
 /// A running server. It is killed when this is dropped; its data is not needed afterwards.
 pub(super) struct Server {
@@ -104,22 +106,17 @@ impl Server {
         }
     }
 
-    /// Returns "; its log says: " and the server's last warning or error, to end an error message. It is empty if the log is.
+    /// Returns what the server has last complained of, to end an error message.
     pub(super) fn complaint(&self) -> String {
         let mut tail = Vec::new();
         let _ = File::open(&self.log).and_then(|mut file| {
             file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(LOG_TAIL_BYTES)))?;
             file.take(LOG_TAIL_BYTES).read_to_end(&mut tail)
         });
-        let tail = String::from_utf8_lossy(&tail);
-        let summary = |line: &str| {
-            let entry: serde_json::Value = serde_json::from_str(line).ok()?;
-            let parts = [&entry["msg"], &entry["error"]].map(serde_json::Value::as_str);
-            Some(parts.into_iter().flatten().collect::<Vec<_>>().join(": "))
-        };
-        // A mistake in the flags is reported in plain text, with the usage after it.
-        let text = tail.lines().rev().find_map(summary).or(tail.lines().next().map(str::to_owned));
-        text.map(|text| format!("; its log says: {text}")).unwrap_or_default()
+        match last_complaints(&String::from_utf8_lossy(&tail)) {
+            complaints if complaints.is_empty() => "; its log says nothing unusual".to_owned(),
+            complaints => format!("; its log says: {}", complaints.join("; then: ")),
+        }
     }
 
     /// The server's metrics, which it serves without a login.
@@ -183,6 +180,23 @@ impl Drop for Server {
     }
 }
 
+/// The last two different warnings or errors in a log. That of a failed start often lacks the cause, which the one before has.
+fn last_complaints(log: &str) -> Vec<String> {
+    let summary = |line: &str| {
+        let entry: serde_json::Value = serde_json::from_str(line).ok()?;
+        let parts = [&entry["msg"], &entry["error"]].map(serde_json::Value::as_str);
+        Some(parts.into_iter().flatten().collect::<Vec<_>>().join(": "))
+    };
+    let mut complaints: Vec<String> = log.lines().filter_map(summary).collect();
+    if complaints.is_empty() {
+        // A mistake in the flags is reported in plain text, with the usage after it.
+        complaints.extend(log.lines().next().map(str::to_owned));
+    }
+    complaints.retain(|complaint| complaint != USUAL_WARNING);
+    complaints.dedup();
+    complaints.split_off(complaints.len().saturating_sub(2))
+}
+
 /// A server that joins recognizes the others by their URLs. They are listed under their ids, because their names may be
 /// empty or equal, or contain a comma.
 fn initial_cluster(own_id: u64, members: &[Member]) -> String {
@@ -193,4 +207,19 @@ fn initial_cluster(own_id: u64, members: &[Member]) -> String {
         pairs.extend(member.peer_urls.iter().map(|url| format!("{name}={url}")));
     }
     pairs.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_complaint_comes_with_the_one_that_has_led_to_it() {
+        let usual = format!("{{\"msg\":\"{USUAL_WARNING}\"}}\n");
+        let cause = "{\"msg\":\"no response\",\"error\":\"bad certificate\"}\n";
+        let log = format!("{{\"msg\":\"old\"}}\n{cause}{cause}{usual}{{\"msg\":\"failed\"}}\n");
+        assert_eq!(last_complaints(&log), ["no response: bad certificate", "failed"]);
+        assert_eq!(last_complaints("invalid value\nUsage:\n"), ["invalid value"]);
+        assert!(last_complaints(&usual).is_empty() && last_complaints("").is_empty());
+    }
 }
