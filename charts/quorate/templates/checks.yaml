@@ -21,12 +21,28 @@
 {{- if and .Values.tls.client.requireCertificate (not .Values.tls.client.enabled) }}
 {{- fail "tls.client.requireCertificate needs tls.client.enabled." }}
 {{- end }}
+{{- if and .Values.tls.issuerRef (not .Values.tls.client.enabled) (not .Values.tls.peer.enabled) }}
+{{- fail "tls.issuerRef needs tls.client.enabled or tls.peer.enabled." }}
+{{- end }}
 
-{{- if and (or .Values.auth.users .Values.auth.roles) (not .Values.auth.enabled) }}
-{{- fail "auth.users and auth.roles need auth.enabled." }}
+{{- if and (or .Values.auth.users .Values.auth.roles .Values.auth.existingSecret) (not .Values.auth.enabled) }}
+{{- fail "auth.users, auth.roles and auth.existingSecret need auth.enabled." }}
+{{- end }}
+{{- if and .Values.auth.jwtSecret (ne .Values.auth.token "jwt") }}
+{{- fail "auth.jwtSecret needs auth.token=jwt." }}
 {{- end }}
 {{- if hasKey .Values.auth.users "root" }}
 {{- fail "auth.users must not name root. Its password is in auth.existingSecret." }}
+{{- end }}
+
+{{- if and .Values.backup.store (not .Values.backup.enabled) }}
+{{- fail "backup.store needs backup.enabled." }}
+{{- end }}
+
+{{- range $name := list "podSecurityContext" "securityContext" }}
+{{- if hasKey (get $.Values $name) "enabled" }}
+{{- fail (printf "%s.enabled is a value of Bitnami's chart. Remove it." $name) }}
+{{- end }}
 {{- end }}
 
 {{- if hasKey .Values.settings "force-new-cluster" }}

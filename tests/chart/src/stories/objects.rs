@@ -5,7 +5,7 @@ use crate::kube::{IMAGE, Namespace, chart};
 use crate::{Result, ensure, expect_text};
 
 /// Wrong values, and what Helm says about them.
-const MISTAKES: [(&str, &str); 10] = [
+const MISTAKES: [(&str, &str); 15] = [
     ("replicas=2", "replicas must be odd: 2 members survive no more failures than 1"),
     ("replicas=0", "replicas"),
     ("replicaCount=3", "replicaCount"),
@@ -13,6 +13,11 @@ const MISTAKES: [(&str, &str); 10] = [
     ("tls.peer.enabled=true", "needs tls.peer.existingSecret or tls.issuerRef.name"),
     ("tls.client.existingSecret=a", "needs tls.client.enabled"),
     ("auth.users.a.roles={b}", "need auth.enabled"),
+    ("auth.existingSecret=a", "need auth.enabled"),
+    ("auth.enabled=true,auth.jwtSecret=a", "needs auth.token=jwt"),
+    ("tls.issuerRef.name=a", "needs tls.client.enabled or tls.peer.enabled"),
+    ("backup.store=s3://a", "needs backup.enabled"),
+    ("podSecurityContext.enabled=true", "is a value of Bitnami's chart"),
     ("settings.force-new-cluster=true", "would make a cluster of each pod"),
     ("settings.initial-cluster=a", "settings.initial-cluster cannot be set"),
     (
