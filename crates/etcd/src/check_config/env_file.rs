@@ -24,7 +24,8 @@ pub(super) fn read(bytes: &[u8], variables: &mut Variables) -> Result<Vec<String
     let is_shell = text.lines().any(|line| line.split_whitespace().next() == Some("export"));
     if is_shell && text.contains("\r\n") {
         return Err(
-            "a shell keeps the CR of each CRLF as part of the value; save the file with LF".to_owned()
+            "a shell keeps the CR of each CRLF as part of the value; save the file with LF"
+                .to_owned(),
         );
     }
     let text = text.replace("\r\n", "\n");
