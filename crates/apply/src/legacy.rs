@@ -2,10 +2,11 @@
 //! set the cluster version. They are translated to today's requests.
 
 use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
+use api::internal::{InternalRequestRef, OpRef};
 use api::membershippb::{self, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
 use api::wire::{Field, Reader, Value};
 use bytes::Bytes;
-use cluster::Member;
+use cluster::{Attributes, Member};
 use prost::Message as _;
 
 // DIFF(etcd): releases from v3.7.2 on ignore these requests, and so do not know the names of such
@@ -46,6 +47,16 @@ pub fn translate(data: &[u8]) -> Option<Bytes> {
         });
     }
     Some(Bytes::from(translated.encode_to_vec()))
+}
+
+/// The member and the attributes that an entry publishes, in the old format or in today's.
+#[must_use]
+pub fn published(data: &[u8]) -> Option<(u64, Attributes)> {
+    let Ok(request) = InternalRequestRef::decode(data) else { return published(&translate(data)?) };
+    let OpRef::ClusterMemberAttrSet(message) = request.op? else { return None };
+    let set = ClusterMemberAttrSetRequest::decode(message).ok()?;
+    let membershippb::Attributes { name, client_urls } = set.member_attributes.unwrap_or_default();
+    Some((set.member_id, Attributes { name, client_urls }))
 }
 
 impl<'a> StoreRequest<'a> {

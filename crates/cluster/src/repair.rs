@@ -2,8 +2,11 @@
 //!
 //! Those releases use the members in the log and in `.snap` files, and only write the rows of the database in addition. Some
 //! of them got these rows wrong: `snapshot restore` of 3.4 left the old cluster's members there and did not add the new ones,
-//! `--force-new-cluster` kept members that it had removed, and up to 3.5.19 a promoted learner stayed a learner. Releases
-//! since 3.7 use the rows, so the rows are corrected first.
+//! `--force-new-cluster` kept members that it had removed, up to 3.5.19 a promoted learner stayed a learner, and early
+//! releases of 3.5 never stored a new name or URL. Releases since 3.7 use the rows, so the rows are corrected first.
+//!
+//! The log also has the changes that were refused when they were applied, and does not say which. A change that may be one of
+//! them corrects nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +14,7 @@ use backend::{Backend, Reader};
 use raft::{ConfChange, ConfChangeType, ConfState};
 
 use crate::member::Context;
-use crate::{Cluster, Member, RestoreError, Version, persist, v2store};
+use crate::{Attributes, Cluster, Member, RestoreError, Version, persist, v2store};
 
 /// The first release that uses the members in the database.
 const STORE_COUNTS_SINCE: Version = Version::new(3, 7, 0);
@@ -23,6 +26,8 @@ pub struct LoggedMembers {
     learners: BTreeSet<u64>,
     /// Names and URLs, as far as they are known.
     described: BTreeMap<u64, Member>,
+    /// The members whose addition or new peer URLs may have been refused. They are described with all URLs that they may have.
+    doubtful: BTreeSet<u64>,
 }
 
 /// How a wrong row was corrected.
@@ -54,10 +59,11 @@ impl LoggedMembers {
             voters: conf_state.voters.iter().copied().collect(),
             learners: conf_state.learners.iter().copied().collect(),
             described: members.map(|member| (member.id, member)).collect(),
+            doubtful: BTreeSet::new(),
         }
     }
 
-    /// Applies a change that came after the snapshot. Changes that old releases refuse have no effect.
+    /// Applies a change that came after the snapshot.
     pub fn change(&mut self, change: &ConfChange) {
         let id = change.node_id;
         let is_member = self.voters.contains(&id) || self.learners.contains(&id);
@@ -70,6 +76,12 @@ impl LoggedMembers {
                     }
                 } else if !is_member {
                     let is_learner = change.change_type == ConfChangeType::AddLearnerNode;
+                    // The limit is one learner by default.
+                    if self.may_clash(id, &context.member)
+                        || is_learner && !self.learners.is_empty()
+                    {
+                        self.doubtful.insert(id);
+                    }
                     if is_learner { &mut self.learners } else { &mut self.voters }.insert(id);
                     self.described.insert(id, context.member);
                 }
@@ -78,15 +90,57 @@ impl LoggedMembers {
                 self.voters.remove(&id);
                 self.learners.remove(&id);
             }
-            ConfChangeType::UpdateNode => {}
+            ConfChangeType::UpdateNode => {
+                let Ok(update) = Member::from_json(&change.context) else { return };
+                let may_clash = self.may_clash(id, &update);
+                let Some(member) = self.described.get_mut(&id) else { return };
+                if may_clash {
+                    self.doubtful.insert(id);
+                } else {
+                    member.peer_urls.clear();
+                }
+                member.peer_urls.extend(update.peer_urls);
+            }
         }
+    }
+
+    /// Applies the attributes that a member has published after the snapshot.
+    pub fn publish(&mut self, id: u64, attributes: Attributes) {
+        if let Some(member) = self.described.get_mut(&id) {
+            member.name = attributes.name;
+            member.client_urls = attributes.client_urls;
+        }
+    }
+
+    /// Whether another member than `id` may have one of the peer URLs of `wanted`.
+    fn may_clash(&self, id: u64, wanted: &Member) -> bool {
+        let has_url =
+            |other: &Member| other.peer_urls.iter().any(|it| wanted.peer_urls.contains(it));
+        let mut others = self.voters.union(&self.learners).filter(|other| **other != id);
+        others.any(|other| self.described.get(other).is_none_or(has_url))
+    }
+
+    /// A stored member with the name and the URLs that it has in the log, as far as those are certain.
+    fn update(&self, stored: &Member) -> Member {
+        let mut member = stored.clone();
+        let Some(logged) = self.described.get(&stored.id) else { return member };
+        if logged.is_published() {
+            member.name.clone_from(&logged.name);
+            member.client_urls.clone_from(&logged.client_urls);
+        }
+        if !logged.peer_urls.is_empty() && !self.doubtful.contains(&stored.id) {
+            member.peer_urls.clone_from(&logged.peer_urls);
+        }
+        member
     }
 }
 
 impl Cluster {
-    /// Corrects the stored members by those of the log, which must be as of the backend's last applied entry. Names and URLs
-    /// stay as they are. Members that are missing are added first. If then no stored member has a vote in the log, it is the
-    /// log of another cluster, and nothing else is changed. Databases of 3.7 and later are left alone.
+    /// Corrects the stored members by those of the log, which must be as of the backend's last applied entry. Members that are
+    /// missing are added first. If then no stored member has a vote in the log, it is the log of another cluster, and nothing
+    /// else is changed. Databases of 3.7 and later are left alone.
+    ///
+    /// Names and URLs are updated, too, but not reported: the old release has shown the same ones.
     ///
     /// # Errors
     /// If the database is damaged.
@@ -101,7 +155,8 @@ impl Cluster {
         let mut corrections = Vec::new();
         for id in logged.voters.iter().chain(&logged.learners) {
             let Some(member) = logged.described.get(id) else { continue };
-            if self.member(*id).is_none() && !self.is_removed(*id) {
+            if self.member(*id).is_none() && !self.is_removed(*id) && !logged.doubtful.contains(id)
+            {
                 let is_learner = logged.learners.contains(id);
                 let member = Member { is_learner, ..member.clone() };
                 self.put_member(member.clone(), backend);
@@ -122,6 +177,11 @@ impl Cluster {
                 self.drop_member(member.id, backend);
                 corrections.push(Correction::Removed(member));
             }
+        }
+        let updates = self.members().map(|stored| (stored, logged.update(stored)));
+        let updates = updates.filter_map(|(stored, member)| (*stored != member).then_some(member));
+        for member in updates.collect::<Vec<_>>() {
+            self.put_member(member, backend);
         }
         Ok(corrections)
     }

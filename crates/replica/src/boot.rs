@@ -148,10 +148,15 @@ fn logged_members<D: Disk>(
         let Some(conf_state) = record.conf_state.as_ref().or(in_file) else { return Ok(None) };
         LoggedMembers::new(conf_state, file.as_ref().map_or(&[], |file| &file.data))
     };
-    let applied = entries.iter().take_while(|entry| entry.index <= applied);
-    for entry in applied.filter(|entry| entry.entry_type == EntryType::ConfChange) {
-        if let Ok(change) = ConfChange::decode(entry.data.clone()) {
+    for entry in entries.iter().take_while(|entry| entry.index <= applied) {
+        if entry.entry_type == EntryType::ConfChange
+            && let Ok(change) = ConfChange::decode(entry.data.clone())
+        {
             logged.change(&change);
+        } else if entry.entry_type == EntryType::Normal
+            && let Some((id, attributes)) = apply::legacy::published(&entry.data)
+        {
+            logged.publish(id, attributes);
         }
     }
     Ok(Some(logged))

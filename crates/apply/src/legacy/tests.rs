@@ -46,3 +46,15 @@ fn obsolete_legacy_requests_are_not_decoded() {
     }
     assert_eq!(translate(&[0x12, 0xff]), None);
 }
+
+#[test]
+fn attributes_are_found_in_both_formats() {
+    let old = store_request("PUT", "/0/members/a/attributes", r#"{"name":"n","clientURLs":["u"]}"#);
+    let expected =
+        Some((10, Attributes { name: "n".to_owned(), client_urls: vec!["u".to_owned()] }));
+    assert_eq!(published(&old), expected);
+    assert_eq!(published(&translate(&old).expect("a request")), expected);
+    for other in [&store_request("PUT", "/0/version", "3.5.0")[..], b"", b"\xff"] {
+        assert_eq!(published(other), None);
+    }
+}

@@ -3,10 +3,10 @@
 use backend::{Backend, Bucket};
 use bytes::Bytes;
 use cluster::{
-    Cluster, Correction, Downgrade, LoggedMembers, Member, Version, is_auth_enabled,
+    Attributes, Cluster, Correction, Downgrade, LoggedMembers, Member, Version, is_auth_enabled,
     promote_context, save_storage_version,
 };
-use raft::{ConfChangeType, ConfState};
+use raft::{ConfChange, ConfChangeType, ConfState};
 
 use crate::{add, backend, change, cluster_of, member};
 
@@ -30,7 +30,7 @@ fn correct(
     backend: &mut Backend,
 ) -> Vec<Correction> {
     let corrections = cluster.correct(logged, backend).expect("read");
-    assert_eq!(ids(&Cluster::restore(backend).expect("restored")), ids(cluster));
+    assert!(Cluster::restore(backend).expect("restored").members().eq(cluster.members()));
     assert_eq!(cluster.correct(logged, backend).expect("read"), [], "once is enough");
     corrections
 }
@@ -60,7 +60,7 @@ fn members_that_are_gone_or_missing() {
     let mut backend = backend();
     let old = [member(1, "a"), member(2, "b"), member(3, "c")];
     let mut cluster = cluster_of(&old, &mut backend);
-    let mut new = cluster_of(&[member(7, "g")], &mut crate::backend());
+    let mut new = cluster_of(&[member(3, "c"), member(7, "g")], &mut crate::backend());
     new.set_version(Version::new(3, 4, 0), &mut crate::backend());
     let mut conf_state = voters(&[3, 7]);
     conf_state.learners = vec![8];
@@ -79,6 +79,70 @@ fn members_that_are_gone_or_missing() {
     assert_eq!(corrections, expected);
     assert_eq!(ids(&cluster), (vec![3, 7], vec![9]));
     assert!(cluster.is_removed(1));
+}
+
+fn moved(id: u64, host: u64) -> ConfChange {
+    change(ConfChangeType::UpdateNode, id, Member { id, ..member(host, "") }.to_json())
+}
+
+/// Early releases of 3.5 wrote a member's row once.
+#[test]
+fn names_and_urls_that_were_not_stored() {
+    let members = [member(1, ""), member(2, ""), member(3, "c")];
+    let attributes = |name: &str| Attributes {
+        name: name.to_owned(),
+        client_urls: vec![format!("http://{name}:2379")],
+    };
+    let mut snapshot = cluster_of(&members, &mut backend());
+    snapshot.update_attributes(1, attributes("a"), &mut backend());
+    let mut logged = LoggedMembers::new(&voters(&[1, 2, 3]), &snapshot.v2_snapshot());
+    logged.publish(2, attributes("b"));
+    logged.change(&moved(2, 9));
+    let mut backend = backend();
+    let mut cluster = cluster_of(&members, &mut backend);
+    assert_eq!(correct(&mut cluster, &logged, &mut backend), []);
+    let names: Vec<_> = cluster.members().map(|member| member.name.as_str()).collect();
+    assert_eq!(names, ["a", "b", "c"]);
+    assert_eq!(cluster.client_urls(), ["http://a:2379", "http://b:2379"]);
+    assert_eq!(cluster.member(2).map(|it| &it.peer_urls), Some(&member(9, "").peer_urls));
+}
+
+/// A database that has applied the log is right, whichever changes it has refused, and whatever the snapshot describes.
+#[test]
+fn refused_changes_correct_nothing() {
+    let at = |id, host, is_learner| add(&Member { id, is_learner, ..member(host, "") });
+    let changes = [
+        at(3, 1, false),
+        at(4, 4, true),
+        at(5, 5, true),
+        at(6, 4, false),
+        moved(2, 1),
+        moved(2, 4),
+        moved(1, 5),
+        change(ConfChangeType::AddNode, 4, promote_context(4)),
+        change(ConfChangeType::RemoveNode, 2, ""),
+        change(ConfChangeType::RemoveNode, 4, ""),
+    ];
+    let founders = [member(1, "a"), member(2, "b")];
+    let mut backend = backend();
+    let founded = cluster_of(&founders, &mut backend);
+    let snapshots = [(founded.v2_snapshot(), 1), (founded.v2_snapshot(), 2), (Bytes::new(), 1)];
+    // Each number of three digits is a sequence of three changes.
+    for (sequence, (snapshot, max_learners)) in
+        (0..1000).flat_map(|it| snapshots.iter().map(move |of| (it, of)))
+    {
+        let mut cluster = founded.clone();
+        cluster.set_max_learners(*max_learners);
+        let mut logged = LoggedMembers::new(&voters(&[1, 2]), snapshot);
+        for place in [100, 10, 1] {
+            let change = &changes[sequence / place % 10];
+            let _refusal = cluster.apply_conf_change(change, &mut backend);
+            logged.change(change);
+        }
+        let before = cluster.clone();
+        assert_eq!(cluster.correct(&logged, &mut backend).expect("read"), [], "{sequence:03}");
+        assert!(cluster.members().eq(before.members()), "{sequence:03}");
+    }
 }
 
 #[test]

@@ -20,6 +20,10 @@ pub(super) fn set_up_etcd(reader: &mut Reader<'_>, machines: &Machines) -> Resul
     }
     reader.open_shell()?;
     found_cluster(reader, machines)?;
+    // The refused change stays in the log, which our server reads.
+    let twice = "etcdctl member add m4 --learner --peer-urls=https://10.0.0.1:2380";
+    machines
+        .eventually(&format!("{{ {twice} 2>&1 || true; }} | grep 'Peer URLs already exists'"))?;
     expect_version(machines, "3.5")
 }
 
