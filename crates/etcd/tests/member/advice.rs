@@ -24,10 +24,12 @@ fn assert_advice(end: &End, message: &str, expected: &str) {
     assert!(advice.is_some_and(|advice| advice.contains(expected)), "{expected}:\n{}", end.log());
 }
 
-/// Runs a member until it has met another cluster.
+/// Runs a founder until it has met another cluster, and has stored its own.
 fn until_mismatch(launch: &Launch) -> End {
     let mut member = launch.start_waiting();
     member.wait_for(MISMATCH);
+    // It campaigns only once the founders are in its log. Killed before that, it would repeat its first start.
+    member.wait_for_text("is starting a new election");
     member.kill()
 }
 
