@@ -24,6 +24,7 @@ class Tab {
 
   constructor(page) {
     Object.assign(this, { page, problems: [], dialog: page.getByRole('dialog'), detail: page.getByRole('region', { name: 'Selection' }) });
+    this.search = this.role('searchbox', 'Search the names of keys');
     page.on('pageerror', (error) => this.problems.push(`uncaught: ${error.message}`));
     page.on('console', (message) => /Content Security Policy/.test(message.text()) && this.problems.push(message.text()));
     page.on('dialog', (dialog) => {

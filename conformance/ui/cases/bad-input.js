@@ -16,7 +16,7 @@ module.exports = {
     await tab.reads(tab.role('region', 'Value'), '00 01 fe ff');
     await tab.page.reload();
     await tab.role('heading', name).waitFor();
-    await tab.page.getByRole('searchbox').fill(`/binary/${folder}${name}`);
+    await tab.search.fill(`/binary/${folder}${name}`);
     await tab.lists(tab.page.getByRole('treeitem'), [`/binary/${folder}${name}`]);
     await tab.press('Edit');
     await tab.upload('File', [255, 0]);
@@ -58,7 +58,7 @@ module.exports = {
     await isText(tab.role('region', 'Value'));
     await tab.role('tab', 'History').click();
     await isText(tab.role('region', 'Comparison'));
-    await tab.page.getByRole('searchbox').fill('/markup/<');
+    await tab.search.fill('/markup/<');
     await isText(tab.page.getByRole('tree'));
     await tab.show('/markup/');
     await tab.press('Delete');

@@ -36,7 +36,7 @@ module.exports = {
   async 'the search finds keys by prefix'({ etcd, tab, link }) {
     await etcd.putAll([['/find/apple', '1'], ['/find/apricot/stone', 'hard'], ['/find/banana', '3']]);
     await tab.load(link);
-    const search = tab.page.getByRole('searchbox');
+    const search = tab.search;
     await search.fill('/find/ap');
     await tab.lists(tab.page.getByRole('treeitem'), ['/find/apple', '/find/apricot/stone']);
     await tab.node('/find/apricot/stone').click();
@@ -56,11 +56,43 @@ module.exports = {
       ['/parts/u*quince', ['/parts/us/quince.yaml']],
       [String.raw`a\x2ab`, ['/parts/a*b']],
     ]) {
-      await tab.page.getByRole('searchbox').fill(text);
+      await tab.search.fill(text);
       await tab.lists(tab.page.getByRole('treeitem'), keys);
     }
-    await tab.page.getByRole('searchbox').fill('^quince');
+    await tab.search.fill('^quince');
     await tab.reads(tab.page.getByRole('main'), '0 keysNo key has this prefix');
+  },
+
+  async 'the search finds parts of values, and reads them only after Enter'({ etcd, tab, link }) {
+    const secret = JSON.stringify({ apiVersion: 'v1', kind: 'Secret', data: { host: 'medlar', word: 'opensesame' } });
+    await etcd.putAll([['/values/a', 'host: Medlar\nport: 1'], ['/values/b', Buffer.from([0xff, 0x00, 0xfe])], ['/values/c', secret], ['/values/medlar', '']]);
+    await tab.load(link);
+    const [values, main, requests] = [tab.role('searchbox', 'Search the values'), tab.page.getByRole('main'), []];
+    const record = (request) => request.url().endsWith('/search') && requests.push(request.postDataJSON().value_parts.map(atob).join('*'));
+    tab.page.on('request', record);
+    const searches = [
+      ['', 'medlar', ['/values/a', '/values/c']],
+      ['', 'medlar*port', ['/values/a']],
+      ['/values/*c', 'host', ['/values/c']],
+      ['/values/', String.raw`\x00\xfe`, ['/values/b']],
+    ];
+    for (const [name, value, keys] of searches) {
+      await values.selectText();
+      await values.pressSequentially(value);
+      await tab.search.fill(name);
+      await tab.reads(main, 'Press Enter to search the values');
+      await tab.type('Enter');
+      await tab.lists(tab.page.getByRole('treeitem'), keys);
+    }
+    tab.page.off('request', record);
+    assert.deepEqual([...new Set(requests)], ['medlar', 'medlar*port', 'host', '\x00\xfe']);
+    await tab.type('Enter');
+    await tab.hasFocus(tab.node('/values/b'));
+    await values.fill('port*medlar');
+    await tab.type('Enter');
+    await tab.reads(main, '0 keysNo value contains this');
+    await values.fill('');
+    await tab.node('/values/medlar').waitFor();
   },
 
   async 'a folder shows more entries on request'({ etcd, tab, link }) {
@@ -117,7 +149,7 @@ module.exports = {
     await tab.load(link);
     await tab.node('typed/').waitFor();
     await tab.type('/');
-    await tab.hasFocus(tab.page.getByRole('searchbox'));
+    await tab.hasFocus(tab.search);
     await tab.type('ArrowDown', 'End');
     await tab.hasFocus(tab.page.getByRole('treeitem').last());
     await tab.type('Home', 't', 'ArrowRight');

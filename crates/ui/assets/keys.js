@@ -11,25 +11,31 @@ import { Tree } from './tree.js';
 // A search within names reads all keys, so it waits until the typing pauses.
 const TYPING_PAUSE = 250;
 const HINT = 'Text is found anywhere in a name, unless it begins with / or ^. A star stands for any characters.';
+const VALUE_HINT = 'Text is found anywhere in a value. A star stands for any characters.';
+
+const searchInput = (label, placeholder, title) => h('input', { type: 'search', 'aria-label': label, placeholder, title, spellcheck: 'false', autocomplete: 'off' });
 
 export function keysScreen(app) {
   const tree = new Tree(app.api, (kind, key) => { location.hash = link(kind, key); });
-  const input = h('input', { type: 'search', 'aria-label': 'Search the names of keys', placeholder: 'Part of a name, or /prefix', title: HINT, spellcheck: 'false', autocomplete: 'off' });
+  const input = searchInput('Search the names of keys', 'Part of a name, or /prefix', HINT);
+  const valueInput = searchInput('Search the values', 'Part of a value', VALUE_HINT);
+  const fields = h('div', { role: 'search' }, h('div.search', null, icon('search'), input, h('kbd', { 'aria-hidden': true }, '/')), h('div.search', null, icon('key'), valueInput));
   const detail = h('section.detail', { 'aria-label': 'Selection' });
-  const side = h('section.side', { 'aria-label': 'Key tree' }, h('div.search', { role: 'search' }, icon('search'), input, h('kbd', { 'aria-hidden': true }, '/')), tree.summary, tree.element);
+  const side = h('section.side', { 'aria-label': 'Key tree' }, fields, tree.summary, tree.element);
   const element = h('div.keys', null, side, detail);
 
   const newSearch = latest();
   async function search() {
-    const [wanted, signal] = [readSearch(input.value), newSearch()];
-    if (wanted.parts.length > 0) await sleep(TYPING_PAUSE);
+    const [wanted, signal] = [readSearch(input.value, valueInput.value), newSearch()];
+    if (wanted.parts.length > 0 && wanted.valueParts.length === 0) await sleep(TYPING_PAUSE);
     if (!signal.aborted) await tree.search(wanted, signal);
   }
-  input.addEventListener('input', search);
-  input.addEventListener('keydown', (event) => {
-    if (event.key !== 'ArrowDown' && event.key !== 'Enter') return;
+  fields.addEventListener('input', search);
+  fields.addEventListener('keydown', (event) => {
+    if (event.key === 'Enter') tree.proceed();
+    else if (event.key === 'ArrowDown') tree.focus();
+    else return;
     event.preventDefault();
-    tree.focus();
   });
   document.addEventListener('keydown', (event) => {
     if (event.key !== '/' || event.ctrlKey || event.metaKey || !element.isConnected || event.target.closest('input, select, dialog')) return;

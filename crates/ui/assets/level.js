@@ -24,18 +24,22 @@ export class Level {
   #wantsReload = false;
   #update = serial(() => this.#load());
 
-  // `route` is `list` or `search`. `onchange` is called when there is something new to show. A search may have `parts` that
-  // its keys must contain, and a `signal` that stops it.
-  constructor(api, route, prefix, onchange, { parts = [], signal } = {}) {
+  // `route` is `list` or `search`. `onchange` is called when there is something new to show. A search may have `parts` and
+  // `valueParts` that its keys and values must contain, and a `signal` that stops it.
+  constructor(api, route, prefix, onchange, { parts = [], valueParts = [], signal } = {}) {
     this.#api = api;
     this.#onchange = onchange;
     this.#signal = signal;
-    Object.assign(this, { route, prefix, parts });
+    Object.assign(this, { route, prefix, parts, valueParts });
   }
 
   // Whether loading reads every key with the prefix. That is too much to repeat for each change.
   get readsAllKeys() {
-    return this.parts.length > 0;
+    return this.parts.length > 0 || this.readsValues;
+  }
+
+  get readsValues() {
+    return this.valueParts.length > 0;
   }
 
   // Reads as many pages as are loaded again. Open folders stay open.
@@ -85,7 +89,8 @@ export class Level {
     const known = new Map(this.entries.map((entry) => [entry.key, entry]));
     for (let [entries, cursor] = [first, start]; ;) {
       const limit = Math.min(PAGE_MAX, count - entries.length);
-      const request = { prefix: btoa(this.prefix), parts: this.parts.map(btoa), cursor: cursor === null ? undefined : btoa(cursor), limit };
+      const patterns = { parts: this.parts.map(btoa), value_parts: this.valueParts.map(btoa) };
+      const request = { prefix: btoa(this.prefix), ...patterns, cursor: cursor === null ? undefined : btoa(cursor), limit };
       const page = await this.#api.call(this.route, request, this.#signal);
       this.keysRead += page.keys_read;
       entries = [...entries, ...page.entries.map((entry) => known.get(atob(entry.key)) ?? { ...entry, key: atob(entry.key) })];

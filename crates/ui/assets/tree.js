@@ -17,6 +17,8 @@ export class Tree {
   #folders;
   // The level that is shown: `#folders`, or the results of a search.
   #root;
+  // Whether `#root` is a search of values that has not been started.
+  #isHeld = false;
   // Each row is `{ element, depth, parent, entry }`. The row after a level's entries has no `entry`: it loads more.
   #rows = [];
   #elements = new WeakMap();
@@ -68,18 +70,31 @@ export class Tree {
     element.scrollIntoView({ block: 'nearest' });
   }
 
-  // Shows the keys that a search finds, until `signal` aborts; or the folders again if the search is empty.
-  async search({ prefix, parts }, signal) {
-    const isEmpty = prefix === '' && parts.length === 0;
-    const level = isEmpty ? this.#folders : this.#level('search', prefix, { parts, signal });
-    const loaded = level.isLoaded || level.reload();
+  // Shows the keys that a search finds, until `signal` aborts; or the folders again if the search is empty. A search of
+  // values waits for `proceed`, because it makes a member send them all.
+  async search({ prefix, parts, valueParts }, signal) {
+    const isEmpty = prefix === '' && parts.length === 0 && valueParts.length === 0;
+    const level = isEmpty ? this.#folders : this.#level('search', prefix, { parts, valueParts, signal });
+    const loaded = level.isLoaded || level.readsValues || level.reload();
     // A quick search replaces the rows in one step. One that reads all keys shows them as they come.
     if (!level.readsAllKeys) await loaded;
     if (signal.aborted) return;
     this.#root = level;
+    this.#isHeld = level.readsValues;
     this.#draw();
     this.element.scrollTop = 0;
     if (isEmpty) this.reload();
+  }
+
+  // Starts the search that waits, or else takes the focus.
+  proceed() {
+    if (!this.#isHeld) {
+      this.focus();
+      return;
+    }
+    this.#isHeld = false;
+    this.#root.reload();
+    this.#draw();
   }
 
   focus() {
@@ -216,11 +231,13 @@ export class Tree {
   }
 
   #rootState() {
-    const { entries, error, isLoaded, isFilling, isRestricted, route, readsAllKeys } = this.#root;
+    const { entries, error, isLoaded, isFilling, isRestricted, route, readsAllKeys, readsValues } = this.#root;
+    if (this.#isHeld) return empty('Press Enter to search the values', 'This reads every value. On a large cluster, enter a /prefix in the first field.');
     if (entries.length > 0) return isRestricted && note('plain', 'Only the keys that you may read are listed.');
     if (error) return failure(error, () => this.#root.reload());
     if (!isLoaded || isFilling) return loading();
-    if (readsAllKeys) return empty('No key has this in its name', 'Values are not searched.');
+    if (readsValues) return empty('No value contains this', 'The stored bytes are searched. They may lack the field names, spaces and numbers that the page shows.');
+    if (readsAllKeys) return empty('No key has this in its name', 'The second field searches the values.');
     if (route === 'search') return empty('No key has this prefix', 'Put * in front to search anywhere in the names.');
     return empty(isRestricted ? 'No keys that you may read' : 'No keys yet', 'New keys appear here as they are written.');
   }

@@ -3,6 +3,7 @@
 mod events;
 mod history;
 mod list;
+mod pattern;
 mod value;
 mod write;
 

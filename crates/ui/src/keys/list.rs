@@ -7,6 +7,7 @@ use client::{KeyValue, prefix_end};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::pattern::Pattern;
 use crate::error::{Code, Result};
 use crate::store::{Fields, Scan, Span, Store};
 use crate::wire::{Base64, Key, display};
@@ -15,10 +16,8 @@ const LIMIT: usize = 200;
 const LIMIT_MAX: usize = 1000;
 /// A page ends this long after its first keys have arrived.
 const BUDGET: Duration = Duration::from_millis(80);
-/// The budget of a search within names. It reads every key, so it opens fewer streams this way.
+/// The budget of a search within names or values. It reads every key, so it opens fewer streams this way.
 const BUDGET_PARTS: Duration = Duration::from_millis(400);
-/// The most bytes that a search looks for within names, which bounds its time for one key.
-const PARTS_BYTES_MAX: usize = 1024;
 /// After this many keys of one folder, the rest is skipped. Reading through smaller folders is cheaper than a request.
 const FOLDER_KEYS_READ: usize = 64;
 
@@ -35,6 +34,9 @@ pub(crate) struct ListRequest {
     /// What a key must contain after the prefix, in this order.
     #[serde(default)]
     parts: Vec<Base64>,
+    /// What its value must contain, in this order.
+    #[serde(default)]
+    value_parts: Vec<Base64>,
     cursor: Option<Base64>,
     limit: Option<usize>,
 }
@@ -59,9 +61,6 @@ struct Page {
 }
 
 pub(crate) async fn list(store: &Store, request: ListRequest, depth: Depth) -> Result<Value> {
-    if request.parts.iter().map(|part| part.0.len() + 1).sum::<usize>() > PARTS_BYTES_MAX {
-        return Err(Code::TooLarge.because("The search text is too long."));
-    }
     let span = Span::of_prefix(&request.prefix.0);
     let page = match read_page(store, vec![span.clone()], &request, depth).await {
         Err(error) if error.code == Code::Denied && store.user.is_some() => {
@@ -84,20 +83,24 @@ async fn read_page(
     depth: Depth,
 ) -> Result<Page> {
     let (prefix, limit) = (&request.prefix.0, request.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX));
+    let (name, value) = (Pattern::new(&request.parts)?, Pattern::new(&request.value_parts)?);
     let Some(first) = spans.first() else { return Ok(Page::default()) };
     // The revision is read first, so that a watch from it misses no change to the page.
     let mut page = Page { revision: store.header(&first.start).await?.revision, ..Page::default() };
     let rest = Span::of_range(request.cursor.clone().unwrap_or_default().0, prefix_end(b""));
     let spans = spans.iter().filter_map(|span| span.intersection(&rest)).collect();
-    let mut scan = Scan::new(store, spans, Fields::KeysOnly, 0);
-    let budget = if request.parts.is_empty() { BUDGET } else { BUDGET_PARTS };
+    let fields = if value.is_empty() { Fields::KeysOnly } else { Fields::All };
+    let mut scan = Scan::new(store, spans, fields, 0);
+    let budget = if name.is_empty() && value.is_empty() { BUDGET } else { BUDGET_PARTS };
     let mut begun = None;
     // The folder of the last entry, and how many of its keys were read.
     let (mut folder, mut folder_keys) = (None::<Bytes>, 0);
     while let Some(keys) = scan.next().await? {
         for kv in keys {
             page.keys_read += 1;
-            if !contains(kv.key.get(prefix.len()..).unwrap_or_default(), &request.parts) {
+            if !name.is_in(kv.key.get(prefix.len()..).unwrap_or_default())
+                || !value.is_in(&kv.value)
+            {
                 continue;
             }
             if folder.as_ref().is_some_and(|folder| kv.key.starts_with(folder)) {
@@ -120,16 +123,6 @@ async fn read_page(
         }
     }
     Ok(Page { cursor: scan.position().cloned().map(Base64), ..page })
-}
-
-/// Whether `name` has all parts, one after the other. The case of ASCII letters does not count.
-fn contains(name: &[u8], parts: &[Base64]) -> bool {
-    let mut parts = parts.iter().map(|part| &part.0).filter(|part| !part.is_empty());
-    let rest = parts.try_fold(name, |rest, part| {
-        let at = rest.windows(part.len()).position(|it| it.eq_ignore_ascii_case(part))?;
-        Some(&rest[at + part.len()..])
-    });
-    rest.is_some()
 }
 
 fn entry(kv: &KeyValue, prefix_len: usize, depth: Depth) -> Entry {

@@ -113,6 +113,12 @@ fn a_restricted_user_sees_what_the_roles_allow() {
                 json!([names, restricted])
             );
         }
+        for key in ["/app/a", "/secret/a"] {
+            root.put(key, "text").await.expect("a put");
+        }
+        let found =
+            page.call("search", json!({ "prefix": "", "value_parts": [b64("text")] })).await;
+        assert_eq!(each(&found["entries"], "text"), json!(["/app/a"]));
         let usage = page.call("usage", json!({ "prefix": "" })).await;
         assert_eq!(json!([usage["restricted"], usage["total"]["keys"]]), json!([true, 3]));
         assert!(usage["file"]["history_and_overhead"].is_null(), "{usage}");

@@ -1,8 +1,8 @@
 //! Search, values, writes, history and live changes.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::support::{b64, each, fill, open_page, run};
+use crate::support::{Page, b64, each, fill, open_page, run};
 
 #[test]
 fn a_large_value_is_cut_and_downloaded_whole() {
@@ -114,16 +114,7 @@ fn the_search_finds_parts_of_names_in_order() {
         }
         let find = async |prefix: &str, parts: &[&str]| {
             let parts = Vec::from_iter(parts.iter().map(b64));
-            let mut request = json!({ "prefix": b64(prefix), "parts": parts, "limit": 1 });
-            let mut found = Vec::new();
-            loop {
-                let answer = page.call("search", request.clone()).await;
-                found.extend(each(&answer["entries"], "text").as_array().expect("a list").clone());
-                if answer["cursor"].is_null() {
-                    return found;
-                }
-                request["cursor"] = answer["cursor"].clone();
-            }
+            search(&page, json!({ "prefix": b64(prefix), "parts": parts })).await
         };
         assert_eq!(find("", &["api", "", "json"]).await, ["/a/API.json", "/z/api.json"]);
         assert_eq!(find("/a/", &["api"]).await, ["/a/API.json", "/a/json.api"]);
@@ -168,4 +159,55 @@ fn a_time_to_live_makes_a_lease_only_if_the_key_is_written() {
         assert!(client.get("a").await.expect("a range").kvs.is_empty());
         assert_eq!(page.call("revoke", lease).await["error"]["code"], "not_found");
     });
+}
+
+#[test]
+fn the_search_finds_parts_of_values_and_returns_only_names() {
+    run(1, async |cluster| {
+        let (page, client) = open_page(cluster).await;
+        fill(&client, "/many/", 300).await;
+        let large = [&[b'a'; 1 << 20][..], b"b"].concat();
+        for (key, value) in [
+            ("/a/binary", &b"k8s\0\xff\x05NGINX:1"[..]),
+            ("/a/large", &large),
+            ("/a/nginx", b""),
+            ("/a/password", b"nginx:opensesame"),
+            ("/z/text", b"1, then nginx"),
+        ] {
+            client.put(key, value).await.expect("a put");
+        }
+        let find = async |prefix: &str, name: &str, parts: &[&[u8]]| {
+            let parts = Vec::from_iter(parts.iter().map(b64));
+            let request =
+                json!({ "prefix": b64(prefix), "parts": [b64(name)], "value_parts": parts });
+            search(&page, request).await
+        };
+        assert_eq!(find("", "", &[b"Nginx"]).await, ["/a/binary", "/a/password", "/z/text"]);
+        assert_eq!(find("", "", &[b"nginx", b"1"]).await, ["/a/binary"]);
+        assert_eq!(find("/a/", "word", &[b"nginx"]).await, ["/a/password"]);
+        assert_eq!(find("", "", &[b"\0\xff"]).await, ["/a/binary"]);
+        assert_eq!(find("", "", &[b"299"]).await, ["/many/00299"]);
+        assert_eq!(find("", "", &[&large[large.len() - 1000..]]).await, ["/a/large"]);
+        assert!(find("", "", &[b"nginx", b"x"]).await.is_empty());
+
+        let secret = json!({ "prefix": b64("/a/password"), "value_parts": [b64("nginx")] });
+        let answer = page.call("search", secret).await.to_string();
+        assert!(answer.contains("/a/password") && !answer.contains("opensesame"), "{answer}");
+        let long = json!({ "prefix": "", "value_parts": [b64([b'a'; 2000])] });
+        assert_eq!(page.call("search", long).await["error"]["code"], "too_large");
+    });
+}
+
+/// The keys of all pages of a search, of one key each.
+async fn search(page: &Page, mut request: Value) -> Vec<Value> {
+    request["limit"] = json!(1);
+    let mut found = Vec::new();
+    loop {
+        let answer = page.call("search", request.clone()).await;
+        found.extend(each(&answer["entries"], "text").as_array().expect("a list").clone());
+        if answer["cursor"].is_null() {
+            return found;
+        }
+        request["cursor"] = answer["cursor"].clone();
+    }
 }
