@@ -10,7 +10,7 @@ const path = require('node:path');
 const { Tab, launch } = require('./browser');
 const { runEtcdctl, startCluster, startSecureMember, startUi } = require('./servers');
 
-const GROUPS = ['shell', 'keys', 'history', 'secrets', 'folders', 'cluster', 'usage', 'bad-input', 'accessibility'];
+const GROUPS = ['shell', 'keys', 'history', 'secrets', 'folders', 'cluster', 'users', 'usage', 'bad-input', 'accessibility'];
 
 async function main([server, etcdctl, folder, portList, only = '']) {
   const ports = portList.split(',').map(Number);

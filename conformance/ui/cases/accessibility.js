@@ -59,4 +59,19 @@ module.exports = {
     await tab.reads(tab.page.getByRole('main').getByRole('status'), 'finding');
     await audit(tab, 'Doctor');
   },
+
+  async 'the dialogs for users and roles'({ tab, cluster, ui }) {
+    const [etcd] = await cluster(1);
+    await etcd.grant('auditor', 'audit', '/audit/', 'WRITE');
+    await tab.load((await ui([etcd], ['--write', '--manage-users'])).link);
+    await tab.page.evaluate(axe.source);
+    await tab.screen('Users and roles');
+    await tab.role('table', 'Users').waitFor();
+    await audit(tab, 'Users and roles');
+    for (const name of ['Add a user', 'Change the user auditor', 'Change the role audit']) {
+      await tab.press(name);
+      await audit(tab, name);
+      await tab.confirm('Cancel');
+    }
+  },
 };

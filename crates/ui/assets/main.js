@@ -90,7 +90,7 @@ async function start() {
     h('span.endpoint', { title: session.endpoints.join('\n') }, session.user && `${visible(session.user)} @ `, endpoint, others.length > 0 && ` +${others.length}`),
     state,
   );
-  const app = { api, live: new Live(api), canWrite: session.write, announce: toast.announce };
+  const app = { api, live: new Live(api), canWrite: session.write, canManageUsers: session.manage_users, announce: toast.announce };
   showHealth(app, state, banner);
   route(app, nav, main);
   app.live.start();

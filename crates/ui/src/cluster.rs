@@ -11,7 +11,7 @@ mod sampler;
 mod traffic;
 mod upkeep;
 
-pub(crate) use auth::auth;
+pub(crate) use auth::{auth, change_auth};
 pub(crate) use busy::busy;
 pub(crate) use examination::examine;
 pub(crate) use leases::{lease, leases, revoke};

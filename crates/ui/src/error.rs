@@ -63,6 +63,15 @@ impl Error {
         error
     }
 
+    /// The error of a request that changes something other than keys.
+    pub(crate) fn of_request(error: client::Error) -> Self {
+        let mut error = Self::from(error);
+        if error.code == Code::Unavailable {
+            error.message += " The cluster may still carry out the request.";
+        }
+        error
+    }
+
     /// The error of a call that the cluster did not answer in time.
     pub(crate) fn timed_out() -> Self {
         client::Error::DeadlineExceeded { connection: None }.into()

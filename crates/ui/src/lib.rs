@@ -35,6 +35,8 @@ pub struct Options {
     pub port: u16,
     /// Whether the page may change keys, revoke leases, compact, defragment and disarm.
     pub write: bool,
+    /// Whether it may also change users and roles. This is apart from `write`, because a new user outlasts the page's token.
+    pub manage_users: bool,
     /// The user of the client's login, token or certificate. With it, the page can list the keys of a user who may read only some.
     pub user: Option<String>,
     /// The time that the cluster has for each call.

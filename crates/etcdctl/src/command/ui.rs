@@ -22,17 +22,27 @@ const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const FLAGS: &[Flag] = &[
     Flag::new("port", Kind::Int, "0", "port of the page on 127.0.0.1 (0 picks a free one)"),
     Flag::switch("write", "allow the page to change keys, revoke leases, compact, defragment and disarm"),
+    Flag::switch("manage-users", "with --write, also allow the page to change users and roles"),
 ];
 
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "ui command accepts no arguments")?;
     let port = u16::try_from(session.input.int("port"))
         .map_err(|_| Exit::arguments("--port must be between 0 and 65535"))?;
+    let (write, manage_users) = (session.input.bool("write"), session.input.bool("manage-users"));
+    if manage_users && !write {
+        return Err(Exit::arguments("--manage-users needs --write"));
+    }
     let client = session.client()?;
-    let write = session.input.bool("write");
     let report = |outcome: &str| output::stderr(&format!("{outcome}\n"));
-    let options =
-        Options { port, write, user: session.user_name(), timeout: session.timeout(), report };
+    let options = Options {
+        port,
+        write,
+        manage_users,
+        user: session.user_name(),
+        timeout: session.timeout(),
+        report,
+    };
     session.wait(async {
         let mut stop = Stop::new()?;
         let server = Server::bind(client.clone(), options).await.map_err(|error| {
@@ -41,7 +51,11 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
             let advice = if is_taken { "; choose another --port, or leave it out" } else { "" };
             Exit::new(ERROR, format!("cannot listen on 127.0.0.1:{port}: {error}{advice}"))
         })?;
-        let mode = if write { "writes allowed" } else { "read-only" };
+        let mode = match (write, manage_users) {
+            (true, true) => "writes allowed, also to users and roles",
+            (true, false) => "writes allowed",
+            (false, _) => "read-only",
+        };
         output::line(&format!("Open {} ({mode}; Ctrl-C stops the page)", server.link()));
         let stopped = async {
             tokio::select! {

@@ -1,5 +1,7 @@
 //! Lists the users and roles, or only the user's own if the cluster denies the rest.
 
+mod change;
+
 use client::auth::{Permission, PermissionType};
 use client::{EtcdError, prefix_end};
 use futures_util::future::try_join;
@@ -9,10 +11,13 @@ use serde_json::{Value, json};
 use super::CALLS_MAX;
 use crate::error::Result;
 use crate::store::Store;
-use crate::wire::Key;
+use crate::wire::{Base64, Key};
+pub(crate) use change::change_auth;
 
 /// The most users, and the most roles, that are listed.
 const NAMES_MAX: usize = 1000;
+/// The name of the user, and of the role, that may do everything.
+const ROOT: &str = "root";
 
 pub(crate) async fn auth(store: &Store) -> Result<Value> {
     let client = &store.client;
@@ -40,7 +45,12 @@ pub(crate) async fn auth(store: &Store) -> Result<Value> {
 
 async fn user(store: &Store, name: String) -> Result<Value> {
     let roles = store.client.user_get(&name).await?.roles;
-    Ok(json!({ "name": name, "roles": roles }))
+    Ok(json!({ "name": name, "roles": roles, "protected": is_protected(store, &name) }))
+}
+
+/// Whether the operator may depend on this user to get into the cluster.
+fn is_protected(store: &Store, user: &str) -> bool {
+    user == ROOT || store.user.as_deref() == Some(user)
 }
 
 async fn role(store: &Store, name: String) -> Result<Value> {
@@ -69,6 +79,7 @@ fn permission(permission: &Permission) -> Value {
         PermissionType::Readwrite => "readwrite",
     });
     value["scope"] = json!(scope);
+    value["range_end"] = json!(Base64(permission.range_end.clone()));
     value["end"] = json!((scope == "range").then(|| Key(permission.range_end.clone())));
     value
 }

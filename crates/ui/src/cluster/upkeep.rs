@@ -35,7 +35,7 @@ pub(crate) async fn compact(store: &Store, request: CompactRequest) -> Result<Va
         Err(error) if error.is(EtcdError::Compacted) => {
             Err(Code::Compacted.because("The history up to this revision is compacted already."))
         }
-        Err(error) => Err(explain(error)),
+        Err(error) => Err(Error::of_request(error)),
     }
 }
 
@@ -49,21 +49,18 @@ pub(crate) async fn defragment(
     let Some(status) = &member.status else {
         return Err(Code::Unavailable.because(member.error.clone().unwrap_or_default()));
     };
-    store.client.with_timeout(TIMEOUT).defragment(&status.endpoint).await.map_err(explain)?;
+    store
+        .client
+        .with_timeout(TIMEOUT)
+        .defragment(&status.endpoint)
+        .await
+        .map_err(Error::of_request)?;
     Ok(json!({}))
 }
 
 /// Leaves the alarm `CORRUPT` alone: disarming it lets a damaged member serve its data again.
 pub(crate) async fn disarm(store: &Store, request: MemberRequest) -> Result<Value> {
     let alarm = AlarmMember { member_id: request.member.0, alarm: AlarmType::Nospace.into() };
-    store.client.alarm_disarm(alarm).await.map_err(explain)?;
+    store.client.alarm_disarm(alarm).await.map_err(Error::of_request)?;
     Ok(json!({}))
-}
-
-fn explain(error: client::Error) -> Error {
-    let mut error = Error::from(error);
-    if error.code == Code::Unavailable {
-        error.message += " The cluster may still carry out the request.";
-    }
-    error
 }

@@ -27,8 +27,17 @@ const IMPORT_BYTES_MAX: usize = 256 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(120);
 const STREAMS_MAX: usize = 32;
 /// The routes that need `--write`.
-const WRITING: [&str; 8] =
-    ["put", "delete", "restore", "apply", "revoke", "compact", "defragment", "disarm"];
+const WRITING: [&str; 9] = [
+    "put",
+    "delete",
+    "restore",
+    "apply",
+    "revoke",
+    "compact",
+    "defragment",
+    "disarm",
+    "change-auth",
+];
 
 /// What the requests share.
 pub(crate) struct App {
@@ -38,6 +47,7 @@ pub(crate) struct App {
     overviews: Overviews,
     traffic: watch::Receiver<Traffic>,
     write: bool,
+    manage_users: bool,
     streams: Arc<Semaphore>,
     /// Admits one import file at a time, which bounds the memory that they take.
     upload: Arc<Semaphore>,
@@ -59,6 +69,7 @@ impl App {
             overviews,
             traffic,
             write: options.write,
+            manage_users: options.write && options.manage_users,
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             upload: Arc::new(Semaphore::new(1)),
             examination: Semaphore::new(1),
@@ -68,6 +79,11 @@ impl App {
     fn check_write(&self) -> Result<()> {
         let message = "This page is read-only. Start etcdctl ui with --write to make changes.";
         if self.write { Ok(()) } else { Err(Code::ReadOnly.because(message)) }
+    }
+
+    fn check_manage_users(&self) -> Result<()> {
+        let message = "Start etcdctl ui with --write and --manage-users to change users and roles.";
+        if self.manage_users { Ok(()) } else { Err(Code::ReadOnly.because(message)) }
     }
 
     fn stream(&self, content_type: &'static str) -> Result<(Sink, Response)> {
@@ -92,9 +108,10 @@ pub(super) async fn dispatch(
     }
     let store = &app.store;
     let answer = match route {
-        "session" => {
-            json!({ "write": app.write, "endpoints": store.client.endpoints(), "user": store.user })
-        }
+        "session" => json!({
+            "write": app.write, "manage_users": app.manage_users,
+            "endpoints": store.client.endpoints(), "user": store.user,
+        }),
         "list" => keys::list(store, parse(&body)?, Depth::OneLevel).await?,
         "search" => keys::list(store, parse(&body)?, Depth::All).await?,
         "count" => keys::count(store, parse(&body)?).await?,
@@ -118,6 +135,10 @@ pub(super) async fn dispatch(
         "lease" => cluster::lease(store, parse(&body)?).await?,
         "revoke" => cluster::revoke(store, parse(&body)?).await?,
         "auth" => cluster::auth(store).await?,
+        "change-auth" => {
+            app.check_manage_users()?;
+            cluster::change_auth(store, parse(&body)?).await?
+        }
         "download" => {
             return Ok(reply::whole(reply::BINARY, keys::read(store, parse(&body)?).await?.value));
         }

@@ -7,3 +7,4 @@ mod imports;
 mod keys;
 mod support;
 mod usage;
+mod users;

@@ -25,7 +25,14 @@ pub(crate) async fn open_page(cluster: &Cluster) -> (Page, Client) {
 }
 
 pub(crate) fn options() -> ui::Options {
-    ui::Options { port: 0, write: true, user: None, timeout: PATIENCE, report: |_| () }
+    ui::Options {
+        port: 0,
+        write: true,
+        manage_users: false,
+        user: None,
+        timeout: PATIENCE,
+        report: |_| (),
+    }
 }
 
 /// Runs a test with a cluster of this size.
