@@ -11,6 +11,7 @@ pub mod certificates;
 pub mod go_test;
 pub mod grpc;
 mod outcome;
+pub mod page;
 mod parallel;
 pub mod process;
 pub mod prometheus;

@@ -1,41 +1,118 @@
-//! The code blocks of a page in Markdown.
+//! Runs the code blocks of a page of the manual, and remembers which have run.
 //!
 //! | in the page | meaning |
 //! |---|---|
-//! | a block marked `sh` | commands for the workstation |
-//! | `# on m1, m2` as its first line | commands for these machines, one after the other |
+//! | a block marked `sh` | commands |
 //! | `<!-- not run: REASON -->` on the line before it | commands that the test leaves out |
 //! | a block marked `text`, with no prose before it | lines that the commands must print, in this order; `...` stands for anything |
-//! | a block marked `yaml` | a file, which a chapter of the story may ask for |
+//! | a block marked `yaml` | a file, which a test may ask for |
 //!
 //! Any other kind of block is an error, so that commands cannot escape the test under another name.
 
-use crate::Result;
+type Result<T = ()> = std::result::Result<T, String>;
 
 const FENCE: &str = "```";
 const ANYTHING: &str = "...";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+enum Kind {
     Commands,
     NotRun,
     Yaml,
 }
 
 #[derive(Debug)]
-pub(crate) struct Block {
-    pub(crate) kind: Kind,
+struct Block {
+    kind: Kind,
     /// The line of the opening fence.
-    pub(crate) line: usize,
+    line: usize,
     /// The headings above the block, from the page's title on.
-    pub(crate) headings: Vec<String>,
-    pub(crate) text: String,
+    headings: Vec<String>,
+    text: String,
     /// What the page shows as the output.
-    pub(crate) output: String,
+    output: String,
+    has_run: bool,
+}
+
+/// A page in `docs`.
+#[derive(Debug)]
+pub struct Page {
+    path: String,
+    blocks: Vec<Block>,
+}
+
+impl Page {
+    /// # Errors
+    /// The page cannot be read, or has a block of an unknown kind.
+    pub fn open(name: &str) -> Result<Self> {
+        let path = format!("docs/{name}");
+        let text = std::fs::read_to_string(crate::root().join(&path));
+        let blocks = parse(&text.map_err(|error| format!("{path}: {error}"))?);
+        Ok(Self { blocks: blocks.map_err(|why| format!("{path}:{why}"))?, path })
+    }
+
+    /// Passes each block of commands below a heading, and below its subsections, to `run`, and returns what they print.
+    /// `changes` are texts to replace, where the page tells its reader to.
+    ///
+    /// # Errors
+    /// There is no such block, one fails, or it does not print what the page shows.
+    pub fn follow(
+        &mut self,
+        heading: &str,
+        changes: &[(&str, &str)],
+        mut run: impl FnMut(&str) -> Result<String>,
+    ) -> Result<String> {
+        let mut printed = String::new();
+        for index in self.below(heading, Kind::Commands)? {
+            let block = &mut self.blocks[index];
+            let place = format!("{}:{}", self.path, block.line);
+            let change = |text: String, (from, to): &(&str, &str)| text.replace(from, to);
+            let commands = changes.iter().fold(block.text.clone(), change);
+            let output = run(&commands).map_err(|why| format!("{place}: {why}"))?;
+            if let Some(line) = missing_line(&block.output, &output) {
+                return Err(format!("{place}: the page shows {line:?}, but got:\n{output}"));
+            }
+            printed += &output;
+            block.has_run = true;
+        }
+        Ok(printed)
+    }
+
+    /// The first block of YAML below a heading.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn yaml(&self, heading: &str) -> Result<&str> {
+        Ok(&self.blocks[self.below(heading, Kind::Yaml)?[0]].text)
+    }
+
+    /// # Errors
+    /// A block of commands has not run.
+    pub fn has_finished(&self) -> Result {
+        let left = self.blocks.iter().filter(|it| it.kind == Kind::Commands && !it.has_run);
+        let lines: Vec<usize> = left.map(|block| block.line).collect();
+        if lines.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "follow the blocks at lines {lines:?} in a story, or put <!-- not run: REASON --> before them"
+        ))
+    }
+
+    /// Returns the index of at least one block.
+    fn below(&self, heading: &str, kind: Kind) -> Result<Vec<usize>> {
+        let is_wanted = |it: &Block| it.kind == kind && it.headings.iter().any(|it| it == heading);
+        let found: Vec<_> =
+            (0..self.blocks.len()).filter(|at| is_wanted(&self.blocks[*at])).collect();
+        if found.is_empty() {
+            return Err(format!("{} has no {kind:?} below {heading:?}", self.path));
+        }
+        Ok(found)
+    }
 }
 
 /// Returns the blocks of a page. An error begins with the number of its line.
-pub(crate) fn parse(page: &str) -> Result<Vec<Block>> {
+fn parse(page: &str) -> Result<Vec<Block>> {
     let mut blocks: Vec<Block> = Vec::new();
     let mut headings: Vec<String> = Vec::new();
     // The last line that is not empty.
@@ -61,7 +138,14 @@ pub(crate) fn parse(page: &str) -> Result<Vec<Block>> {
             }
         }
         let headings = headings.clone();
-        let block = |kind, text| Block { kind, line, headings, text, output: String::new() };
+        let block = |kind, text| Block {
+            kind,
+            line,
+            headings,
+            text,
+            output: String::new(),
+            has_run: false,
+        };
         match (language, blocks.last_mut()) {
             ("sh", _) if gives_reason(previous) => blocks.push(block(Kind::NotRun, text)),
             ("sh", _) => blocks.push(block(Kind::Commands, text)),
@@ -89,14 +173,8 @@ fn gives_reason(line: &str) -> bool {
     reason.is_some_and(|reason| !reason.trim().is_empty())
 }
 
-/// The machines that the first line of these commands names.
-pub(crate) fn machines(commands: &str) -> Option<Vec<&str>> {
-    let names = commands.lines().next()?.strip_prefix("# on ")?;
-    Some(names.split(", ").collect())
-}
-
 /// The first line of `shown` that `printed` lacks at its place.
-pub(crate) fn missing_line<'a>(shown: &'a str, printed: &str) -> Option<&'a str> {
+fn missing_line<'a>(shown: &'a str, printed: &str) -> Option<&'a str> {
     let mut printed = printed.lines();
     let mut shown = shown.lines().filter(|line| *line != ANYTHING);
     shown.find(|pattern| !printed.any(|line| matches(pattern, line)))
@@ -117,13 +195,13 @@ mod tests {
     }
 
     #[test]
-    fn a_block_has_its_headings_machines_and_output() {
+    fn a_block_has_its_headings_and_output() {
         let page = "# A\n## B\n### C\n## D\n```sh\n# on m1, m2\nls\n```\n\n```text\nfile\n```\n";
         let blocks = parse(page).expect("a valid page");
         let [block] = &blocks[..] else { panic!("not one block") };
         assert_eq!(block.line, 5);
         assert_eq!(block.headings, ["A", "D"]);
-        assert_eq!(machines(&block.text), Some(vec!["m1", "m2"]));
+        assert_eq!(block.text, "# on m1, m2\nls\n");
         assert_eq!(block.output, "file\n");
     }
 
