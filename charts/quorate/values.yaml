@@ -79,6 +79,18 @@ backup:
   extraArgs: []
   resources: {}
 
+# The job that restores pod 0. These are only for `helm template --is-upgrade`; see "Restore" in docs/helm.md.
+restore:
+  # The point of the backup: latest, a revision or a time.
+  at: ""
+  # Instead of `at`: the path of a snapshot within `claim`.
+  snapshot: ""
+  # The claim with the snapshot, or with the backup of another release.
+  claim: ""
+  # For an encrypted backup: a secret with private keys of age, under the name key.txt.
+  identitySecret: ""
+  extraArgs: []
+
 # The job that removes members before their pods go.
 scaleHook:
   enabled: true
