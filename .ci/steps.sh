@@ -9,7 +9,7 @@ readonly DEFAULT_MINUTES_MAX=30
 readonly CHECKS=(toolchain fmt tidy runner workflow deny lint clippy doc portable)
 readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # The default run has no time for an optimised build. Its samples of the long suites use the programs that the tests have built.
-readonly DEFAULT=("${CHECKS[@]}" build tests raft-scripts peers manual conformance-sample cases-sample suite-sample faults-sample)
+readonly DEFAULT=("${CHECKS[@]}" build tests raft-scripts peers manual chart-sample conformance-sample cases-sample suite-sample faults-sample)
 readonly ALL=(
     "${CHECKS[@]}" clippy-plain oldest-rust build tests tests-threads raft-scripts peers manual chart
     release cost dist conformance cases suite faults robustness
@@ -182,16 +182,27 @@ step_manual() {
     "$debug/manual" --ours "$debug/etcd"
 }
 
-step chart 20m 'the Helm chart in a real API server, with its pods as processes' --needs build --totals 'chart: '
-step_chart() {
+install_for_chart() {
     install_for_tests
     from_debian curl
     from_conda kubernetes-helm 4.2.0
     from_conda kubernetes-server 1.34.3
+    from_conda kubernetes-client 1.34.3
+}
+
+step chart 20m 'the Helm chart in a real API server, with its pods as processes' --needs build --totals 'chart: '
+step_chart() {
+    install_for_chart
     "$debug/chart" --ours "$debug/etcd"
 }
 
 # Samples of the long suites.
+
+step chart-sample 15m 'the commands of the page on the Helm chart' --needs build --totals 'chart: '
+step_chart_sample() {
+    install_for_chart
+    "$debug/chart" --ours "$debug/etcd" --manual
+}
 
 step conformance-sample 15m "etcd's tools, client library and JSON gateway" --needs build --totals 'conformance: '
 step_conformance_sample() {

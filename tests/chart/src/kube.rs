@@ -1,26 +1,26 @@
-//! As much of Kubernetes as the chart needs. The API server and Helm are real. The rest reads their objects, and acts as the
-//! documentation of Kubernetes says.
+//! As much of Kubernetes as the chart needs. The API server, Helm and kubectl are real. The rest reads their objects, and acts
+//! as the documentation of Kubernetes says.
 
 mod api;
 mod container;
-mod helm;
 mod issuer;
 mod namespace;
 mod network;
 mod pod;
+mod terminal;
 
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
 use self::api::Api;
-pub(crate) use self::helm::chart;
 pub(crate) use self::namespace::Namespace;
 use self::network::Network;
+pub(crate) use self::terminal::chart;
 use crate::Result;
 
-/// The repository of the image with our programs. Any other has only the predecessor's server.
-pub(crate) const IMAGE: &str = "registry.test/quorate/etcd";
+/// The repository of the image with our programs, as docs/helm.md names it. Any other has only the predecessor's server.
+pub(crate) const IMAGE: &str = "registry.example.com/quorate/etcd";
 
 /// A cluster with one node.
 pub(crate) struct Kube {

@@ -14,14 +14,17 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
+use harness::page::Page;
 use harness::{Outcome, our_binary, our_tool, process};
 use lexopt::prelude::{Long, ValueExt as _};
 
 use crate::kube::Kube;
 
-const USAGE: &str = "usage: cargo xtask chart [--ours PATH] [--predecessor PATH] [--only STORY]
+const USAGE: &str =
+    "usage: cargo xtask chart [--ours PATH] [--predecessor PATH] [--only STORY | --manual]
   --predecessor  the server whose volumes the story `takeover` takes over; the default is ours
-  --only         objects, scaling, secure or takeover";
+  --only         objects, scaling, secure, manual or takeover
+  --manual       only the stories that together run the commands of docs/helm.md";
 /// Set once the program runs in its namespaces.
 const IS_INSIDE: &str = "CHART_TEST_IN_NAMESPACES";
 /// The time limit for each command, and for each condition that a story waits for.
@@ -35,6 +38,7 @@ struct Options {
     ours: Option<PathBuf>,
     predecessor: Option<PathBuf>,
     only: Option<String>,
+    is_manual: bool,
 }
 
 fn main() -> ExitCode {
@@ -53,6 +57,7 @@ fn parse(mut args: lexopt::Parser) -> std::result::Result<Options, lexopt::Error
             Long("ours") => options.ours = Some(args.value()?.into()),
             Long("predecessor") => options.predecessor = Some(args.value()?.into()),
             Long("only") => options.only = Some(args.value()?.string()?),
+            Long("manual") => options.is_manual = true,
             _ => return Err(arg.unexpected()),
         }
     }
@@ -69,6 +74,7 @@ fn enter(options: &Options, work: &Path) -> Result<bool> {
     let mut outcome = Outcome::default();
     for (program, args) in [
         ("helm", &["version"][..]),
+        ("kubectl", &["version", "--client"]),
         ("kube-apiserver", &["--version"]),
         ("curl", &["--version"]),
         ("unshare", &[&UNSHARE[..], &["ip", "link", "add", "type", "veth"]].concat()),
@@ -98,12 +104,17 @@ fn tell_stories(options: Options, work: &Path) -> Result<bool> {
     let predecessor = options.predecessor.map_or_else(|| Ok(ours.clone()), fs::canonicalize)?;
     let kube = Kube::start(work, ours, predecessor)?;
     let mut outcome = Outcome::default();
+    let mut page = Page::open("helm.md")?;
     for (name, story) in stories::ALL {
-        if options.only.as_ref().is_none_or(|only| only == name) {
-            let result = kube.namespace(name).and_then(|mut namespace| story(&mut namespace));
+        let is_chosen = options.only.as_ref().is_none_or(|only| only == name);
+        if is_chosen && (!options.is_manual || stories::OF_THE_MANUAL.contains(&name)) {
+            let result = kube.namespace(name).and_then(|mut it| story(&mut it, &mut page));
             let explain = |error| format!("{error}\nThe logs are in {}", work.join(name).display());
             outcome.case(name, result.map_err(explain));
         }
+    }
+    if options.only.is_none() {
+        outcome.case("each shell block of helm.md has run", page.has_finished());
     }
     outcome.print_total("chart", begun);
     Ok(outcome.success())

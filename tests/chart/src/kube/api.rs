@@ -36,7 +36,6 @@ pub(super) struct Api {
     _process: KillOnDrop,
     _store: Server,
     authority: PathBuf,
-    pub(super) kubeconfig: PathBuf,
 }
 
 impl Api {
@@ -65,19 +64,21 @@ impl Api {
             _process: KillOnDrop(command.spawn()?),
             _store: store,
             authority: certificates.crt("ca"),
-            kubeconfig: work.join("kubeconfig"),
         };
-        let config = json!({
-            "apiVersion": "v1", "kind": "Config", "current-context": "test",
-            "clusters": [{"name": "test", "cluster": {"server": URL, "certificate-authority": api.authority}}],
-            "users": [{"name": "test", "user": {"token": TOKEN}}],
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
-        });
-        fs::write(&api.kubeconfig, config.to_string())?;
         api.wait_for_page("readyz")?;
         api.define("cert-manager.io", "Certificate")?;
         api.define("monitoring.coreos.com", "ServiceMonitor")?;
         Ok(api)
+    }
+
+    pub(super) fn kubeconfig(&self, namespace: &str) -> String {
+        let config = json!({
+            "apiVersion": "v1", "kind": "Config", "current-context": "test",
+            "clusters": [{"name": "test", "cluster": {"server": URL, "certificate-authority": self.authority}}],
+            "users": [{"name": "test", "user": {"token": TOKEN}}],
+            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test", "namespace": namespace}}],
+        });
+        config.to_string()
     }
 
     fn wait_for_page(&self, path: &str) -> Result {

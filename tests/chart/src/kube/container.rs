@@ -66,7 +66,12 @@ impl Manifest {
         command.arg("--").args(words.map(|word| expand(text(word), &variables)));
         let log = File::options().create(true).append(true).open(self.log_path())?;
         command.env_clear().env("PATH", PATH).envs(variables);
-        Ok(KillOnDrop(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?))
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        let process = KillOnDrop(command.spawn()?);
+        // The stand-in for `kubectl exec` reads this file.
+        let id_file = self.folder.with_file_name(format!("{}.pid", name_of(&self.object)));
+        fs::write(id_file, process.0.id().to_string())?;
+        Ok(process)
     }
 
     fn variables(&self, objects: &Objects) -> Result<Vec<(String, String)>> {
@@ -118,7 +123,7 @@ impl Manifest {
         let volume = items(&self.object["spec"]["volumes"]).find(|volume| volume["name"] == name);
         let volume = volume.ok_or(format!("{} has no volume {name}", name_of(&self.object)))?;
         let folder = match volume["persistentVolumeClaim"]["claimName"].as_str() {
-            Some(claim) => self.claims.join(claim),
+            Some(claim) => self.claims.join(name_of(objects.get("PersistentVolumeClaim", claim)?)),
             None => self.folder.join(name),
         };
         fs::create_dir_all(&folder)?;

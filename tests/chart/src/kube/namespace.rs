@@ -1,5 +1,6 @@
 //! A namespace as a story sees it. While the story waits for something, [`controllers`] and the pods do their work.
 
+mod claims;
 mod controllers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,14 +9,15 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use harness::page::Page;
 use harness::process;
 use serde_json::{Value, json};
 
 use super::Kube;
 use super::api::Objects;
-use super::helm::Helm;
 use super::issuer::Issuer;
 use super::pod::{self, Pod};
+use super::terminal::{self, Running};
 use crate::{PATIENCE, Result};
 
 /// The pause between two rounds of the controllers and the probes.
@@ -25,7 +27,7 @@ pub(crate) struct Namespace<'a> {
     kube: &'a Kube,
     pub(crate) name: &'static str,
     pub(crate) folder: PathBuf,
-    /// The objects as they were last read. Only Helm and the story change them.
+    /// The objects as they were last read. They are read anew after a change by the story, and while a command runs.
     pub(crate) objects: Objects,
     pub(crate) pods: BTreeMap<String, Pod>,
     /// The pods that are not created, as if no node had room for them.
@@ -34,7 +36,7 @@ pub(crate) struct Namespace<'a> {
     pub(crate) delays_jobs: bool,
     /// The log of the last job that has ended.
     pub(crate) job_log: String,
-    helm: Option<Helm>,
+    command: Option<Running>,
     issuer: Issuer,
     pods_made: usize,
     begun: Instant,
@@ -49,6 +51,7 @@ impl<'a> Namespace<'a> {
         kube.api.post(&format!("api/v1/namespaces/{name}/serviceaccounts"), &account)?;
         let folder = kube.work.join(name);
         fs::create_dir(&folder)?;
+        terminal::prepare(kube, name, &folder)?;
         Ok(Self {
             kube,
             name,
@@ -58,7 +61,7 @@ impl<'a> Namespace<'a> {
             pending: BTreeSet::new(),
             delays_jobs: false,
             job_log: String::new(),
-            helm: None,
+            command: None,
             issuer: Issuer::new()?,
             pods_made: 0,
             begun: Instant::now(),
@@ -73,34 +76,56 @@ impl<'a> Namespace<'a> {
     /// Runs Helm, which must succeed.
     pub(crate) fn helm(&mut self, args: &[String]) -> Result<String> {
         self.start_helm(args)?;
-        self.finish_helm()
+        self.finish_command()
     }
 
     /// Runs Helm, which must fail, and returns what it has printed.
     pub(crate) fn refused_helm(&mut self, args: &[String]) -> Result<String> {
         self.start_helm(args)?;
-        Ok(self.wait_for_helm()?.err().ok_or(format!("helm {args:?} has succeeded"))?)
+        Ok(self.wait_for_command()?.err().ok_or(format!("helm {args:?} has succeeded"))?)
     }
 
     pub(crate) fn start_helm(&mut self, args: &[String]) -> Result {
+        self.start_command(terminal::helm(args))
+    }
+
+    /// Runs the commands below a heading of the manual's page, with these texts replaced.
+    pub(crate) fn follow(
+        &mut self,
+        page: &mut Page,
+        heading: &str,
+        changes: &[(&str, &str)],
+    ) -> Result {
+        self.step(&format!("the page: {heading}"));
+        let run = |commands: &str| self.shell(commands).map_err(|error| error.to_string());
+        Ok(page.follow(heading, changes, run).map(drop)?)
+    }
+
+    /// Runs commands in a shell, which must succeed.
+    pub(crate) fn shell(&mut self, commands: &str) -> Result<String> {
+        self.start_command(terminal::shell(commands))?;
+        self.finish_command()
+    }
+
+    fn start_command(&mut self, command: Command) -> Result {
         self.report_status()?;
-        self.helm = Some(Helm::start(self.kube, self.name, &self.folder, args)?);
+        self.command = Some(Running::start(self.kube, &self.folder, command)?);
         Ok(())
     }
 
-    pub(crate) fn finish_helm(&mut self) -> Result<String> {
-        Ok(self.wait_for_helm()?.map_err(|output| format!("helm: {output}{}", self.job_log))?)
+    pub(crate) fn finish_command(&mut self) -> Result<String> {
+        Ok(self.wait_for_command()?.map_err(|output| format!("{output}{}", self.job_log))?)
     }
 
-    fn wait_for_helm(&mut self) -> Result<std::result::Result<String, String>> {
+    fn wait_for_command(&mut self) -> Result<std::result::Result<String, String>> {
         let mut result = None;
-        self.wait("the end of helm", |it| {
-            result = it.helm.as_mut().ok_or("helm does not run")?.result()?;
+        self.wait("the end of a command", |it| {
+            result = it.command.as_mut().ok_or("no command runs")?.result()?;
             Ok(result.is_some())
         })?;
-        // This round sees Helm's last changes.
+        // This round sees the command's last changes.
         self.reconcile()?;
-        self.helm = None;
+        self.command = None;
         Ok(result.expect("the wait has ended"))
     }
 
@@ -159,8 +184,7 @@ impl<'a> Namespace<'a> {
     pub(crate) fn create_secret(&mut self, name: &str, data: &Value) -> Result {
         let secret = json!({"metadata": {"name": name}, "stringData": data});
         self.kube.api.post(&self.path("api/v1", "secrets"), &secret)?;
-        self.objects = self.kube.api.objects(self.name)?;
-        Ok(())
+        self.read_objects()
     }
 
     /// Makes a secret like one of cert-manager, for the `spec` of a Certificate.
@@ -172,6 +196,11 @@ impl<'a> Namespace<'a> {
     pub(crate) fn run(&self, program: &str, args: &[&str]) -> Result<String> {
         let mut command = Command::new(self.kube.ours.with_file_name(program));
         Ok(process::succeed(command.current_dir(&self.folder).args(args), PATIENCE)?)
+    }
+
+    fn read_objects(&mut self) -> Result {
+        self.objects = self.kube.api.objects(self.name)?;
+        Ok(())
     }
 
     fn path(&self, group: &str, resource: &str) -> String {

@@ -1,11 +1,18 @@
 //! The chart passes the linter, refuses mistakes, and makes valid objects of the values that no other story runs.
 
+use std::fs;
+
+use harness::page::Page;
+
 use super::{upgrade, values};
 use crate::kube::{IMAGE, Namespace, chart};
 use crate::{Result, ensure, expect_text};
 
+/// Lets the API server check the objects of its input. A warning fails, such as that of a pod beyond the standard "restricted".
+const DRY_RUN: &str = "kubectl create --dry-run=server --warnings-as-errors --filename=-";
+
 /// Wrong values, and what Helm says about them.
-const MISTAKES: [(&str, &str); 15] = [
+const MISTAKES: [(&str, &str); 16] = [
     ("replicas=2", "replicas must be odd: 2 members survive no more failures than 1"),
     ("replicas=0", "replicas"),
     ("replicaCount=3", "replicaCount"),
@@ -17,6 +24,7 @@ const MISTAKES: [(&str, &str); 15] = [
     ("auth.enabled=true,auth.jwtSecret=a", "needs auth.token=jwt"),
     ("tls.issuerRef.name=a", "needs tls.client.enabled or tls.peer.enabled"),
     ("backup.store=s3://a", "needs backup.enabled"),
+    ("restore.at=latest", "only for `helm template --is-upgrade`"),
     ("podSecurityContext.enabled=true", "is a value of Bitnami's chart"),
     ("settings.force-new-cluster=true", "would make a cluster of each pod"),
     ("settings.initial-cluster=a", "settings.initial-cluster cannot be set"),
@@ -26,7 +34,20 @@ const MISTAKES: [(&str, &str); 15] = [
     ),
 ];
 
-pub(super) fn tell(it: &mut Namespace<'_>) -> Result {
+/// The same for the job that restores.
+const RESTORE_MISTAKES: [(&str, &str); 6] = [
+    ("restore.claim=a", "Set either restore.at or restore.snapshot"),
+    ("restore.at=1,restore.snapshot=a", "Set either restore.at or restore.snapshot"),
+    ("restore.snapshot=a", "needs restore.claim"),
+    ("restore.at=latest", "needs backup.enabled"),
+    (
+        "restore.at=latest,backup.enabled=true,backup.recipients={age1a}",
+        "set restore.identitySecret",
+    ),
+    ("fullnameOverride=a,restore.snapshot=db,restore.claim=data-a-0", "which the restore fills"),
+];
+
+pub(super) fn tell(it: &mut Namespace<'_>, page: &mut Page) -> Result {
     let words = |verb: &str, flag: &str| {
         [verb, &chart(), &format!("--set=image.repository={IMAGE}"), flag]
             .map(str::to_owned)
@@ -43,6 +64,29 @@ pub(super) fn tell(it: &mut Namespace<'_>) -> Result {
     it.step("mistakes");
     for (mistake, message) in MISTAKES {
         expect_text(&it.refused_helm(&words("template", &format!("--set={mistake}")))?, message)?;
+    }
+    for (mistake, message) in RESTORE_MISTAKES {
+        let args =
+            [words("template", &format!("--set={mistake}")), vec!["--is-upgrade".to_owned()]];
+        expect_text(&it.refused_helm(&args.concat())?, message)?;
+    }
+
+    it.step("the values of the page");
+    for heading in ["Install", "TLS", "Users", "Backups"] {
+        fs::write(it.folder.join("page.yaml"), page.yaml(heading)?)?;
+        it.shell(&format!(
+            "{} | {DRY_RUN}",
+            words("helm template", "--values=page.yaml").join(" ")
+        ))?;
+    }
+
+    it.step("a restore from S3");
+    let restore = "--is-upgrade --show-only=templates/restore.yaml --set=restore.at=1234567890,restore.identitySecret=a";
+    let render = words("helm template", &format!("{} {restore}", values("rest"))).join(" ");
+    let job = it.shell(&format!("{render} | {DRY_RUN} --output=yaml"))?;
+    for part in ["- s3://bucket/prefix", "- --at=1234567890", "name: s3", "storageClassName: fast"]
+    {
+        expect_text(&job, part)?;
     }
 
     it.step("the other values");

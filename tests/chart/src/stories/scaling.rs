@@ -1,11 +1,13 @@
 //! With the default values and under writes, a cluster grows and shrinks, loses volumes and its quorum, and restarts.
 
+use harness::page::Page;
+
 use super::{NAME, pod, upgrade};
 use crate::clients::{Access, Writer};
 use crate::kube::Namespace;
 use crate::{Result, ensure, expect_text};
 
-pub(super) fn tell(it: &mut Namespace<'_>) -> Result {
+pub(super) fn tell(it: &mut Namespace<'_>, _: &mut Page) -> Result {
     let access = Access::plain(NAME, it);
     it.step("3 members");
     it.helm(&upgrade(&[]))?;
@@ -80,7 +82,7 @@ impl Story {
         }
         self.access.expect_cluster(3)?;
         it.delays_jobs = false;
-        it.finish_helm()?;
+        it.finish_command()?;
         expect_text(&it.job_log, "Moved the leadership from demo-quorate-4")?;
         let again = it.run("etcdctl", &["member", "scale", "3", "--endpoints", &endpoints[0]])?;
         ensure(

@@ -1,21 +1,25 @@
-//! A cluster with TLS, users and a backup grows from one member, loses all volumes, and is restored.
+//! A cluster with TLS, users and an encrypted backup grows from one member, loses all volumes, and is restored.
 
 use std::fs;
 
+use age::pq::Identity;
+use age::secrecy::ExposeSecret as _;
 use client::Tls;
+use harness::page::Page;
 use serde_json::json;
 
-use super::{NAME, pod, upgrade, values};
+use super::{BACKUP, NAME, pod, restore, upgrade, values};
 use crate::clients::{Access, Writer};
-use crate::kube::{Namespace, has_labels, items, name_of};
+use crate::kube::{Namespace, has_labels, items};
 use crate::{PATIENCE, Result, ensure, expect_text};
 
-const BACKUP: &str = "demo-quorate-backup";
-
-pub(super) fn tell(it: &mut Namespace<'_>) -> Result {
+pub(super) fn tell(it: &mut Namespace<'_>, page: &mut Page) -> Result {
     it.step("1 member");
     it.create_secret("app", &json!({"password": "first: one\n"}))?;
-    it.helm(&upgrade(&[&values("secure")]))?;
+    let identity = Identity::generate();
+    fs::write(it.folder.join("key.txt"), identity.to_string().expose_secret())?;
+    let recipient = format!("--set=backup.recipients={{{}}}", identity.to_public());
+    it.helm(&upgrade(&[&values("secure"), &recipient]))?;
     let password = it.objects.value("Secret", NAME, "etcd-root-password")?;
     let viewer = Access { tls: Some(certificate(it, "viewer")?), ..Access::plain(NAME, it) };
     let root = Access { login: Some(("root", password)), ..viewer.clone() };
@@ -42,12 +46,14 @@ pub(super) fn tell(it: &mut Namespace<'_>) -> Result {
     expect_text(&plain_peers, "cannot change in a running cluster")?;
     drop(writer);
 
-    restore(it, &root)?;
+    lose_all_and_restore(it, page, &root)?;
 
     it.step("1 member, with another password and fewer permissions");
     it.create_secret("app-2", &json!({"password": "second"}))?;
     let roles = r#"--set-json=auth.roles.app=[{"access": "read", "prefix": "/app/"}]"#;
-    it.helm(&upgrade(&["--set=replicas=1,auth.users.app.passwordSecret.name=app-2", roles]))?;
+    let fewer = "--set=replicas=1,auth.users.app.passwordSecret.name=app-2";
+    // The restore has set `replicas` with kubectl.
+    it.helm(&upgrade(&[fewer, roles, "--force-conflicts"]))?;
     root.expect_cluster(1)?;
     expect_refusal(app.keys(0), "authentication failed")?;
     let app = Access { login: Some(("app", "second".to_owned())), ..app };
@@ -96,44 +102,15 @@ fn expect_monitored(it: &Namespace<'_>) -> Result {
     Ok(())
 }
 
-/// Follows "Restore" in docs/helm.md.
-fn restore(it: &mut Namespace<'_>, root: &Access) -> Result {
+fn lose_all_and_restore(it: &mut Namespace<'_>, page: &mut Page, root: &Access) -> Result {
     it.step("all volumes are lost");
     let keys = root.keys(0)?;
-    let claim = it.objects.get("PersistentVolumeClaim", BACKUP)?;
-    let store = it.volume(name_of(claim)).join("store").display().to_string();
-    it.wait("the backup of all keys", |it| {
-        let stored = it.run(
-            "etcdutl",
-            &["backup", "get", &store, "/app/", "--prefix", "--keys-only", "--at=latest"],
-        );
-        Ok(stored.is_ok_and(|stored| keys.iter().all(|key| stored.contains(&format!("{key:?}")))))
-    })?;
+    restore::wait_for_backup(it, &keys, &["--identity=key.txt"])?;
     let pods = [0, 1, 2].map(pod);
     pods.iter().try_for_each(|pod| it.lose_volume(pod))?;
     // Once an upgrade has seen the cluster run, empty pods found no other.
     pods.iter().try_for_each(|pod| it.wait_for_log(pod, "self-heal: waiting"))?;
-
-    it.step("pod 0 is restored, and the others join it");
-    it.delete_pods(&pods)?;
-    let data = it.volume(&format!("data-{}", pod(0))).join("data");
-    let url = format!("https://{}:2380", root.host(0));
-    it.run(
-        "etcdutl",
-        &[
-            "backup",
-            "restore",
-            &store,
-            "--at=latest",
-            &format!("--data-dir={}", data.display()),
-            &format!("--name={}", pod(0)),
-            &format!("--initial-cluster={}={url}", pod(0)),
-            &format!("--initial-advertise-peer-urls={url}"),
-        ],
-    )?;
-    it.wait("the members", |it| {
-        Ok(pods.iter().all(|pod| it.pod(pod).is_ok_and(|pod| pod.is_ready)))
-    })?;
-    root.expect_cluster(3)?;
-    ensure(root.keys(2)?.is_superset(&keys), "the restored cluster lacks keys")
+    it.shell("kubectl create secret generic identity --from-file=key.txt")?;
+    restore::members(it, page, "restore.at=latest,restore.identitySecret=identity", root, &keys)?;
+    restore::backup(it, page).map(drop)
 }

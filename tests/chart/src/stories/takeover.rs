@@ -1,16 +1,18 @@
 //! A release with the names, volumes and secrets of Bitnami's chart is upgraded to ours under writes.
 
+use std::fs;
+
+use harness::page::Page;
 use serde_json::json;
 
-use super::upgrade;
 use crate::clients::{Access, Writer};
-use crate::kube::{Namespace, chart};
+use crate::kube::{IMAGE, Namespace};
 use crate::{Result, ensure};
 
 const NAME: &str = "demo-etcd";
 const PASSWORD: &str = "from the old release";
 
-pub(super) fn tell(it: &mut Namespace<'_>) -> Result {
+pub(super) fn tell(it: &mut Namespace<'_>, page: &mut Page) -> Result {
     it.step("the predecessor");
     // The members find each other by reverse lookups, since this has only a wildcard.
     let names = [format!("*.{NAME}-headless.{}.svc.cluster.local", it.name)];
@@ -35,14 +37,10 @@ pub(super) fn tell(it: &mut Namespace<'_>) -> Result {
     let members = root.voters()?;
     let key = it.objects.value("Secret", "demo-etcd-jwt-token", "jwt-token.pem")?;
 
-    it.step("the upgrade");
-    let mut args = upgrade(&[
-        &format!("--values={}/values-bitnami.yaml", chart()),
-        "--set=tls.peer.enabled=true,tls.peer.existingSecret=peers",
-        "--set=tls.peer.keys.cert=tls.crt,tls.peer.keys.key=tls.key",
-    ]);
-    args.retain(|arg| arg != "--reuse-values");
-    it.helm(&args)?;
+    let peer = json!({"enabled": true, "existingSecret": "peers", "keys": {"cert": "tls.crt", "key": "tls.key"}});
+    let yours = json!({"image": {"repository": IMAGE}, "tls": {"peer": peer}});
+    fs::write(it.folder.join("yours.yaml"), yours.to_string())?;
+    it.follow(page, "Take over a release of Bitnami's chart", &[("RELEASE", "demo")])?;
     writer.expect_all_kept(it, &root, 3)?;
     ensure(root.voters()? == members, "the members have changed")?;
     ensure(

@@ -16,8 +16,8 @@ const ANY_TIME: &str = "2030-01-01T00:00:00Z";
 impl Namespace<'_> {
     /// One round of all controllers and of the kubelet.
     pub(super) fn reconcile(&mut self) -> Result {
-        if self.helm.is_some() {
-            self.objects = self.kube.api.objects(self.name)?;
+        if self.command.is_some() {
+            self.read_objects()?;
         }
         let lacks_secret =
             |spec: &Value| self.objects.get("Secret", text(&spec["secretName"])).is_err();
@@ -27,6 +27,7 @@ impl Namespace<'_> {
         }
         let wanted = self.wanted_pods();
         self.delete_pods(&self.obsolete_pods(&wanted))?;
+        self.release_claims()?;
         for (name, template) in wanted {
             if !self.pods.contains_key(&name) && !self.pending.contains(&name) {
                 self.create_pod(name, template)?;
@@ -35,6 +36,9 @@ impl Namespace<'_> {
         self.publish_names()?;
         for pod in self.pods.values_mut() {
             pod.tend(self.kube, &self.objects)?;
+        }
+        if self.command.is_some() {
+            self.report_status()?;
         }
         self.finish_jobs()
     }
@@ -56,7 +60,8 @@ impl Namespace<'_> {
             }
         }
         let jobs = self.objects.all("Job").filter(|job| job["status"]["conditions"].is_null());
-        for owner in jobs.chain(self.objects.all("Deployment")) {
+        let deployments = self.objects.all("Deployment").filter(|it| it["spec"]["replicas"] != 0);
+        for owner in jobs.chain(deployments) {
             wanted.insert(name_of(owner).to_owned(), owner["spec"]["template"].clone());
         }
         wanted
@@ -84,6 +89,7 @@ impl Namespace<'_> {
     }
 
     fn create_pod(&mut self, name: String, template: Value) -> Result {
+        self.create_claims(&name)?;
         let mut object = template.clone();
         object["metadata"]["name"] = json!(name);
         // The API server checks the pod, also against the standard "restricted" of the namespace.
@@ -134,15 +140,20 @@ impl Namespace<'_> {
         Ok(())
     }
 
-    /// Writes the status of the StatefulSet, which the chart looks up.
+    /// Writes the status of the StatefulSet, which the chart looks up and `kubectl rollout status` waits for.
     pub(super) fn report_status(&self) -> Result {
+        let wanted = self.wanted_pods();
         for set in self.objects.all("StatefulSet") {
-            let pods = || {
-                self.pods
-                    .values()
-                    .filter(|pod| pod.matches(&set["spec"]["selector"]["matchLabels"]))
-            };
-            let status = json!({"replicas": pods().count(), "readyReplicas": pods().filter(|it| it.is_ready).count()});
+            let selector = &set["spec"]["selector"]["matchLabels"];
+            let pods = || self.pods.iter().filter(|(_, pod)| pod.matches(selector));
+            let is_updated = pods().all(|(name, pod)| wanted.get(name) == Some(&pod.template));
+            let status = json!({
+                "observedGeneration": set["metadata"]["generation"],
+                "replicas": pods().count(),
+                "readyReplicas": pods().filter(|(_, pod)| pod.is_ready).count(),
+                "currentRevision": if is_updated { "new" } else { "old" },
+                "updateRevision": "new",
+            });
             let path = self.path("apis/apps/v1", &format!("statefulsets/{}/status", name_of(set)));
             self.kube.api.patch(&path, &json!({"status": status}))?;
         }
