@@ -1,7 +1,5 @@
 //! Reads an export file, in the encodings that editors and shells save it in.
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::error::Category;
@@ -80,7 +78,7 @@ fn either(
 
 impl File {
     pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
-        let text = decode(bytes)?;
+        let text = stdio::encoding::decode(bytes).map_err(|why| refuse(&why))?;
         if text.trim().is_empty() {
             return Err(refuse("it is empty"));
         }
@@ -114,33 +112,6 @@ fn refuse(cause: &str) -> Error {
     Code::Invalid.because(format!("The file cannot be imported: {cause}."))
 }
 
-/// Returns the text of a file. Without a byte order mark, UTF-16 shows by the zero byte of its first character.
-fn decode(bytes: &[u8]) -> Result<Cow<'_, str>> {
-    match bytes {
-        [0x1f, 0x8b, ..] | [b'P', b'K', 3, 4, ..] => {
-            Err(refuse("it is compressed; unpack it first"))
-        }
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, ..] | [_, 0, 0, 0, ..] => {
-            Err(refuse("it is UTF-32 or binary; save it as UTF-8"))
-        }
-        [0xff, 0xfe, rest @ ..] | rest @ [_, 0, ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] | rest @ [0, _, ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
-            str::from_utf8(rest).map(Cow::from).map_err(|error| {
-                let line = rest[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-                refuse(&format!("line {line} is not UTF-8; save the file as UTF-8"))
-            })
-        }
-    }
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'_, str>> {
-    let (units, rest) = bytes.as_chunks();
-    let text: Result<String, _> = char::decode_utf16(units.iter().copied().map(unit)).collect();
-    let text = text.ok().filter(|_| rest.is_empty());
-    text.map(Cow::from).ok_or_else(|| refuse("it is damaged UTF-16; save it as UTF-8"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::File;
@@ -165,9 +136,9 @@ mod tests {
         for (bytes, cause) in [
             (&b" \r\n"[..], "is empty"),
             (b"\x1f\x8b\x08", "compressed"),
-            (b"\xff\xfe{", "damaged UTF-16"),
+            (b"\xff\xfe{", "not valid UTF-16"),
             (b"\xff\xfe\0\0{\0\0\0", "UTF-32"),
-            (b"{\n\"\xfc\"", "line 2 is not UTF-8"),
+            (b"{\n\"\xfc\"", "line 2: the file must be saved as UTF-8"),
             (b"{\"keys\":[", "ends too early"),
             (b"a: 1", "not valid JSON"),
             (br#"{"kvs":[]}"#, "missing field `keys`"),

@@ -155,7 +155,9 @@ fn read_text(path: &Path) -> Result<String, String> {
         Ok(length) if length as u64 > FILE_BYTES_MAX => {
             Err(format!("{} is larger than 1 MiB", path.display()))
         }
-        Ok(_) => encoding::decode(&bytes).map_err(|why| format!("{}: {why}", path.display())),
+        Ok(_) => encoding::decode(&bytes)
+            .map(String::from)
+            .map_err(|why| format!("{}: {why}", path.display())),
         Err(error) => Err(format!("cannot read {}: {error}", path.display())),
     }
 }
