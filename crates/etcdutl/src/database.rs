@@ -81,6 +81,17 @@ pub(crate) fn open_raw(path: &Path, timeout: LockTimeout) -> Result<RawFile> {
     timeout.retry(|| Ok(RawFile::open(&OsDisk, path)?))
 }
 
+/// Waits until no member uses a database, and returns a file that keeps members out. A missing or damaged database has none.
+pub(crate) fn lock(path: &Path, timeout: LockTimeout) -> Result<Option<RawFile>> {
+    if !path.is_file() {
+        return Ok(None);
+    }
+    timeout.retry(|| match RawFile::open(&OsDisk, path) {
+        Err(bolt::Error::Damaged(_)) => Ok(None),
+        file => Ok(Some(file?)),
+    })
+}
+
 /// Opens any bbolt database without changing it. Its pages may be damaged.
 pub(crate) fn open_unchecked(path: &Path, timeout: LockTimeout) -> Result<bolt::ReadTx> {
     expect_regular_file(path)?;

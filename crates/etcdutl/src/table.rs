@@ -85,6 +85,8 @@ const RESTORE: &[Flag] = &[
     Flag::new("initial-memory-map-size", Kind::Uint, "10737418240", "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0"),
     member::BUMP,
     member::MARK_COMPACTED,
+    // DIFF(etcd): etcd's tool has no such flag. It is hidden here, so that the help stays the same.
+    member::SET_ASIDE.hidden(),
 ];
 
 /// The flags that describe a restored member, in `snapshot restore` and `backup restore`.
@@ -100,4 +102,5 @@ mod member {
     pub(super) const NAME: Flag = Flag::new("name", Kind::Text, "default", "Human-readable name for this member");
     pub(super) const BUMP: Flag = Flag::new("bump-revision", Kind::Uint, "0", "How much to increase the latest revision after restore");
     pub(super) const MARK_COMPACTED: Flag = Flag::switch("mark-compacted", "Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, disallowed otherwise)");
+    pub(super) const SET_ASIDE: Flag = Flag::switch("set-aside", "Accept a data directory with data, and move that to its folder set-aside-N once the restore is complete");
 }

@@ -4,6 +4,7 @@
 //! a snapshot after them, so all members that are restored from one backup start in the same state.
 
 mod destination;
+mod set_aside;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -82,7 +83,7 @@ impl Restore {
         // The log comes last: a member refuses a database without one, so it never serves a restore that was killed.
         destination.begin_log()?;
         write_log(&cluster, &destination)?;
-        destination.keep();
+        destination.keep()?;
         cluster.members().for_each(|member| log_member(&cluster, member));
         Ok(written)
     }

@@ -4,7 +4,9 @@ use cobra::Arguments::{Between, One};
 use cobra::{Command, Flag, Kind};
 
 use super::inspection::{leaf, number, text};
-use super::member::{BUMP, CLUSTER, DATA_DIR, MARK_COMPACTED, NAME, PEER_URLS, TOKEN, WAL_DIR};
+use super::member::{
+    BUMP, CLUSTER, DATA_DIR, MARK_COMPACTED, NAME, PEER_URLS, SET_ASIDE, TOKEN, WAL_DIR,
+};
 use crate::command::Action;
 use crate::command::backup::{follow, prefix, restore, search, upkeep, verify};
 
@@ -24,7 +26,7 @@ pub(super) const BACKUP: Command<Action> = Command::parent("backup <subcommand>"
         Flag::switch("dry-run", "Only count what would be removed"),
     ]),
     leaf("restore <store> --at {point} --data-dir {output dir}", One, "Restores a member's data directory to a revision or time", restore)
-        .flags(&[AT, BASE, TIMELINE, TOLERANCE, DATA_DIR, WAL_DIR, CLUSTER, TOKEN, PEER_URLS, NAME, BUMP, MARK_COMPACTED]),
+        .flags(&[AT, BASE, TIMELINE, TOLERANCE, DATA_DIR, WAL_DIR, CLUSTER, TOKEN, PEER_URLS, NAME, BUMP, MARK_COMPACTED, SET_ASIDE]),
     leaf("restore-prefix <store> <prefix> --at {point}", Between(2, 2), "Previews or restores the keys with a prefix in a running cluster", prefix::run)
         .flags(RESTORE_PREFIX).persistent(CONNECTION),
     leaf("history <store> [key]", Between(1, 2), "Prints the changes of keys, with their revisions and times", search::history).flags(&[

@@ -3,6 +3,7 @@
 mod inspection;
 mod logs;
 mod metrics;
+mod set_aside;
 mod version;
 
 use std::fs;

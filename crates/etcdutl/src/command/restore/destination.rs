@@ -7,11 +7,13 @@ use std::path::{self, Path, PathBuf};
 use cobra::Input;
 use platform::{CreateMode, Disk, OsDisk};
 
+use super::set_aside::SetAside;
 use crate::command::{path_flag, quoted};
+use crate::database::LockTimeout;
 use crate::failure::{Failure, Result};
 use crate::{database, log};
 
-const DIR_MODE: u32 = 0o700;
+pub(super) const DIR_MODE: u32 = 0o700;
 /// The folder in which `fsck` puts the files that it recovers. A new ext4 volume has it, and only root can read it.
 const LOST_AND_FOUND: &str = "lost+found";
 /// The folders in which file systems and file servers show their snapshots.
@@ -31,6 +33,8 @@ pub(super) struct Destination {
     existing_wal_dir: Option<File>,
     /// Whether the files of a log in that folder are those of this process.
     has_begun_log: bool,
+    /// With `--set-aside`, `data_dir` is a folder within this one until the restore is complete.
+    set_aside: Option<SetAside>,
 }
 
 impl Destination {
@@ -39,14 +43,27 @@ impl Destination {
         let given = |flag| path_flag(input, flag).map(Path::to_owned);
         let data_dir =
             given("data-dir").unwrap_or_else(|| format!("{}.etcd", input.text("name")).into());
+        if input.bool("set-aside") && given("wal-dir").is_some() {
+            return Err(Failure::arguments("--set-aside cannot be used with --wal-dir"));
+        }
+        let sets_aside = input.bool("set-aside") && data_dir.is_dir();
+        let set_aside =
+            sets_aside.then(|| SetAside::begin(&data_dir, LockTimeout::of(input))).transpose()?;
+        let data_dir = set_aside.as_ref().map_or(data_dir, SetAside::new_dir);
         let wal_dir = given("wal-dir").unwrap_or_else(|| database::wal_dir(&data_dir));
         if has_data(&data_dir, &wal_dir) {
             let message = format!("data-dir {} not empty or could not be read", quoted(&data_dir));
             return Err(Failure::new(message));
         }
         let created = Vec::new();
-        let destination =
-            Self { data_dir, wal_dir, created, existing_wal_dir: None, has_begun_log: false };
+        let destination = Self {
+            data_dir,
+            wal_dir,
+            created,
+            existing_wal_dir: None,
+            has_begun_log: false,
+            set_aside,
+        };
         destination.check_wal_dir()?;
         Ok(destination)
     }
@@ -100,10 +117,11 @@ impl Destination {
         Ok(())
     }
 
-    /// Marks the restore as complete.
-    pub(super) fn keep(mut self) {
+    /// Marks the restore as complete, and puts it in its place.
+    pub(super) fn keep(mut self) -> Result {
         self.created.clear();
         self.has_begun_log = false;
+        self.set_aside.take().map_or(Ok(()), SetAside::swap)
     }
 }
 

@@ -1,0 +1,74 @@
+//! The flag `--set-aside`: a restore into a data directory that has a member's data, which is kept.
+//!
+//! The restore is written to `set-aside-N/new` in the data directory. Only when it is complete, the old folder `member` moves to
+//! `set-aside-N`, and the new one takes its place. A crash between these two renames leaves both, and no `member`.
+
+use std::fs::{self, DirBuilder};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use bolt::raw::RawFile;
+use platform::{CreateMode, Disk, OsDisk};
+
+use super::destination::DIR_MODE;
+use crate::database::{self, LockTimeout};
+use crate::failure::{Failure, Result};
+use crate::log;
+
+const MEMBER: &str = "member";
+
+/// The folder `set-aside-N`. Dropping it removes the folder if nothing was set aside.
+#[derive(Debug)]
+pub(super) struct SetAside {
+    data_dir: PathBuf,
+    folder: PathBuf,
+    /// Keeps a member from starting on the old data meanwhile.
+    _lock: Option<RawFile>,
+}
+
+impl SetAside {
+    /// Creates the first such folder that does not exist. Fails if a member runs on the data directory.
+    pub(super) fn begin(data_dir: &Path, timeout: LockTimeout) -> Result<Self> {
+        let lock = database::lock(&database::db_path(data_dir), timeout)?;
+        let mut number = 1_u64;
+        loop {
+            let folder = data_dir.join(format!("set-aside-{number}"));
+            match DirBuilder::new().mode(DIR_MODE).create(&folder) {
+                Ok(()) => return Ok(Self { data_dir: data_dir.to_owned(), folder, _lock: lock }),
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
+                Err(error) => return Err(Failure::disk("mkdir", &folder)(error)),
+            }
+        }
+    }
+
+    /// The data directory that the restore is written to.
+    pub(super) fn new_dir(&self) -> PathBuf {
+        self.folder.join("new")
+    }
+
+    /// Moves the old data aside, and the restore to its place.
+    pub(super) fn swap(self) -> Result {
+        let place = self.data_dir.join(MEMBER);
+        if place.symlink_metadata().is_ok() {
+            rename(&self.data_dir, &self.folder)?;
+            let fields = [("data-dir", self.folder.to_string_lossy().into())];
+            log::info("set the old data aside; delete it when it is no longer needed", &fields);
+        }
+        rename(&self.new_dir(), &self.data_dir)
+    }
+}
+
+/// Moves the folder `member` from one data directory to another, durably.
+fn rename(from: &Path, to: &Path) -> Result {
+    let source = from.join(MEMBER);
+    fs::rename(&source, to.join(MEMBER)).map_err(Failure::disk("rename", &source))?;
+    [to, from].into_iter().try_for_each(|it| OsDisk.sync_dir(it).map_err(Failure::disk("sync", it)))
+}
+
+impl Drop for SetAside {
+    fn drop(&mut self) {
+        // These calls fail unless the folders are empty.
+        let _ = fs::remove_dir(self.new_dir());
+        let _ = fs::remove_dir(&self.folder);
+    }
+}
