@@ -81,14 +81,19 @@ backup:
 
 # The job that restores pod 0. These are only for `helm template --is-upgrade`; see "Restore" in docs/helm.md.
 restore:
-  # The point of the backup: latest, a revision or a time.
+  # Set one of these three: a point of the backup (latest, a revision or a time), the path of a snapshot within `claim`, or
+  # the name of a pod that still has its data.
   at: ""
-  # Instead of `at`: the path of a snapshot within `claim`.
   snapshot: ""
+  survivor: ""
   # The claim with the snapshot, or with the backup of another release.
   claim: ""
+  # The timeline of the backup; 0 for the newest.
+  timeline: 0
   # For an encrypted backup: a secret with private keys of age, under the name key.txt.
   identitySecret: ""
+  # Raises the revision by this much and marks it as compacted, so that clients with caches start over.
+  bumpRevision: 0
   extraArgs: []
 
 # The job that removes members before their pods go.

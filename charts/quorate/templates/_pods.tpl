@@ -68,23 +68,3 @@ securityContext: {{ toJson .Values.securityContext }}
 {{ include "quorate.tlsVolume" (list . "client" (.Values.tls.client.requireCertificate | ternary (list "cert" "key" "ca") (list "ca"))) }}
 {{- end }}
 {{- end }}
-
-{{/* The claim of a member's volume. Takes the root and its name. */}}
-{{- define "quorate.dataClaim" -}}
-{{- $persistence := (first .).Values.persistence -}}
-metadata:
-  name: {{ last . }}
-  {{- with $persistence.labels }}
-  labels: {{ toJson . }}
-  {{- end }}
-  {{- with $persistence.annotations }}
-  annotations: {{ toJson . }}
-  {{- end }}
-spec:
-  accessModes: {{ toJson $persistence.accessModes }}
-  {{- with $persistence.storageClass }}
-  storageClassName: {{ quote . }}
-  {{- end }}
-  resources:
-    requests: {storage: {{ quote $persistence.size }}}
-{{- end }}

@@ -1,39 +1,45 @@
-{{- /* A new claim for pod 0, and a job that fills it. They are not part of a release: the operator renders and creates them. */}}
+{{- /* The job that restores pod 0. It is not part of a release: the operator renders and creates it. */}}
 {{- $restore := .Values.restore | default dict }}
 {{- if values $restore | compact }}
 {{- $name := include "quorate.fullname" . }}
 {{- $backup := .Values.backup }}
 {{- $pod := printf "%s-0" $name }}
 {{- $url := include "quorate.peerUrl" (list . $pod) }}
-{{- $isS3 := and $backup.store (not $restore.claim) }}
 
 {{- /* `helm template` sees no objects. */}}
 {{- if or (not .Release.IsUpgrade) (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) }}
 {{- fail "The values in restore are only for `helm template --is-upgrade`. See \"Restore\" in docs/helm.md." }}
 {{- end }}
-{{- if eq (empty $restore.at) (empty $restore.snapshot) }}
-{{- fail "Set either restore.at or restore.snapshot." }}
+{{- if ne (list $restore.at $restore.snapshot $restore.survivor | compact | len) 1 }}
+{{- fail "Set exactly one of restore.at, restore.snapshot and restore.survivor." }}
 {{- end }}
-{{- if and $restore.snapshot (or (not $restore.claim) $restore.identitySecret) }}
-{{- fail "restore.snapshot needs restore.claim, and takes no restore.identitySecret." }}
+{{- if and (not $restore.at) (or $restore.timeline $restore.identitySecret) }}
+{{- fail "restore.timeline and restore.identitySecret need restore.at." }}
 {{- end }}
-{{- if not (or $restore.claim $backup.enabled) }}
+{{- if and $restore.survivor (or $restore.claim (not (regexMatch (printf "^%s-[0-9]+$" $name) $restore.survivor))) }}
+{{- fail (printf "restore.survivor must be the name of a pod, such as %s, and takes no restore.claim." $pod) }}
+{{- end }}
+{{- if and $restore.snapshot (not $restore.claim) }}
+{{- fail "restore.snapshot needs restore.claim." }}
+{{- end }}
+{{- if and $restore.at (not $restore.claim) }}
+{{- if not $backup.enabled }}
 {{- fail "restore.at needs backup.enabled, or the claim of a backup in restore.claim." }}
 {{- end }}
-{{- if and $restore.at $backup.recipients (not $restore.claim) (not $restore.identitySecret) }}
+{{- if and $backup.recipients (not $restore.identitySecret) }}
 {{- fail "The backup is encrypted. Put its private key into a secret, under the name key.txt, and set restore.identitySecret." }}
 {{- end }}
-{{- if eq $restore.claim (printf "data-%s" $pod) }}
-{{- fail (printf "restore.claim cannot be data-%s, which the restore fills. Copy the file to another claim." $pod) }}
-{{- end -}}
+{{- end }}
 
-apiVersion: v1
-kind: PersistentVolumeClaim
-{{- /* It has the labels that the StatefulSet gives to its claims. */}}
-{{- $labels := include "quorate.selector" (list . "etcd") | fromYaml }}
-{{- $claim := include "quorate.dataClaim" (list . (printf "data-%s" $pod)) | fromYaml }}
-{{ merge $claim (dict "metadata" (dict "namespace" .Release.Namespace "labels" $labels)) | toYaml }}
----
+{{- $isS3 := and $restore.at $backup.store (not $restore.claim) }}
+{{- $claim := $restore.claim | default (printf "%s-backup" $name) }}
+{{- with $restore.survivor }}
+{{- $claim = printf "data-%s" . }}
+{{- end }}
+{{- /* A pod cannot have one claim as two volumes. */}}
+{{- $hasSource := and (not $isS3) (ne $claim (printf "data-%s" $pod)) }}
+{{- $source := $hasSource | ternary "/source" "/var/lib/etcd" -}}
+
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -53,16 +59,37 @@ spec:
       containers:
         - name: restore
           {{- include "quorate.container" . | nindent 10 }}
-          {{- if $restore.snapshot }}
-          command: [etcdutl, snapshot, restore, {{ printf "/source/%s" $restore.snapshot | quote }}]
+          {{- if $restore.at }}
+          command: [etcdutl, backup, restore, {{ $isS3 | empty | ternary (printf "%s/store" $source) $backup.store | quote }}]
           {{- else }}
-          command: [etcdutl, backup, restore, {{ $isS3 | empty | ternary "/source/store" $backup.store | quote }}]
+          command: [etcdutl, snapshot, restore, {{ printf "%s/%s" $source ($restore.snapshot | default "data/member/snap/db") | quote }}]
           {{- end }}
           args:
-            {{- with $restore.at }}
             {{- /* As text, a large number would have an exponent. */}}
+            {{- with $restore.at }}
             - {{ printf "--at=%s" (kindIs "string" . | ternary . (toJson .)) | quote }}
             {{- end }}
+            {{- with $restore.timeline }}
+            - --timeline={{ toJson . }}
+            {{- end }}
+            {{- with $restore.bumpRevision }}
+            - --bump-revision={{ toJson . }}
+            - --mark-compacted
+            {{- end }}
+            {{- if $restore.survivor }}
+            - --skip-hash-check
+            {{- end }}
+            {{- if $isS3 }}
+            {{- /* The follower's flags for the store, each with its value if that is a word of its own. */}}
+            {{- $isForStore := false }}
+            {{- range $backup.extraArgs }}
+            {{- if hasPrefix "-" . }}{{ $isForStore = regexMatch "^--(s3|store)-" . }}{{ end }}
+            {{- if $isForStore }}
+            - {{ quote . }}
+            {{- end }}
+            {{- end }}
+            {{- end }}
+            - --set-aside
             - --data-dir=/var/lib/etcd/data
             - --name={{ $pod }}
             - --initial-cluster={{ $pod }}={{ $url }}
@@ -82,7 +109,7 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/etcd}
             - {name: tmp, mountPath: /tmp}
-            {{- if not $isS3 }}
+            {{- if $hasSource }}
             - {name: source, mountPath: /source}
             {{- end }}
             {{- if $restore.identitySecret }}
@@ -92,9 +119,9 @@ spec:
         - name: data
           persistentVolumeClaim: {claimName: data-{{ $pod }}}
         - {name: tmp, emptyDir: {}}
-        {{- if not $isS3 }}
+        {{- if $hasSource }}
         - name: source
-          persistentVolumeClaim: {claimName: {{ $restore.claim | default (printf "%s-backup" $name) | quote }}}
+          persistentVolumeClaim: {claimName: {{ quote $claim }}}
         {{- end }}
         {{- with $restore.identitySecret }}
         - name: identity

@@ -146,4 +146,20 @@ spec:
             defaultMode: 0440
         {{- end }}
   volumeClaimTemplates:
-    - {{ include "quorate.dataClaim" (list . "data") | indent 6 | trim }}
+    {{- with .Values.persistence }}
+    - metadata:
+        name: data
+        {{- with .labels }}
+        labels: {{ toJson . }}
+        {{- end }}
+        {{- with .annotations }}
+        annotations: {{ toJson . }}
+        {{- end }}
+      spec:
+        accessModes: {{ toJson .accessModes }}
+        {{- with .storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ quote .size }}}
+    {{- end }}

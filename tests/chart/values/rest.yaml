@@ -16,6 +16,7 @@ backup:
   store: s3://bucket/prefix
   envSecret: s3
   serviceAccountName: default
+  extraArgs: [--s3-endpoint, "https://s3.example.com", --flush-interval, 1s]
   recipients: [age1example]
   resources: {limits: {memory: 1Gi}}
 service: {annotations: {a: b}}

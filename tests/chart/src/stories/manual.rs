@@ -1,4 +1,7 @@
-//! An operator follows docs/helm.md: installs and scales a release, and restores it from its backup and from a survivor.
+//! An operator follows docs/helm.md: installs and scales a release, and restores it from its backup and from survivors.
+
+use std::fs;
+use std::path::PathBuf;
 
 use harness::page::Page;
 
@@ -6,9 +9,6 @@ use super::{NAME, pod, restore, upgrade};
 use crate::clients::{Access, Writer};
 use crate::kube::Namespace;
 use crate::{Result, ensure, expect_text};
-
-/// The values of the page's last row for a restore.
-const SURVIVOR: &str = "'restore.claim=data-demo-quorate-1,restore.snapshot=data/member/snap/db,restore.extraArgs={--skip-hash-check}'";
 
 pub(super) fn tell(it: &mut Namespace<'_>, page: &mut Page) -> Result {
     let access = Access::plain(NAME, it);
@@ -30,21 +30,46 @@ pub(super) fn tell(it: &mut Namespace<'_>, page: &mut Page) -> Result {
     it.step("two volumes are lost");
     let keys = access.keys(0)?;
     restore::wait_for_backup(it, &keys, &[])?;
-    lose_volumes(it)?;
-    restore::members(it, page, "restore.at=latest", &access, &keys)?;
+    lose_volumes(it, [1, 2])?;
+    make_a_mistake(it, page)?;
+    restore::members(it, page, "restore.at=latest,restore.timeline=1", &access, &keys)?;
+    ensure(first_data_dir(it).join("set-aside-1/member/snap/db").exists(), "the old data is gone")?;
     ensure(restore::backup(it, page)?, "the backup has not noticed the new cluster")?;
     access.ask(0, async |it| it.put("/app/restored", "").await)?;
     restore::wait_for_backup(it, &access.keys(0)?, &[])?;
+    ensure(it.follow(page, restore::START_OTHERS, &[]).is_err(), "step 4 runs a second time")?;
 
-    it.step("two volumes are lost again, and the survivor has a write that the backup lacks");
-    it.shell("kubectl scale deployment/demo-quorate-backup --replicas=0")?;
-    access.ask(1, async |it| it.put("/app/late", "").await)?;
-    let keys = access.keys(1)?;
-    lose_volumes(it)?;
-    restore::members(it, page, SURVIVOR, &access, &keys)
+    for (survivor, lost) in [(1, [0, 2]), (0, [1, 2])] {
+        it.step(&format!(
+            "only pod {survivor} keeps its volume, with a write that the backup lacks"
+        ));
+        it.shell("kubectl scale deployment/demo-quorate-backup --replicas=0")?;
+        access.ask(survivor, async |it| it.put(format!("/app/late-{survivor}"), "").await)?;
+        let keys = access.keys(survivor)?;
+        lose_volumes(it, lost)?;
+        restore::members(it, page, &format!("restore.survivor={}", pod(survivor)), &access, &keys)?;
+    }
+    Ok(())
 }
 
-/// Only pod 1 keeps its data.
-fn lose_volumes(it: &mut Namespace<'_>) -> Result {
-    [0, 2].into_iter().try_for_each(|ordinal| it.lose_volume(&pod(ordinal)))
+fn lose_volumes(it: &mut Namespace<'_>, ordinals: [usize; 2]) -> Result {
+    ordinals.into_iter().try_for_each(|ordinal| it.lose_volume(&pod(ordinal)))
+}
+
+fn first_data_dir(it: &Namespace<'_>) -> PathBuf {
+    it.volume(&format!("data-{}", pod(0))).join("data")
+}
+
+/// After a job that has failed, the survivor has its data, and the further steps refuse to run.
+fn make_a_mistake(it: &mut Namespace<'_>, page: &mut Page) -> Result {
+    it.follow(page, restore::STOP, &[])?;
+    let database = first_data_dir(it).join("member/snap/db");
+    let before = fs::read(&database)?;
+    it.follow(page, restore::RUN_JOB, &[("=latest", "=999999999"), ("=complete", "=failed")])?;
+    for step in [restore::START_FIRST, restore::START_OTHERS] {
+        ensure(it.follow(page, step, &[]).is_err(), "a step runs after a failed job")?;
+    }
+    ensure(it.pods.is_empty(), "a pod has started")?;
+    it.objects.get("PersistentVolumeClaim", &format!("data-{}", pod(1)))?;
+    ensure(fs::read(&database)? == before, "the survivor's database has changed")
 }

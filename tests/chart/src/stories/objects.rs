@@ -35,16 +35,17 @@ const MISTAKES: [(&str, &str); 16] = [
 ];
 
 /// The same for the job that restores.
-const RESTORE_MISTAKES: [(&str, &str); 6] = [
-    ("restore.claim=a", "Set either restore.at or restore.snapshot"),
-    ("restore.at=1,restore.snapshot=a", "Set either restore.at or restore.snapshot"),
+const RESTORE_MISTAKES: [(&str, &str); 7] = [
+    ("restore.claim=a", "Set exactly one of"),
+    ("restore.at=1,restore.snapshot=a", "Set exactly one of"),
     ("restore.snapshot=a", "needs restore.claim"),
+    ("restore.snapshot=a,restore.claim=a,restore.timeline=1", "need restore.at"),
+    ("restore.survivor=pod-1", "must be the name of a pod"),
     ("restore.at=latest", "needs backup.enabled"),
     (
         "restore.at=latest,backup.enabled=true,backup.recipients={age1a}",
         "set restore.identitySecret",
     ),
-    ("fullnameOverride=a,restore.snapshot=db,restore.claim=data-a-0", "which the restore fills"),
 ];
 
 pub(super) fn tell(it: &mut Namespace<'_>, page: &mut Page) -> Result {
@@ -81,13 +82,20 @@ pub(super) fn tell(it: &mut Namespace<'_>, page: &mut Page) -> Result {
     }
 
     it.step("a restore from S3");
-    let restore = "--is-upgrade --show-only=templates/restore.yaml --set=restore.at=1234567890,restore.identitySecret=a";
+    let restore = "--is-upgrade --show-only=templates/restore.yaml --set=restore.at=1234567890,restore.identitySecret=a,restore.timeline=2,restore.bumpRevision=1000000000";
     let render = words("helm template", &format!("{} {restore}", values("rest"))).join(" ");
     let job = it.shell(&format!("{render} | {DRY_RUN} --output=yaml"))?;
-    for part in ["- s3://bucket/prefix", "- --at=1234567890", "name: s3", "storageClassName: fast"]
-    {
+    for part in [
+        "s3://bucket/prefix",
+        "--at=1234567890",
+        "--timeline=2",
+        "--bump-revision=1000000000",
+        "- https://s3.example.com",
+        "name: s3",
+    ] {
         expect_text(&job, part)?;
     }
+    ensure(!job.contains("flush-interval"), "the job has a flag that only the follower takes")?;
 
     it.step("the other values");
     // The secrets do not exist, so the API server checks the pods, but none starts.

@@ -12,6 +12,10 @@ use crate::{Result, ensure};
 /// What the page sets, and tells its reader to change.
 const LATEST: &str = "restore.at=latest";
 const ACCEPT: &str = "--accept-cluster-id ";
+pub(super) const STOP: &str = "1. Stop the pods";
+pub(super) const RUN_JOB: &str = "2. Restore pod 0";
+pub(super) const START_FIRST: &str = "3. Start pod 0, and check the data";
+pub(super) const START_OTHERS: &str = "4. Start the other members";
 
 /// Waits until the backup has these keys. `flags` are those of etcdutl that reading it needs.
 pub(super) fn wait_for_backup(
@@ -35,16 +39,17 @@ pub(super) fn members(
     access: &Access,
     keys: &BTreeSet<String>,
 ) -> Result {
-    it.follow(page, "1. Stop the pods", &[])?;
-    it.follow(page, "2. Fill the volume of pod 0", &[(LATEST, values)])?;
-    it.follow(page, "3. Start the members", &[])?;
+    it.follow(page, STOP, &[])?;
+    it.follow(page, RUN_JOB, &[(LATEST, values)])?;
+    it.follow(page, START_FIRST, &[])?;
+    access.expect_cluster(1)?;
+    it.follow(page, START_OTHERS, &[])?;
     access.expect_cluster(3)?;
     ensure(access.keys(2)?.is_superset(keys), "the restored cluster lacks keys")
 }
 
-/// Starts the backup again. Returns whether it has asked to accept another cluster.
+/// Waits until the backup runs again. Returns whether it has asked to accept another cluster.
 pub(super) fn backup(it: &mut Namespace<'_>, page: &mut Page) -> Result<bool> {
-    it.follow(page, "4. Start the backup", &[])?;
     it.wait("the backup's verdict", |it| {
         Ok(it.pod(BACKUP).is_ok_and(|pod| pod.is_ready || !pod.ends.is_empty()))
     })?;
