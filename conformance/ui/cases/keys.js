@@ -86,8 +86,11 @@ module.exports = {
     }
     tab.page.off('request', record);
     assert.deepEqual([...new Set(requests)], ['medlar', 'medlar*port', 'host', '\x00\xfe']);
+    await etcd.putAll([['/values/b', ''], ['/values/d', Buffer.from([0x00, 0xfe])]]);
     await tab.type('Enter');
-    await tab.hasFocus(tab.node('/values/b'));
+    await tab.lists(tab.page.getByRole('treeitem'), ['/values/d']);
+    await tab.type('ArrowDown');
+    await tab.hasFocus(tab.node('/values/d'));
     await values.fill('port*medlar');
     await tab.type('Enter');
     await tab.reads(main, '0 keysNo value contains this');

@@ -39,6 +39,9 @@ module.exports = {
     await tab.confirm('Add');
     await open(tab, 'role writer', 'Grant a permission');
     await pick(tab, 'Access', 'Write');
+    await enter(tab, 'Prefix', '/ann/ ');
+    await tab.press('Grant');
+    await tab.reads(tab.dialog.getByRole('alert'), 'ends with a space');
     await enter(tab, 'Prefix', '/ann/');
     await tab.confirm('Grant');
     await assert.rejects(write('first: ü'), /permission denied/);
@@ -50,6 +53,10 @@ module.exports = {
     await tab.reads(users, `${ann}writer`);
     await tab.reads(roles, 'writerWriteprefix /ann/');
     await write('first: ü');
+    await open(tab, 'role writer', 'Grant a permission');
+    await enter(tab, 'Prefix', '/ann/');
+    await tab.reads(tab.dialog, 'This replaces the access “Write”');
+    await tab.confirm('Cancel');
 
     await open(tab, `user ${ann}`, 'Change the password');
     await enter(tab, 'Password', 'second');
@@ -131,6 +138,20 @@ module.exports = {
     await enter(tab, 'Name', 'service');
     await tab.confirm('Add');
     await tab.reads(tab.role('table', 'Users'), 'serviceNone');
+  },
+
+  async 'the screen does not say that authentication is off once it is on'({ tab, cluster, ui }) {
+    const [etcd] = await cluster(1);
+    await etcd.grant('root', 'root');
+    await tab.load((await ui([etcd], MANAGING)).link);
+    await tab.screen('Users and roles');
+    await tab.press('Add a role');
+    await enter(tab, 'Name', 'late');
+    await etcd.call('auth/enable');
+    await tab.press('Add');
+    await tab.reads(tab.dialog.getByRole('alert'), 'requires a login');
+    await tab.confirm('Cancel');
+    await tab.reads(tab.page.getByRole('main'), /^Users and rolesThe cluster requires a login[^]*--user\.$/);
   },
 
   async 'with JWTs, the page reads keys after a change has made its token old'({ tab, secureMember, ui }) {

@@ -34,11 +34,14 @@ function passwordInputs(hint) {
   return { elements: [field('Password', first, hint), field('Repeat the password', second)], read };
 }
 
-// A space that was pasted with a name cannot be seen, and its user could not log in.
-function newName(input) {
-  if (input.value !== input.value.trim()) throw new Error('The name begins or ends with a space. Remove it.');
+// A space that was pasted with a name or a key cannot be seen in the lists.
+function withoutSpaces(input, complaint) {
+  if (input.isConnected && input.value !== input.value.trim()) throw new Error(complaint);
   return input.value;
 }
+
+const newName = (input) => withoutSpaces(input, 'The name begins or ends with a space. Remove it.');
+const newKey = (input) => btoa(fromText(withoutSpaces(input, 'The key begins or ends with a space. Remove it, or write it as \\x20.')));
 
 // Closing the dialog does not take a change back, so its outcome is announced.
 function offer({ app, onchange }, dialog, { label, style, request, outcome }) {
@@ -128,13 +131,13 @@ function revokeRole({ name, roles }) {
 }
 
 function changePassword(user) {
-  const password = passwordInputs('Clients with the old one are locked out. A user that was added for a certificate gets no password, although the cluster accepts this.');
+  const password = passwordInputs('Clients with the old one are locked out. A user that was added for a certificate gets no password, and the cluster does not say so.');
   return {
     content: password.elements,
     label: 'Change',
     style: 'destroy',
     request: () => ({ action: 'change_password', user, password: password.read() }),
-    outcome: 'The cluster has accepted the password.',
+    outcome: 'The password was changed, unless this user was added for a certificate.',
   };
 }
 
@@ -142,7 +145,7 @@ export function changeRole(context, name) {
   const role = context.listing.roles.find((it) => it.name === name);
   const holders = context.listing.users.filter((user) => user.roles.includes(name)).length;
   offerChoice(context, `Role ${visible(name)}`, {
-    'Grant a permission': grantPermission(name),
+    'Grant a permission': grantPermission(role),
     'Revoke a permission': role.permissions.length > 0 && revokePermission(role),
     'Delete the role': {
       content: note('warn', `It is taken from ${context.listing.cut ? 'at least ' : ''}${plural(holders, 'user')}.`),
@@ -154,7 +157,7 @@ export function changeRole(context, name) {
   });
 }
 
-function grantPermission(role) {
+function grantPermission({ name, permissions }) {
   const [access, kind, key, end, area] = [menu(ACCESS), menu(SCOPES), textInput(), textInput(), h('div.stack')];
   const drawInputs = () => fill(area, {
     prefix: () => field('Prefix', key, 'A star is an ordinary character here. End a folder with its slash: /app also covers /apple.'),
@@ -165,11 +168,19 @@ function grantPermission(role) {
   }[kind.value]());
   kind.addEventListener('change', drawInputs);
   drawInputs();
-  const keys = () => ({ scope: kind.value, key: btoa(fromText(key.value)), end: btoa(fromText(end.value)) });
+  const keys = () => ({ scope: kind.value, key: newKey(key), end: newKey(end) });
+  // The cluster replaces the access to the same keys, which may take some away.
+  const warning = h('div', { role: 'status' });
+  function warn() {
+    const [first, last] = [key, end].map((input) => btoa(fromText(input.value)));
+    const isSame = (it) => it.scope === kind.value && (it.scope === 'all' || it.key === first) && (it.scope !== 'range' || it.end.key === last);
+    const old = permissions.find(isSame);
+    fill(warning, old && old.access !== access.value && note('warn', `This replaces the access “${ACCESS[old.access]}” that the role has to these keys.`));
+  }
   return {
-    content: [field('Access', access, 'It replaces the access that the role has to exactly these keys.'), field('Keys', kind), area],
+    content: h('div.stack', { oninput: warn }, field('Access', access), field('Keys', kind), area, warning),
     label: 'Grant',
-    request: () => ({ action: 'grant_permission', role, access: access.value, keys: keys() }),
+    request: () => ({ action: 'grant_permission', role: name, access: access.value, keys: keys() }),
     outcome: 'The permission was granted.',
   };
 }

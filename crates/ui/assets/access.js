@@ -5,7 +5,7 @@ import { h } from './dom.js';
 import { visible } from './format.js';
 import { accessBadge, scope } from './permissions.js';
 import { screen } from './screen.js';
-import { badge, button, card, empty, note, table } from './widgets.js';
+import { badge, button, card, empty, failure, note, table } from './widgets.js';
 
 const name = (text) => h('bdi', null, visible(text));
 
@@ -13,6 +13,15 @@ export function accessScreen(app, signal) {
   // A button outlasts the answer that has drawn it, so a dialog starts from the last one.
   let last = null;
   const open = (dialog, ...names) => () => dialog({ app, listing: last, onchange: view.reload }, ...names);
+  // After authentication is turned on, a page without a login may no longer ask, and its last answer is wrong.
+  async function ask() {
+    try {
+      return await app.api.call('auth', {}, signal);
+    } catch (error) {
+      if (error.code === 'denied') return { denial: error };
+      throw error;
+    }
+  }
 
   function changeColumn(kind, dialog, canChange) {
     const cell = (row) => {
@@ -23,6 +32,7 @@ export function accessScreen(app, signal) {
   }
 
   function draw(answer) {
+    if (answer.denial) return failure(answer.denial);
     last = answer;
     const { enabled, restricted, users, roles, cut } = answer;
     const canManage = app.canManageUsers && !restricted;
@@ -47,7 +57,7 @@ export function accessScreen(app, signal) {
     ];
   }
 
-  const view = screen({ title: 'Users and roles', pause: 10_000, ask: () => app.api.call('auth', {}, signal), draw }, signal);
+  const view = screen({ title: 'Users and roles', pause: 10_000, ask, draw }, signal);
   return view.element;
 }
 

@@ -25,17 +25,18 @@ export function keysScreen(app) {
   const element = h('div.keys', null, side, detail);
 
   const newSearch = latest();
+  const read = () => readSearch(input.value, valueInput.value);
   async function search() {
-    const [wanted, signal] = [readSearch(input.value, valueInput.value), newSearch()];
+    const [wanted, signal] = [read(), newSearch()];
     if (wanted.parts.length > 0 && wanted.valueParts.length === 0) await sleep(TYPING_PAUSE);
     if (!signal.aborted) await tree.search(wanted, signal);
   }
   fields.addEventListener('input', search);
   fields.addEventListener('keydown', (event) => {
-    if (event.key === 'Enter') tree.proceed();
-    else if (event.key === 'ArrowDown') tree.focus();
-    else return;
+    if (event.key !== 'ArrowDown' && event.key !== 'Enter') return;
     event.preventDefault();
+    if (event.key === 'Enter' && read().valueParts.length > 0) search().then(() => tree.proceed());
+    else tree.focus();
   });
   document.addEventListener('keydown', (event) => {
     if (event.key !== '/' || event.ctrlKey || event.metaKey || !element.isConnected || event.target.closest('input, select, dialog')) return;

@@ -86,12 +86,9 @@ export class Tree {
     if (isEmpty) this.reload();
   }
 
-  // Starts the search that waits, or else takes the focus.
+  // Starts the search that waits.
   proceed() {
-    if (!this.#isHeld) {
-      this.focus();
-      return;
-    }
+    if (!this.#isHeld) return;
     this.#isHeld = false;
     this.#root.reload();
     this.#draw();
@@ -236,7 +233,7 @@ export class Tree {
     if (entries.length > 0) return isRestricted && note('plain', 'Only the keys that you may read are listed.');
     if (error) return failure(error, () => this.#root.reload());
     if (!isLoaded || isFilling) return loading();
-    if (readsValues) return empty('No value contains this', 'The stored bytes are searched. They may lack the field names, spaces and numbers that the page shows.');
+    if (readsValues) return empty('No value contains this', 'The stored bytes are searched, which may lack the field names, spaces and numbers that the page shows. Write \\\\ for a backslash, and \\x2a for a star.');
     if (readsAllKeys) return empty('No key has this in its name', 'The second field searches the values.');
     if (route === 'search') return empty('No key has this prefix', 'Put * in front to search anywhere in the names.');
     return empty(isRestricted ? 'No keys that you may read' : 'No keys yet', 'New keys appear here as they are written.');
