@@ -185,9 +185,10 @@ step_manual() {
 install_for_chart() {
     install_for_tests
     from_debian curl
-    from_conda kubernetes-helm 4.2.0
-    from_conda kubernetes-server 1.34.3
-    from_conda kubernetes-client 1.34.3
+    # Without micromamba, the test takes these programs from PATH, or says which it lacks.
+    from_conda kubernetes-helm 4.2.0 || true
+    from_conda kubernetes-server 1.34.3 || true
+    from_conda kubernetes-client 1.34.3 || true
 }
 
 step chart 20m 'the Helm chart in a real API server, with its pods as processes' --needs build --totals 'chart: '

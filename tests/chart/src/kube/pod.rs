@@ -57,11 +57,6 @@ impl Pod {
         self.sandbox.address
     }
 
-    pub(super) fn mounts(&self, claim: &str) -> bool {
-        let mut volumes = items(&self.template["spec"]["volumes"]);
-        volumes.any(|volume| volume["persistentVolumeClaim"]["claimName"] == claim)
-    }
-
     pub(crate) fn uid(&self) -> &str {
         text(&self.manifest.object["metadata"]["uid"])
     }

@@ -26,11 +26,19 @@ impl Namespace<'_> {
         Ok(())
     }
 
+    /// The pod of a job counts also after its end, until the job is deleted.
+    fn is_mounted(&self, claim: &str) -> bool {
+        let of_jobs = self.objects.all("Job").map(|job| &job["spec"]["template"]);
+        let templates = self.pods.values().map(|pod| &pod.template).chain(of_jobs);
+        let mut volumes = templates.flat_map(|template| items(&template["spec"]["volumes"]));
+        volumes.any(|volume| volume["persistentVolumeClaim"]["claimName"] == claim)
+    }
+
     /// Deletes the volume of each claim that is being deleted and that no pod mounts, and lets the claim go.
     pub(super) fn release_claims(&mut self) -> Result {
         let is_deleted = |claim: &&Value| claim["metadata"]["deletionTimestamp"].is_string();
         let deleted = self.objects.all(KIND).filter(is_deleted).map(name_of);
-        let unused = deleted.filter(|name| !self.pods.values().any(|pod| pod.mounts(name)));
+        let unused = deleted.filter(|name| !self.is_mounted(name));
         for name in unused.map(str::to_owned).collect::<Vec<_>>() {
             if self.volume(&name).exists() {
                 fs::remove_dir_all(self.volume(&name))?;
