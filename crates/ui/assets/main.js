@@ -46,6 +46,8 @@ function route(app, nav, main) {
   const keys = keysScreen(app);
   const kept = { usage: usageScreen(app), doctor: doctorScreen(app) };
   const leave = latest();
+  // In a narrow window, the links scroll.
+  const revealLink = () => nav.querySelector('[aria-current]').scrollIntoView({ block: 'nearest', inline: 'nearest' });
   function show() {
     const [, path, query = ''] = /^#\/(\w+)(?:\?(.*))?$/s.exec(location.hash) ?? [];
     const name = Object.hasOwn(TITLES, path) ? path : 'keys';
@@ -53,7 +55,7 @@ function route(app, nav, main) {
     document.querySelector('dialog')?.close();
     document.title = `${TITLES[name]} · etcd`;
     for (const [other, link] of Object.entries(links)) link.ariaCurrent = other === name ? 'page' : null;
-    links[name].scrollIntoView({ block: 'nearest', inline: 'nearest' });
+    revealLink();
     if (name !== 'keys') {
       fill(main, kept[name] ?? SCREENS[name](app, signal));
       return;
@@ -64,6 +66,7 @@ function route(app, nav, main) {
   }
   fill(nav, Object.values(links));
   window.addEventListener('hashchange', show);
+  window.addEventListener('resize', revealLink);
   show();
 }
 
