@@ -46,6 +46,12 @@ fn nothing_is_set_aside_without_old_data() {
         folder.succeeds(&format!("snapshot restore backup.db --set-aside --data-dir {data_dir}"));
         assert_eq!(names(&folder, data_dir), ["member"]);
     }
+    // This is what a crash between the two renames leaves.
+    fs::create_dir(folder.0.join("data/set-aside-1")).expect("a folder");
+    fs::rename(folder.0.join("data/member"), folder.0.join("data/set-aside-1/member"))
+        .expect("moved");
+    folder.succeeds(RESTORE);
+    assert_eq!(names(&folder, "data"), ["member", "set-aside-1"]);
 }
 
 #[test]
@@ -58,6 +64,12 @@ fn a_failure_leaves_the_old_data_in_its_place() {
     refuses(&RESTORE.replace("backup.db", "missing.db"), "no such file");
     refuses(&format!("{RESTORE} --mark-compacted --bump-revision {}", u64::MAX), "too large");
     refuses(&format!("{RESTORE} --wal-dir log"), "cannot be used with --wal-dir");
+    for mistaken in ["data/member", "data/.."] {
+        refuses(
+            &format!("snapshot restore backup.db --set-aside --data-dir {mistaken}"),
+            "not empty",
+        );
+    }
     let _member = folder.open(DB);
     refuses(&format!("{RESTORE} --timeout 1ms"), "the database is in use");
 }

@@ -46,7 +46,7 @@ impl Destination {
         if input.bool("set-aside") && given("wal-dir").is_some() {
             return Err(Failure::arguments("--set-aside cannot be used with --wal-dir"));
         }
-        let sets_aside = input.bool("set-aside") && data_dir.is_dir();
+        let sets_aside = input.bool("set-aside") && SetAside::applies_to(&data_dir);
         let set_aside =
             sets_aside.then(|| SetAside::begin(&data_dir, LockTimeout::of(input))).transpose()?;
         let data_dir = set_aside.as_ref().map_or(data_dir, SetAside::new_dir);

@@ -16,6 +16,7 @@ use crate::failure::{Failure, Result};
 use crate::log;
 
 const MEMBER: &str = "member";
+const PREFIX: &str = "set-aside-";
 
 /// The folder `set-aside-N`. Dropping it removes the folder if nothing was set aside.
 #[derive(Debug)]
@@ -27,12 +28,24 @@ pub(super) struct SetAside {
 }
 
 impl SetAside {
+    /// Whether a folder has a member's data, or what an earlier restore has left. Any other must be empty, as without the flag:
+    /// in a mistaken one, the restore would succeed and the member would start on its old data.
+    pub(super) fn applies_to(data_dir: &Path) -> bool {
+        let mut entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
+        entries.any(|entry| {
+            entry
+                .file_name()
+                .to_str()
+                .is_some_and(|name| name == MEMBER || name.starts_with(PREFIX))
+        })
+    }
+
     /// Creates the first such folder that does not exist. Fails if a member runs on the data directory.
     pub(super) fn begin(data_dir: &Path, timeout: LockTimeout) -> Result<Self> {
         let lock = database::lock(&database::db_path(data_dir), timeout)?;
         let mut number = 1_u64;
         loop {
-            let folder = data_dir.join(format!("set-aside-{number}"));
+            let folder = data_dir.join(format!("{PREFIX}{number}"));
             match DirBuilder::new().mode(DIR_MODE).create(&folder) {
                 Ok(()) => return Ok(Self { data_dir: data_dir.to_owned(), folder, _lock: lock }),
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
