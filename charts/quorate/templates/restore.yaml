@@ -93,6 +93,8 @@ spec:
             - --data-dir=/var/lib/etcd/data
             - --name={{ $pod }}
             - --initial-cluster={{ $pod }}={{ $url }}
+            {{- /* With the ids of an earlier restore, members on old volumes would overwrite this one. */}}
+            - --initial-cluster-token={{ randAlphaNum 20 }}
             - --initial-advertise-peer-urls={{ $url }}
             {{- if $restore.identitySecret }}
             - --identity=/etc/etcd/identity/key.txt

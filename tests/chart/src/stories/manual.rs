@@ -1,5 +1,6 @@
 //! An operator follows docs/helm.md: installs and scales a release, and restores it from its backup and from survivors.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
@@ -32,13 +33,15 @@ pub(super) fn tell(it: &mut Namespace<'_>, page: &mut Page) -> Result {
     restore::wait_for_backup(it, &keys, &[])?;
     lose_volumes(it, [1, 2])?;
     make_a_mistake(it, page)?;
-    restore::members(it, page, "restore.at=latest,restore.timeline=1", &access, &keys)?;
+    let cluster =
+        restore::members(it, page, "restore.at=latest,restore.timeline=1", &access, &keys)?;
     ensure(first_data_dir(it).join("set-aside-1/member/snap/db").exists(), "the old data is gone")?;
-    ensure(restore::backup(it, page)?, "the backup has not noticed the new cluster")?;
+    restore::backup(it, page, cluster)?;
     access.ask(0, async |it| it.put("/app/restored", "").await)?;
     restore::wait_for_backup(it, &access.keys(0)?, &[])?;
     ensure(it.follow(page, restore::START_OTHERS, &[]).is_err(), "step 4 runs a second time")?;
 
+    let mut clusters = BTreeSet::from([cluster]);
     for (survivor, lost) in [(1, [0, 2]), (0, [1, 2])] {
         it.step(&format!(
             "only pod {survivor} keeps its volume, with a write that the backup lacks"
@@ -47,7 +50,9 @@ pub(super) fn tell(it: &mut Namespace<'_>, page: &mut Page) -> Result {
         access.ask(survivor, async |it| it.put(format!("/app/late-{survivor}"), "").await)?;
         let keys = access.keys(survivor)?;
         lose_volumes(it, lost)?;
-        restore::members(it, page, &format!("restore.survivor={}", pod(survivor)), &access, &keys)?;
+        let values = format!("restore.survivor={}", pod(survivor));
+        let cluster = restore::members(it, page, &values, &access, &keys)?;
+        ensure(clusters.insert(cluster), "two restores have one id, so old members would join")?;
     }
     Ok(())
 }

@@ -11,7 +11,6 @@ use crate::{Result, ensure};
 
 /// What the page sets, and tells its reader to change.
 const LATEST: &str = "restore.at=latest";
-const ACCEPT: &str = "--accept-cluster-id ";
 pub(super) const STOP: &str = "1. Stop the pods";
 pub(super) const RUN_JOB: &str = "2. Restore pod 0";
 pub(super) const START_FIRST: &str = "3. Start pod 0, and check the data";
@@ -31,35 +30,28 @@ pub(super) fn wait_for_backup(
     })
 }
 
-/// Restores three members with these values of `restore`, and checks that each has the keys.
+/// Restores three members with these values of `restore`, and checks that each has the keys. Returns the id of the new cluster.
 pub(super) fn members(
     it: &mut Namespace<'_>,
     page: &mut Page,
     values: &str,
     access: &Access,
     keys: &BTreeSet<String>,
-) -> Result {
+) -> Result<u64> {
     it.follow(page, STOP, &[])?;
     it.follow(page, RUN_JOB, &[(LATEST, values)])?;
+    ensure(it.follow(page, START_OTHERS, &[]).is_err(), "step 4 runs without step 3")?;
     it.follow(page, START_FIRST, &[])?;
     access.expect_cluster(1)?;
     it.follow(page, START_OTHERS, &[])?;
     access.expect_cluster(3)?;
-    ensure(access.keys(2)?.is_superset(keys), "the restored cluster lacks keys")
+    ensure(access.keys(2)?.is_superset(keys), "the restored cluster lacks keys")?;
+    Ok(access.ask(0, async |it| it.member_list().await)?.header.unwrap_or_default().cluster_id)
 }
 
-/// Waits until the backup runs again. Returns whether it has asked to accept another cluster.
-pub(super) fn backup(it: &mut Namespace<'_>, page: &mut Page) -> Result<bool> {
-    it.wait("the backup's verdict", |it| {
-        Ok(it.pod(BACKUP).is_ok_and(|pod| pod.is_ready || !pod.ends.is_empty()))
-    })?;
-    let log = it.pod(BACKUP)?.log();
-    let id = log
-        .split_once(ACCEPT)
-        .and_then(|(_, rest)| rest.split(|c: char| !c.is_ascii_hexdigit()).next());
-    if let Some(id) = id {
-        it.follow(page, "5. Accept the new cluster", &[("=ID", &format!("={id}"))])?;
-    }
-    it.wait_for_rollout()?;
-    Ok(id.is_some())
+/// Lets the backup accept the cluster that its log names, and waits until it runs.
+pub(super) fn backup(it: &mut Namespace<'_>, page: &mut Page, cluster: u64) -> Result {
+    it.wait_for_log(BACKUP, &format!("--accept-cluster-id {cluster:x}"))?;
+    it.follow(page, "5. Accept the new cluster", &[("=ID", &format!("={cluster:x}"))])?;
+    it.wait_for_rollout()
 }

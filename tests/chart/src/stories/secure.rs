@@ -111,6 +111,12 @@ fn lose_all_and_restore(it: &mut Namespace<'_>, page: &mut Page, root: &Access) 
     // Once an upgrade has seen the cluster run, empty pods found no other.
     pods.iter().try_for_each(|pod| it.wait_for_log(pod, "self-heal: waiting"))?;
     it.shell("kubectl create secret generic identity --from-file=key.txt")?;
-    restore::members(it, page, "restore.at=latest,restore.identitySecret=identity", root, &keys)?;
-    restore::backup(it, page).map(drop)
+    let cluster = restore::members(
+        it,
+        page,
+        "restore.at=latest,restore.identitySecret=identity",
+        root,
+        &keys,
+    )?;
+    restore::backup(it, page, cluster)
 }
