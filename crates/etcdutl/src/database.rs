@@ -81,7 +81,7 @@ pub(crate) fn open_raw(path: &Path, timeout: LockTimeout) -> Result<RawFile> {
     timeout.retry(|| Ok(RawFile::open(&OsDisk, path)?))
 }
 
-/// Waits until no member uses a database, and returns a file that keeps members out. A missing or damaged database has none.
+/// Waits until no member uses a database, and returns a file that keeps members out. Returns `None` for a missing or damaged one.
 pub(crate) fn lock(path: &Path, timeout: LockTimeout) -> Result<Option<RawFile>> {
     if !path.is_file() {
         return Ok(None);

@@ -42,6 +42,8 @@ pub struct Page {
 }
 
 impl Page {
+    /// Reads the page of this file name in `docs`.
+    ///
     /// # Errors
     /// The page cannot be read, or has a block of an unknown kind.
     pub fn open(name: &str) -> Result<Self> {
@@ -81,13 +83,15 @@ impl Page {
     /// The first block of YAML below a heading.
     ///
     /// # Errors
-    /// There is none.
+    /// The page has no block of YAML below this heading.
     pub fn yaml(&self, heading: &str) -> Result<&str> {
         Ok(&self.blocks[self.below(heading, Kind::Yaml)?[0]].text)
     }
 
+    /// Checks that each block of commands has run.
+    ///
     /// # Errors
-    /// A block of commands has not run.
+    /// The error lists the lines of the blocks that have not run.
     pub fn has_finished(&self) -> Result {
         let left = self.blocks.iter().filter(|it| it.kind == Kind::Commands && !it.has_run);
         let lines: Vec<usize> = left.map(|block| block.line).collect();

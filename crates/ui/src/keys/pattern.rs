@@ -20,7 +20,7 @@ impl Pattern {
         Ok(Self(parts.map(|part| Finder::new(&part.0.to_ascii_lowercase()).into_owned()).collect()))
     }
 
-    /// Whether it is in any bytes.
+    /// Whether the pattern has no parts, and so matches everything.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -40,7 +40,7 @@ impl SetAside {
         })
     }
 
-    /// Creates the first such folder that does not exist. Fails if a member runs on the data directory.
+    /// Creates `set-aside-N` with the lowest free number. Fails if a member runs on the data directory.
     pub(super) fn begin(data_dir: &Path, timeout: LockTimeout) -> Result<Self> {
         let lock = database::lock(&database::db_path(data_dir), timeout)?;
         let mut number = 1_u64;

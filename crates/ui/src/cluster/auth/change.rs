@@ -13,7 +13,7 @@ use crate::error::{Code, Error, Result};
 use crate::store::Store;
 use crate::wire::Base64;
 
-/// It has no `Debug`, because of the passwords.
+/// One change of a user or role. This type has no `Debug`, so that no password can reach a log.
 #[derive(Deserialize)]
 #[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
 pub(crate) enum Action {
