@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: compares etcd v3.7.4 with ours on the same machine under the same load, in turn.
+//! `cargo xtask bench`: compares etcd v3.7.5 with ours on the same machine under the same load, in turn.
 //!
 //! The load comes from etcd's own benchmark tool. Measured are the tool's rate and percentiles, the
 //! CPU time of the server processes per operation, their anonymous memory with many keys, and the
@@ -564,7 +564,7 @@ fn status_bytes(pid: u32, name: &str) -> Result<f64, String> {
 }
 
 fn print_table(rows: &[Row]) {
-    println!("{:<62} {:>12} {:>12}  ours/etcd", "", "etcd 3.7.4", "ours");
+    println!("{:<62} {:>12} {:>12}  ours/etcd", "", "etcd 3.7.5", "ours");
     for row in rows {
         let what = format!("{} [{}]", row.what, row.unit);
         let (etcd, ours) = (cell(row.etcd, row.unit), cell(row.ours, row.unit));
@@ -575,7 +575,7 @@ fn print_table(rows: &[Row]) {
 fn markdown(rows: &[Row], quick: bool) -> String {
     let mut text = format!("Measured {} on {}", shell("date", &["-u", "+%F"]), machine());
     text.push_str(if quick { " (quick run).\n\n" } else { ".\n\n" });
-    text.push_str("| | unit | etcd 3.7.4 | ours | ours/etcd |\n|---|---|---:|---:|---:|\n");
+    text.push_str("| | unit | etcd 3.7.5 | ours | ours/etcd |\n|---|---|---:|---:|---:|\n");
     for row in rows {
         let (etcd, ours) = (cell(row.etcd, row.unit), cell(row.ours, row.unit));
         let ratio = ratio(row);

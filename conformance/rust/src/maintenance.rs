@@ -6,7 +6,7 @@ use crate::{Failure, equal, fail};
 
 pub(crate) async fn status(mut client: Client) -> Result<(), Failure> {
     let status = client.status().await.map_err(fail)?;
-    equal("version", status.version(), "3.7.4")?;
+    equal("version", status.version(), "3.7.5")?;
     equal("storage version", status.storage_version(), "3.7.0")?;
     equal("leader", status.leader() != 0 && !status.is_learner(), true)?;
     equal("applied", status.raft_applied_index() <= status.raft_index(), true)?;

@@ -39,7 +39,7 @@ def keys(address):
     client.put("gw/large", large)
     expect("large value", client.get("gw/large") == [large], True)
     expect("members", len(client.members()), 1)
-    expect("version", client.status()["version"], "3.7.4")
+    expect("version", client.status()["version"], "3.7.5")
 
 
 def leases(address):

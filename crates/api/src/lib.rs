@@ -48,7 +48,7 @@ mod sample;
 mod secret;
 
 /// The release of etcd whose API this is. The server and the tools report it as their version.
-pub const ETCD_VERSION: &str = "3.7.4";
+pub const ETCD_VERSION: &str = "3.7.5";
 /// [`ETCD_VERSION`] without its patch.
 pub const API_VERSION: &str = "3.7";
 

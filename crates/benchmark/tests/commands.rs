@@ -171,6 +171,6 @@ fn invalid_commands_report_an_error() {
 fn the_version_is_etcds_and_ours() {
     let output = Command::new(env!("CARGO_BIN_EXE_benchmark")).arg("--version").output();
     let own = env!("CARGO_PKG_VERSION");
-    let expected = format!("benchmark version: 3.7.4\nquorate version: {own}\n");
+    let expected = format!("benchmark version: 3.7.5\nquorate version: {own}\n");
     assert_eq!(output.expect("a process").stdout, expected.as_bytes());
 }

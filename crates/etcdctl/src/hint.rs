@@ -176,7 +176,7 @@ mod tests {
         for (answer, expected) in [
             (&b"\x15\x03\x01\0\x02\x02\x46"[..], Found::Tls),
             (b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n", Found::Tls),
-            (b"HTTP/1.0 200 OK\r\n\r\n{\"etcdserver\":\"3.7.4\"}", Found::ClientPort),
+            (b"HTTP/1.0 200 OK\r\n\r\n{\"etcdserver\":\"3.7.5\"}", Found::ClientPort),
             (b"HTTP/1.0 404 Not Found\r\n\r\n", Found::WebServer),
             (b"", Found::Tls),
             (b"SSH-2.0", Found::Silence),

@@ -13,8 +13,8 @@ use crate::exit::as_in_etcd;
 use crate::{output, printable};
 
 /// The location in etcd's source that a log line names; scripts may depend on it.
-const RETRY: &str = "v3@v3.7.4/retry_interceptor.go:68";
-const STREAM: &str = "v3@v3.7.4/retry_interceptor.go:134";
+const RETRY: &str = "v3@v3.7.5/retry_interceptor.go:68";
+const STREAM: &str = "v3@v3.7.5/retry_interceptor.go:134";
 
 /// A log line that is not written yet.
 pub(crate) struct Record<'a>(Line<'a>);

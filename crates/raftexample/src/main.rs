@@ -37,7 +37,7 @@ use crate::store::Store;
 
 const CLUSTER_ID: u64 = 0x1000;
 /// The version that the members send to each other.
-const VERSION: &str = "3.7.4";
+const VERSION: &str = "3.7.5";
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Capacity of the member's queue of proposals, and below that of its queue of events.
 const PROPOSALS_MAX: usize = 256;

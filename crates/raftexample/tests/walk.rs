@@ -138,7 +138,7 @@ enum Standing {
 fn standing(cluster: &Cluster, number: usize, other: usize) -> Standing {
     let address = cluster.host.address(cluster.place(number).peer_port());
     let request = format!("GET /raft/stream/message/{}", other + 1);
-    let headers = "X-Etcd-Cluster-ID: 1000\r\nX-Server-Version: 3.7.4\r\n";
+    let headers = "X-Etcd-Cluster-ID: 1000\r\nX-Server-Version: 3.7.5\r\n";
     match http_with(address, &request, headers, "") {
         (404, _) => Standing::Unknown,
         (410, _) => Standing::Removed,

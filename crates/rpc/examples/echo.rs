@@ -34,7 +34,7 @@ fn main() {
         Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default())
             .expect("memory does not fail");
     let (store, _) = Store::restore(&mut backend).expect("it is empty");
-    let state = Arc::new(State::new(7, 1, "3.7.4"));
+    let state = Arc::new(State::new(7, 1, "3.7.5"));
     state.leader.store(1, Ordering::Relaxed);
     state.term.store(2, Ordering::Relaxed);
     *state.cluster_version.write() = Some("3.7.0".to_owned());

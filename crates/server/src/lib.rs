@@ -85,7 +85,7 @@ pub use transport::{TlsFiles, TlsVersion};
 pub const ETCD_VERSION: &str = api::ETCD_VERSION;
 
 /// [`ETCD_VERSION`] as a number to compare.
-pub const VERSION: cluster::Version = cluster::Version::new(3, 7, 4);
+pub const VERSION: cluster::Version = cluster::Version::new(3, 7, 5);
 
 /// The default of [`Config::git_sha`], for programs that do not know the commit that they were built from.
 pub const GIT_SHA: &str = "quorate";

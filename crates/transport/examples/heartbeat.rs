@@ -41,7 +41,7 @@ fn start(id: u64) -> Result<Member, Box<dyn Error>> {
         id,
         cluster_id: 1,
         urls: urls.clone(),
-        version: "3.7.4".to_owned(),
+        version: "3.7.5".to_owned(),
         dial_timeout: Duration::from_secs(2),
         read_timeout: DEFAULT_IO_TIMEOUT,
         write_timeout: DEFAULT_IO_TIMEOUT,

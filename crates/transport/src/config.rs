@@ -18,7 +18,7 @@ pub struct Config {
     pub cluster_id: u64,
     /// The peer URLs that this member advertises.
     pub urls: Vec<String>,
-    /// The server's version, like `3.7.4`.
+    /// The server's version, like `3.7.5`.
     pub version: String,
     /// The time limit for opening a connection; etcd uses one second plus the election timeout.
     pub dial_timeout: Duration,

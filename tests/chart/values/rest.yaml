@@ -1,6 +1,6 @@
 # The values that no story runs.
 replicas: 7
-image: {tag: v3.7.4, pullPolicy: Always}
+image: {tag: v3.7.5, pullPolicy: Always}
 imagePullSecrets: [{name: registry}]
 fullnameOverride: a-name-of-the-greatest-length-that-the-chart-permits
 clusterDomain: example.org

@@ -67,8 +67,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
         may_lose: origin == old,
     };
     let mut scenarios = vec![
-        scenario("3.7.4 stopped", &real, End::Stop, 0),
-        scenario("3.7.4 killed", &real, End::Kill, 100),
+        scenario("3.7.5 stopped", &real, End::Stop, 0),
+        scenario("3.7.5 killed", &real, End::Kill, 100),
         scenario("ours stopped", ours, End::Stop, 100),
         scenario("ours killed", ours, End::Kill, 0),
     ];
@@ -130,7 +130,7 @@ impl Exchange<'_> {
         let steps = [
             ("by its origin", &scenario.origin, &real, scenario.big),
             ("by ours", &ours, &ours, 0),
-            ("by 3.7.4", &real, &real, 0),
+            ("by 3.7.5", &real, &real, 0),
             ("by ours again", &ours, &real, 0),
         ];
         let mut before: Option<String> = None;
@@ -157,7 +157,7 @@ impl Exchange<'_> {
         }
         let server = Server::start(&real, &member, FLAGS)?;
         let want = before.unwrap_or_default();
-        self.same("content opened by 3.7.4 at the end", &self.fingerprint(&server)?, &want);
+        self.same("content opened by 3.7.5 at the end", &self.fingerprint(&server)?, &want);
         let verified = self.writer(&server, "verify", &record, &[]);
         self.case("acknowledged writes read at the end", verified.map(drop));
         server.stop()
@@ -210,7 +210,7 @@ impl Exchange<'_> {
         let server = Server::start(judge, &member.with_dir(copy.clone()), FLAGS)?;
         let content = self.fingerprint(&server)?;
         if may_lose && let Err(why) = self.writer(&server, "verify", record, &[]) {
-            eprintln!("files: lost by its origin, as 3.7.4 finds: {why}");
+            eprintln!("files: lost by its origin, as 3.7.5 finds: {why}");
             File::create(record).map_err(|e| format!("{}: {e}", record.display()))?;
         }
         server.kill();
@@ -221,7 +221,7 @@ impl Exchange<'_> {
     /// Makes a snapshot of each server, restores it with etcdutl, and opens it with the other server.
     fn snapshots(&mut self) -> Result<(), String> {
         let (ours, real) = (self.ours.to_path_buf(), self.real.clone());
-        for (name, from, to) in [("ours to 3.7.4", &ours, &real), ("3.7.4 to ours", &real, &ours)] {
+        for (name, from, to) in [("ours to 3.7.5", &ours, &real), ("3.7.5 to ours", &real, &ours)] {
             let folder = self.work.join(name.replace(' ', "-"));
             let member = Member::new(folder.join("data"));
             let server = Server::start(from, &member, FLAGS)?;

@@ -1,4 +1,4 @@
-//! Part `mixed`: etcd 3.7.4, 3.6, 3.5.1 and ours are members of one cluster.
+//! Part `mixed`: etcd 3.7.5, 3.6, 3.5.1 and ours are members of one cluster.
 //!
 //! A cluster is founded by both kinds, and each kind leads. Members are added, moved and removed
 //! through each. A member that lags far behind gets a snapshot from the other kind, and the leader
@@ -51,7 +51,7 @@ impl Kind {
     fn name(self) -> &'static str {
         match self {
             Self::Ours => "ours",
-            Self::Etcd => "3.7.4",
+            Self::Etcd => "3.7.5",
             Self::Previous => "3.6",
             Self::Old => "3.5.1",
         }
@@ -83,12 +83,12 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     let mut stories = vec![
         ("downgrade to 3.6", Story::UpgradeAndDowngrade),
         ("rolling move", Story::MoveAndReturn),
-        ("two 3.7.4, one ours", Story::Together([Kind::Etcd, Kind::Etcd, Kind::Ours])),
-        ("one 3.7.4, two ours", Story::Together([Kind::Etcd, Kind::Ours, Kind::Ours])),
+        ("two 3.7.5, one ours", Story::Together([Kind::Etcd, Kind::Etcd, Kind::Ours])),
+        ("one 3.7.5, two ours", Story::Together([Kind::Etcd, Kind::Ours, Kind::Ours])),
         ("altered data, periodic check", Story::Altered(Check::Periodic)),
         ("altered data, check of compactions", Story::Altered(Check::Compaction)),
-        ("TLS, one 3.7.4, two ours", Story::Secure([Kind::Etcd, Kind::Ours, Kind::Ours])),
-        ("users, one 3.7.4, two ours", Story::Users([Kind::Etcd, Kind::Ours, Kind::Ours])),
+        ("TLS, one 3.7.5, two ours", Story::Secure([Kind::Etcd, Kind::Ours, Kind::Ours])),
+        ("users, one 3.7.5, two ours", Story::Users([Kind::Etcd, Kind::Ours, Kind::Ours])),
         ("users, rolling move", Story::MoveWithUsers),
     ];
     if tools.has_35() {

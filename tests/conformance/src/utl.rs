@@ -26,7 +26,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     let (official, our_tool) = (tools.bin("etcdutl"), setup.our_tool("etcdutl")?);
     let lines = script(setup, "utl.txt")?;
     tools.inspection_tools()?;
-    let current = [("3.7.4", tools.bin("etcd")), ("ours", ours.to_owned())];
+    let current = [("3.7.5", tools.bin("etcd")), ("ours", ours.to_owned())];
     let old = tools.has_35().then(|| ("3.5.1", tools.bin35("etcd")));
     for (name, server) in current.iter().chain(&old) {
         let files = work.join(name);

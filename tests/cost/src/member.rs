@@ -56,7 +56,7 @@ impl Member {
     pub(crate) fn start(socket: UnixStream) -> Self {
         let (mut machine, inbox) = (Machine::new(), Arc::new(Inbox::new()));
         machine.run(&inbox, uncounted);
-        let state = State::new(1, machine.id, "3.7.4");
+        let state = State::new(1, machine.id, "3.7.5");
         state.leader.store(machine.id, Ordering::Relaxed);
         *state.cluster_version.write() = Some("3.7.0".to_owned());
         let (consensus, requests) = channel(16);

@@ -43,7 +43,7 @@ impl Gaps {
                 times.len()
             )
         };
-        format!("{}\n{}", row("etcd 3.7.4", &self.etcd), row("ours", &self.ours))
+        format!("{}\n{}", row("etcd 3.7.5", &self.etcd), row("ours", &self.ours))
     }
 
     /// Checks that ours always went on within the bound.

@@ -31,7 +31,7 @@ const ASKERS: [&str; 5] = [
     "",
     "X-Server-From: 77\r\nX-Server-Version: 2.3.8\r\nX-Min-Cluster-Version: 2.1.0\r\nX-Etcd-Cluster-ID: $CLUSTER\r\n",
     "X-Server-From: 77\r\nX-Server-Version: 4.1.0\r\nX-Min-Cluster-Version: 4.0.0\r\nX-Etcd-Cluster-ID: $CLUSTER\r\n",
-    "X-Server-From: 77\r\nX-Server-Version: 3.7.4\r\nX-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: 1234\r\n",
+    "X-Server-From: 77\r\nX-Server-Version: 3.7.5\r\nX-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: 1234\r\n",
 ];
 
 const LINES: [&str; 25] = [
@@ -88,7 +88,7 @@ pub(crate) fn check(
         let theirs = answer(etcd.port, line, &asker, &body(etcd))?;
         let mut answer = answer(ours.port, line, &asker, &body(ours))?;
         if is_old {
-            answer = answer.replace("x-server-version: 3.7.4", "x-server-version: 3.5.1");
+            answer = answer.replace("x-server-version: 3.7.5", "x-server-version: 3.5.1");
         }
         asked += 1;
         if theirs == answer {

@@ -50,7 +50,7 @@ fn run() -> Result<bool, String> {
     let tools = tools::prepare(&mut outcome.skipped)?;
     let folder = tools.work.join("peers");
     let _ = std::fs::remove_dir_all(&folder);
-    story(&tools, &folder.join("3.7.4"), &tools.bin("etcd"), &mut outcome);
+    story(&tools, &folder.join("3.7.5"), &tools.bin("etcd"), &mut outcome);
     if tools.has_35() {
         story(&tools, &folder.join("3.5.1"), &tools.bin35("etcd"), &mut outcome);
     }

@@ -98,7 +98,7 @@ impl Player {
             id,
             cluster_id: cluster_id.ok_or("no cluster id")?,
             urls: vec![url],
-            version: "3.7.4".to_owned(),
+            version: "3.7.5".to_owned(),
             dial_timeout: Duration::from_secs(2),
             read_timeout: DEFAULT_IO_TIMEOUT,
             write_timeout: DEFAULT_IO_TIMEOUT,

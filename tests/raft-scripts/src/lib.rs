@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The version that etcd v3.7.4 is built with.
+/// The version that etcd v3.7.5 is built with.
 const MODULE: &str = "go.etcd.io/raft/v3@v3.7.0";
 const SCRIPTS: &str = include_str!("../scripts.txt");
 

@@ -259,7 +259,7 @@ func refusedRequests(e *env) {
 		t.Error("answer", err, "context deadline exceeded")
 	})
 	e.Case("metadata: hasleader, client-api-version", func(t *harness.T) {
-		ctx := metadata.AppendToOutgoingContext(harness.Timeout(seconds(5)), "hasleader", "true", "client-api-version", "3.7.4")
+		ctx := metadata.AppendToOutgoingContext(harness.Timeout(seconds(5)), "hasleader", "true", "client-api-version", "3.7.5")
 		_, err := e.kv.Range(ctx, &pb.RangeRequest{Key: []byte("k")})
 		t.OK(err)
 	})

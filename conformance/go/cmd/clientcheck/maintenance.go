@@ -25,7 +25,7 @@ func maintenanceCases(e *env) {
 		e.put(t, "s", "1")
 		status, err := e.client.Status(ctx(), e.server.Addr)
 		t.OK(err)
-		t.Equal("version", status.Version, "3.7.4")
+		t.Equal("version", status.Version, "3.7.5")
 		t.Equal("storage version", status.StorageVersion, "3.7.0")
 		t.Equal("leader", status.Leader, status.Header.MemberId)
 		t.Equal("revision", status.Header.Revision, 2)
@@ -137,7 +137,7 @@ func maintenanceCases(e *env) {
 		t.Equal("watch", first.Status, "SERVING")
 	})
 	pages := []struct{ path, want string }{
-		{"/version", `200 {"etcdserver":"3.7.4","etcdcluster":"3.7.0","storage":"3.7.0"}`},
+		{"/version", `200 {"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}`},
 		{"/health", `200 {"health":"true","reason":""}`},
 		{"/health?serializable=true", `200 {"health":"true","reason":""}`},
 		{"/livez", "200 ok\n"},
@@ -153,7 +153,7 @@ func maintenanceCases(e *env) {
 		for _, line := range []string{
 			"etcd_server_has_leader 1\n", "etcd_server_is_leader 1\n", "# TYPE etcd_disk_wal_fsync_duration_seconds histogram\n",
 			"# TYPE etcd_mvcc_db_total_size_in_bytes gauge\n", "etcd_debugging_mvcc_current_revision ", "# TYPE etcd_server_proposals_committed_total gauge\n",
-			`etcd_server_version{server_version="3.7.4"} 1` + "\n", `grpc_server_handled_total{grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} `,
+			`etcd_server_version{server_version="3.7.5"} 1` + "\n", `grpc_server_handled_total{grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} `,
 		} {
 			if !strings.Contains(text, line) {
 				t.Fatalf("missing: %s", line)

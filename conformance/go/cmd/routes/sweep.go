@@ -158,7 +158,7 @@ func (p *pair) visit(at *port, who caller, isHTTP2 bool) *visit {
 		}
 		if who.isMember {
 			c.header.Set("X-Etcd-Cluster-Id", p.clusterID[server])
-			c.header.Set("X-Server-Version", "3.7.4")
+			c.header.Set("X-Server-Version", "3.7.5")
 			c.header.Set("X-Min-Cluster-Version", "3.0.0")
 		}
 		v.clients[server] = c

@@ -29,7 +29,7 @@ fn members_are_listed_and_changed() {
         let error = client.member_remove(learner.id).await.expect_err("gone");
         assert!(error.is(EtcdError::MemberNotFound), "{error}");
         let status = client.status(&cluster.endpoint(0)).await.expect("status");
-        assert_eq!((status.version.as_str(), status.leader), ("3.7.4", members[0].id));
+        assert_eq!((status.version.as_str(), status.leader), ("3.7.5", members[0].id));
         let error = client.move_leader(77).await.expect_err("no such member");
         assert!(error.is(EtcdError::BadLeaderTransferee), "{error}");
     });

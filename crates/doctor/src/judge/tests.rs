@@ -50,7 +50,7 @@ fn healthy() -> Facts {
         let header = ResponseHeader { cluster_id: 7, member_id: id, revision: 50, raft_term: 2 };
         let status = StatusResponse {
             header: Some(header),
-            version: "3.7.4".to_owned(),
+            version: "3.7.5".to_owned(),
             leader: 1,
             raft_index: 60,
             raft_applied_index: 60,

@@ -5,7 +5,7 @@ fn version_has_etcds_lines() {
     let text = version();
     let keys: Vec<&str> = text.lines().filter_map(|line| Some(line.split_once(": ")?.0)).collect();
     assert_eq!(keys, ["etcd Version", "Git SHA", "Go Version", "Go OS/Arch", "quorate Version"]);
-    assert!(text.starts_with("etcd Version: 3.7.4\n"));
+    assert!(text.starts_with("etcd Version: 3.7.5\n"));
 }
 
 #[test]

@@ -99,7 +99,7 @@ fn the_version_follows_the_limit_up_but_not_down() {
     for (limit, version) in [("3.5", "3.5.0"), ("3.6", "3.6.0"), ("", "3.7.0")] {
         let server = launch(limit).start();
         let page =
-            format!(r#"{{"etcdserver":"3.7.4","etcdcluster":"{version}","storage":"{version}"}}"#);
+            format!(r#"{{"etcdserver":"3.7.5","etcdcluster":"{version}","storage":"{version}"}}"#);
         eventually(&page, || (server.page("/version") == page).then_some(()));
         server.terminate();
     }

@@ -43,7 +43,7 @@ fn metrics_have_etcds_names_and_count() {
         ("etcd_server_quota_backend_bytes", 77_777_777.0),
         ("etcd_debugging_mvcc_keys_total", 0.0),
         ("etcd_cluster_version{cluster_version=\"3.7\"}", 1.0),
-        ("etcd_server_version{server_version=\"3.7.4\"}", 1.0),
+        ("etcd_server_version{server_version=\"3.7.5\"}", 1.0),
         ("etcd_server_leader_changes_seen_total", 1.0),
     ] {
         assert_eq!(metrics.get(name), Some(&value), "{name}");
@@ -108,7 +108,7 @@ fn metrics_tell_of_background_work() {
     }
 }
 
-/// As in etcd 3.7.4, a member's own requests are counted like those of clients.
+/// As in etcd 3.7.5, a member's own requests are counted like those of clients.
 #[test]
 fn internal_requests_are_counted() {
     let scratch = Scratch::new("own-requests");

@@ -137,13 +137,13 @@ fn the_version_of_a_lone_member_follows_its_server() {
     change(&scratch.data(), &old);
     let launch = Launch::new(&scratch.data());
     let server = serves(&launch);
-    shows(&server, r#"{"etcdserver":"3.7.4","etcdcluster":"3.7.0","storage":"3.7.0"}"#);
+    shows(&server, r#"{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}"#);
     server.terminate();
     let downgrade = "{\"target-version\":\"3.6.0\",\"enabled\":true}";
     change(&scratch.data(), &[(CLUSTER, "downgrade", Some(downgrade))]);
     for _ in 0..2 {
         let server = serves(&launch);
-        shows(&server, r#"{"etcdserver":"3.7.4","etcdcluster":"3.6.0","storage":"3.6.0"}"#);
+        shows(&server, r#"{"etcdserver":"3.7.5","etcdcluster":"3.6.0","storage":"3.6.0"}"#);
         server.terminate();
     }
 }

@@ -1,4 +1,4 @@
-//! Tests what each of the server's ports serves, and when. All of it is as in etcd 3.7.4.
+//! Tests what each of the server's ports serves, and when. All of it is as in etcd 3.7.5.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -398,7 +398,7 @@ fn a_client_sees_one_cluster() {
     for number in 0..3 {
         eventually("common version", || {
             let version = cluster.server(number).page("/version");
-            let expected = r#"{"etcdserver":"3.7.4","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
+            let expected = r#"{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
             (version == expected).then_some(())
         });
     }

@@ -27,7 +27,7 @@ fn one_port_serves_calls_pages_and_the_gateway() {
     client.put(b"a", b"b").expect("a write");
     assert_eq!(client.get(b"a").expect("a read").as_deref(), Some(&b"b"[..]));
     let (status, body) = client.page(request("GET", "/version"), "");
-    assert!(status == 200 && body.contains(r#""etcdserver":"3.7.4""#), "{status} {body}");
+    assert!(status == 200 && body.contains(r#""etcdserver":"3.7.5""#), "{status} {body}");
     let (status, body) = client.page(request("POST", "/v3/kv/range"), r#"{"key":"YQ=="}"#);
     assert!(status == 200 && body.contains(r#""value":"Yg==""#), "{status} {body}");
     assert_eq!(client.page(request("GET", "/nope"), "").0, 404);

@@ -40,7 +40,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
         || info("", "snapshot/v3_snapshot.go:83", "created temporary db file").text("path", &part);
     let opened = || {
         let text = "opened snapshot stream; downloading";
-        info(NAMED_LOG, "v3@v3.7.4/maintenance.go:236", text)
+        info(NAMED_LOG, "v3@v3.7.5/maintenance.go:236", text)
     };
     let begun = Instant::now();
     let bar = terminal::bar("snapshot", Unit::Bytes);
@@ -78,14 +78,14 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
             }
             let why = log::status(&error);
             let text = "failed to receive from snapshot stream; closing";
-            let record = log::record("warn", NAMED_LOG, "v3@v3.7.4/maintenance.go:304", text);
+            let record = log::record("warn", NAMED_LOG, "v3@v3.7.5/maintenance.go:304", text);
             log::write(record.text("error", &why));
             return Exit::new(INTERRUPTED, why);
         }
         Exit::new(INTERRUPTED, reason(error))
     })?;
     let closing = "completed snapshot read; closing";
-    log::write(info(NAMED_LOG, "v3@v3.7.4/maintenance.go:302", closing));
+    log::write(info(NAMED_LOG, "v3@v3.7.5/maintenance.go:302", closing));
     let took = gotext::std_duration(begun.elapsed());
     let record = info("", "snapshot/v3_snapshot.go:111", "fetched snapshot")
         .text("endpoint", &endpoint)

@@ -23,7 +23,7 @@ pub struct State {
     pub cluster_id: u64,
     /// This member's id.
     pub member_id: u64,
-    /// The version that clients are told, such as `3.7.4`.
+    /// The version that clients are told, such as `3.7.5`.
     pub version: &'static str,
     /// Raft's current term.
     pub term: AtomicU64,

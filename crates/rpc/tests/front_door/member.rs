@@ -93,14 +93,14 @@ impl Member {
     }
 
     pub(crate) fn with_login(limits: Limits, options: &LoginOptions) -> Self {
-        let mut state = State::new(7, 1, "3.7.4");
+        let mut state = State::new(7, 1, "3.7.5");
         state.login = options.read().expect("good options");
         Self::with_state(limits, state)
     }
 
     /// Starts a member whose large ranges share this many bytes.
     pub(crate) fn with_range_memory(bytes: usize) -> Self {
-        let mut state = State::new(7, 1, "3.7.4");
+        let mut state = State::new(7, 1, "3.7.5");
         state.range_memory = Some(rpc::RangeMemory::new(bytes));
         Self::with_state(Limits { drain_timeout: Duration::ZERO, ..Limits::default() }, state)
     }

@@ -32,7 +32,7 @@ fn version_and_unknown_paths() {
     let member = Member::start();
     assert_eq!(
         body(&member, "/version"),
-        r#"200 {"etcdserver":"3.7.4","etcdcluster":"3.7.0","storage":"3.7.0"}"#
+        r#"200 {"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}"#
     );
     let (status, headers, _) = page(&member, "POST", "/version");
     assert!(status.starts_with("405") && headers.contains("allow: get"), "{status} {headers}");
@@ -43,7 +43,7 @@ fn version_and_unknown_paths() {
     *member.state.storage_version.write() = None;
     assert_eq!(
         body(&member, "/version"),
-        r#"200 {"etcdserver":"3.7.4","etcdcluster":"not_decided","storage":"3.5.0"}"#
+        r#"200 {"etcdserver":"3.7.5","etcdcluster":"not_decided","storage":"3.5.0"}"#
     );
     assert_eq!(body(&member, "/nope"), "404 404 page not found\n");
     let sent_on = "307 <a href=\"/version\">Temporary Redirect</a>.\n\n";

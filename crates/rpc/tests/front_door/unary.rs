@@ -250,7 +250,7 @@ async fn members_status_and_hashes() {
 
     let response: pb::StatusResponse =
         client.call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest::default()).await.ok();
-    assert_eq!((response.version.as_str(), response.leader), ("3.7.4", 1));
+    assert_eq!((response.version.as_str(), response.leader), ("3.7.5", 1));
     assert!(response.errors.is_empty() && response.downgrade_info.is_some());
 
     let hash_kv = |revision| pb::HashKvRequest { revision };

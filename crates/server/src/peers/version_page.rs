@@ -13,7 +13,7 @@ mod tests {
 
     #[test]
     fn versions_are_found() {
-        let json = r#"{"etcdserver":"3.7.4","etcdcluster": "3.6.0","storage":"3.6.0"}"#;
+        let json = r#"{"etcdserver":"3.7.5","etcdcluster": "3.6.0","storage":"3.6.0"}"#;
         assert_eq!(field(json, "etcdcluster"), Some("3.6.0"));
         assert_eq!(field(json, "etcd"), None);
         assert_eq!(field("", "etcdcluster"), None);

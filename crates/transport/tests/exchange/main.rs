@@ -217,7 +217,7 @@ impl Fake {
                 let len = connection.read(&mut head).unwrap_or(0);
                 let head = String::from_utf8_lossy(&head[..len]).into_owned();
                 let line = head.lines().next().unwrap_or_default().to_owned();
-                let answer = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n";
+                let answer = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.5\r\nTransfer-Encoding: chunked\r\n\r\n";
                 let _ = connection.write_all(answer.as_bytes());
                 let _ = connection.write_all(stream);
                 open.push(connection);

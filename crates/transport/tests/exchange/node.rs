@@ -115,7 +115,7 @@ impl Node {
             id,
             cluster_id,
             urls: vec![format!("http://{address}")],
-            version: "3.7.4".to_owned(),
+            version: "3.7.5".to_owned(),
             dial_timeout: Duration::from_secs(2),
             read_timeout,
             write_timeout: DEFAULT_IO_TIMEOUT,

@@ -390,7 +390,7 @@ impl Story {
             let port = self.nodes[one].member.peer_port;
             let body = "\u{ff}".repeat(8);
             let rest = format!(
-                "X-Server-From: 1\r\nX-Server-Version: 3.7.4\r\nX-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: {cluster:x}\r\nContent-Length: {}\r\n\r\n{body}",
+                "X-Server-From: 1\r\nX-Server-Version: 3.7.5\r\nX-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: {cluster:x}\r\nContent-Length: {}\r\n\r\n{body}",
                 body.len()
             );
             http(port, &format!("POST {page}"), &rest, PATIENCE)

@@ -13,7 +13,7 @@ const PIPE: Canvas = Canvas { columns: None, paint: Paint::NONE };
 fn status(id: u64, index: u64) -> StatusResponse {
     StatusResponse {
         header: Some(ResponseHeader { member_id: id, ..ResponseHeader::default() }),
-        version: "3.7.4".to_owned(),
+        version: "3.7.5".to_owned(),
         leader: 1,
         raft_term: 4,
         raft_index: index,
@@ -65,8 +65,8 @@ b:1: alarm NOSPACE on member 2
 c:1: context deadline exceeded
 
 MEMBER  ENDPOINT  VERSION  ROLE      TERM  INDEX  BEHIND  DB SIZE  IN USE  QUOTA
-one     a:1       3.7.4    leader       4    100       1    25 MB  9.0 MB    25%
-2       b:1       3.7.4    follower     4     90       1    25 MB  9.0 MB    25%
+one     a:1       3.7.5    leader       4    100       1    25 MB  9.0 MB    25%
+2       b:1       3.7.5    follower     4     90       1    25 MB  9.0 MB    25%
 -       c:1       -        down         -      -       -        -       -      -
 
 MEMBER  PROPOSALS/S  PUTS/S  DELETES/S  TXNS/S  RANGES/S  PENDING  WATCHERS  SLOW
