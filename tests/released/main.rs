@@ -31,4 +31,14 @@ mod frozen {
         mod transport;
         mod wal;
     }
+
+    mod third {
+        mod client;
+        mod platform;
+        mod raft;
+        mod server;
+        mod tls;
+        mod transport;
+        mod wal;
+    }
 }
