@@ -172,12 +172,14 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
     replace().map_err(|error| Error::Open(path.to_owned(), error))
 }
 
-/// The name or address of a URL's host, which may have a port.
+/// The name or address of a URL's host, which may have a port. `None` if it has neither, like `:2379`: a certificate must
+/// not list an empty name.
 fn alternative_name(host: &str) -> Option<SanType> {
+    let address = |text: &str| text.trim_matches(['[', ']']).parse::<IpAddr>().ok();
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-    let name = name.trim_start_matches('[').trim_end_matches(']');
-    match name.parse::<IpAddr>() {
-        Ok(address) => Some(SanType::IpAddress(address)),
-        Err(_) => name.try_into().ok().map(SanType::DnsName),
+    match address(host).or_else(|| address(name)) {
+        Some(address) => Some(SanType::IpAddress(address)),
+        None if name.is_empty() => None,
+        None => name.try_into().ok().map(SanType::DnsName),
     }
 }

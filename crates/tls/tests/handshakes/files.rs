@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 use testkit::authority::{Authority, HERE, params};
 use tls::{Acceptor, Connector, Options};
 
@@ -227,4 +229,16 @@ fn a_server_makes_its_own_certificate() {
         assert_eq!(seen.client_text(), "served", "{host}");
     }
     assert!(Options::self_signed(&own, &[], 0).is_err());
+}
+
+#[test]
+fn an_own_certificate_names_hosts_without_a_port_and_no_empty_host() {
+    let folder = Folder::new();
+    let hosts = [":2379", "", "etcd.test", "127.0.0.1", "::1", "[::2]", "[::3]:2379"];
+    Options::self_signed(&folder.path(""), &hosts, 1).expect("a certificate");
+    let der = CertificateDer::from_pem_file(folder.path("cert.pem")).expect("PEM");
+    let made = x509::Certificate::parse(&der).expect("a certificate");
+    assert_eq!(made.dns_names(), ["etcd.test"]);
+    let addresses: Vec<_> = made.addresses().iter().map(ToString::to_string).collect();
+    assert_eq!(addresses, ["127.0.0.1", "::1", "::2", "::3"]);
 }
