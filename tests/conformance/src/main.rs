@@ -8,6 +8,7 @@
 //! leader among PostgreSQL servers, `files` passes data directories between the servers, `mixed` makes
 //! them members of one cluster, `bad` sends bad input, and `http2` runs test suites for the protocol.
 //! `doctor` plants problems in clusters of both servers, and `migrate` moves a cluster of etcd 3.5 to ours and back.
+//! `mixed-random` sends random requests to clusters of both servers, with several releases of etcd.
 //! `routes` checks that no port answers more than etcd's.
 //! `backup` restores points in time from the backups of both, and `backup-s3` uses a real S3 server.
 //! `alerts` has Prometheus evaluate etcd's alert rules, and `traces` sends spans to OpenTelemetry's receiver.
@@ -30,6 +31,7 @@ mod http2;
 mod metrics;
 mod migrate;
 mod mixed;
+mod mixed_random;
 mod normalise;
 mod patroni;
 mod raftexample;
@@ -59,6 +61,9 @@ struct Setup<'a> {
     is_given: bool,
     /// A folder for this part, which is empty at first.
     work: &'a Path,
+    /// Whether the run includes what takes long.
+    all: bool,
+    random: &'a mixed_random::Options,
 }
 
 impl Setup<'_> {
@@ -72,7 +77,7 @@ type Part = (&'static str, fn(&Setup<'_>, &mut Outcome) -> Result<(), String>);
 
 /// This part runs only if it is named, because `patroni` covers almost all of it.
 const PLAIN_PATRONI: &str = "patroni-plain";
-const PARTS: [Part; 27] = [
+const PARTS: [Part; 28] = [
     ("cli", cli::run),
     ("ctl", ctl::run),
     ("utl", utl::run),
@@ -90,6 +95,7 @@ const PARTS: [Part; 27] = [
     (PLAIN_PATRONI, patroni::run),
     ("files", files::run),
     ("mixed", mixed::run),
+    ("mixed-random", mixed_random::run),
     ("doctor", doctor::run),
     ("migrate", migrate::run),
     ("bad", bad::run),
@@ -103,7 +109,7 @@ const PARTS: [Part; 27] = [
 ];
 /// These parts take long. They run only if they are named, or with `--all`.
 const LONG_PARTS: [&str; 3] = ["rust", "zoo", "patroni"];
-const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [tools|cli|ctl|utl|backup|backup-long|backup-s3|gateway|routes|auth|tls|client|rust|zoo|patroni|patroni-plain|files|mixed|doctor|migrate|bad|http2|raftexample|metrics|alerts|traces|ui|ui-million ...]";
+const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [--release VERSION|PATH] [--seed N] [--requests N] [--kinds KIND,...] [tools|cli|ctl|utl|backup|backup-long|backup-s3|gateway|routes|auth|tls|client|rust|zoo|patroni|patroni-plain|files|mixed|mixed-random|doctor|migrate|bad|http2|raftexample|metrics|alerts|traces|ui|ui-million ...]";
 
 fn main() -> ExitCode {
     harness::main(USAGE, parse, run)
@@ -113,13 +119,13 @@ fn main() -> ExitCode {
 ///
 /// # Errors
 /// If our server cannot be built.
-fn run(Options { ours, only, all, parts }: Options) -> Result<bool, String> {
+fn run(options: Options) -> Result<bool, String> {
     let mut outcome = Outcome::default();
     let begun = Instant::now();
     match tools::prepare(&mut outcome.skipped) {
         Ok(mut tools) => {
-            tools.only = only;
-            run_parts(&tools, ours, &chosen(&parts, all), &mut outcome)?;
+            tools.only.clone_from(&options.only);
+            run_parts(&tools, options, &mut outcome)?;
         }
         Err(_) => println!("no tools, no conformance run"),
     }
@@ -143,23 +149,21 @@ fn chosen(named: &[String], all: bool) -> Vec<Part> {
     PARTS.into_iter().filter(is_due).collect()
 }
 
-fn run_parts(
-    tools: &Tools,
-    ours: Option<PathBuf>,
-    parts: &[Part],
-    outcome: &mut Outcome,
-) -> Result<(), String> {
+fn run_parts(tools: &Tools, options: Options, outcome: &mut Outcome) -> Result<(), String> {
+    let Options { ours, all, parts, random, .. } = options;
+    let parts = chosen(&parts, all);
     if parts.is_empty() {
         return Ok(());
     }
     let is_given = ours.is_some();
     let ours = &our_binary(ours)?;
-    for &(part, run) in parts {
+    for (part, run) in parts {
         let work = tools.work.join(part);
         let _ = std::fs::remove_dir_all(&work);
         std::fs::create_dir_all(&work).map_err(|e| format!("{}: {e}", work.display()))?;
         let (passed, failed, begun) = (outcome.passed, outcome.failed, Instant::now());
-        if let Err(why) = run(&Setup { tools, part, ours, is_given, work: &work }, outcome) {
+        let setup = Setup { tools, part, ours, is_given, work: &work, all, random: &random };
+        if let Err(why) = run(&setup, outcome) {
             outcome.case(part, Err(why));
         }
         println!(
@@ -185,6 +189,7 @@ struct Options {
     all: bool,
     /// The named parts. `tools` is not a part: it only installs what the parts need.
     parts: Vec<String>,
+    random: mixed_random::Options,
 }
 
 fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
@@ -194,6 +199,10 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             Long("ours") => options.ours = Some(args.value()?.into()),
             Long("only") => options.only = args.value()?.string()?,
             Long("all") => options.all = true,
+            Long("release") => options.random.releases.push(args.value()?.string()?),
+            Long("seed") => options.random.seed = args.value()?.parse()?,
+            Long("requests") => options.random.requests = args.value()?.parse()?,
+            Long("kinds") => options.random.kinds = args.value()?.string()?,
             Value(part) if part == "tools" || PARTS.iter().any(|(known, _)| part == *known) => {
                 options.parts.push(part.string()?);
             }

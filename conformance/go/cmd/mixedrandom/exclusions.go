@@ -1,0 +1,101 @@
+package main
+
+// This file has all that the test avoids because etcd's members would disagree among themselves, or stop, even without
+// a member of ours.
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// harmsEtcd says whether a request must not be sent to a member of etcd. It is sent to one of ours instead.
+func (r *run) harmsEtcd(user string, request proto.Message) bool {
+	switch request := request.(type) {
+	case *pb.TxnRequest:
+		return r.txnHarmsEtcd(user, request)
+	case *pb.AlarmRequest:
+		// The member that receives an unknown action panics. All members of 3.5 panic at an unknown type.
+		return !isKnown(request.Action) || r.release.minor == 5 && request.Action == pb.AlarmRequest_ACTIVATE && !isKnown(request.Alarm)
+	case *pb.AuthUserAddRequest:
+		// All members stop at a name that the database cannot store.
+		return len(request.Name) > longestName
+	case *pb.AuthRoleAddRequest:
+		return len(request.Name) > longestName
+	case *pb.MemberUpdateRequest:
+		// The other members panic at a list of URLs that is empty or invalid.
+		if len(request.PeerURLs) == 0 || !strings.HasPrefix(request.PeerURLs[0], "http://") {
+			return true
+		}
+		// An update makes a learner a voter in the list of members, but not in raft.
+		isLearner := slices.ContainsFunc(r.guests, func(m *member) bool { return m.id == request.ID && m.isLearner })
+		return isLearner && r.release.lacks(31, 12, 0)
+	}
+	return false
+}
+
+func (r *run) txnHarmsEtcd(user string, txn *pb.TxnRequest) bool {
+	all := operations(txn)
+	writes := slices.ContainsFunc(all, func(op *pb.RequestOp) bool { return op.GetRequestPut() != nil || op.GetRequestDeleteRange() != nil })
+	// Before 3.7, only the member that has received a transaction checks the ranges at its top level. If one fails
+	// there, the other members still write.
+	for _, op := range slices.Concat(txn.Success, txn.Failure) {
+		if read := op.GetRequestRange(); read != nil && writes && r.release.minor < 7 && (read.Revision != 0 || !mayAlwaysRead(user, read)) {
+			return true
+		}
+	}
+	for _, op := range all {
+		// 3.5 accepts an unknown sort target, and panics when it sorts.
+		if r.release.minor == 5 && !isKnown(op.GetRequestRange().GetSortTarget()) {
+			return true
+		}
+		// The check for a put into a deleted range misses a range without an end. The members then panic, or lose the key
+		// in a compaction.
+		deletion := op.GetRequestDeleteRange()
+		isInside := func(other *pb.RequestOp) bool {
+			return other.GetRequestPut() != nil && bytes.Compare(other.GetRequestPut().Key, deletion.Key) >= 0
+		}
+		if bytes.Equal(deletion.GetRangeEnd(), []byte{0}) && slices.ContainsFunc(all, isInside) {
+			return true
+		}
+	}
+	return false
+}
+
+// learnerFlags lets a member accept two learners. From 3.6 on, each member of etcd applies the addition of a learner by
+// its own limit, so all members need the same. 3.5 has no such flag, and accepts one learner.
+func learnerFlags(etcd release, m *member) []string {
+	if m.isOurs || etcd.minor > 5 {
+		return []string{"--max-learners=2"}
+	}
+	return nil
+}
+
+func isKnown(value protoreflect.Enum) bool {
+	return value.Descriptor().Values().ByNumber(value.Number()) != nil
+}
+
+// operations lists the operations of all branches, at every depth.
+func operations(txn *pb.TxnRequest) (all []*pb.RequestOp) {
+	for _, op := range slices.Concat(txn.GetSuccess(), txn.GetFailure()) {
+		all = append(append(all, op), operations(op.GetRequestTxn())...)
+	}
+	return all
+}
+
+func mayAlwaysRead(user string, read *pb.RangeRequest) bool {
+	for _, narrow := range narrowUsers {
+		for prefix, right := range narrow.rights {
+			isInside := bytes.HasPrefix(read.Key, []byte(prefix)) && (read.RangeEnd == nil || bytes.Equal(read.RangeEnd, prefixEnd(prefix)))
+			if narrow.name == user && right != authpb.Permission_WRITE && isInside {
+				return true
+			}
+		}
+	}
+	return user == root
+}

@@ -1,0 +1,81 @@
+// Command mixedrandom sends random requests to a cluster of two members of ours and two of etcd, and checks that all
+// members keep the same state. At the end etcd takes over the directories of our members.
+//
+// The seed selects the requests. Their order depends on timing, because the clients run concurrently.
+package main
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"conformance/harness"
+)
+
+// kinds says which kinds of request are sent in addition to puts, deletions and transactions of these.
+type kinds struct {
+	ranges, compactions, leases, users, alarms, members, secondLearner, spellings, malformed bool
+}
+
+func (k *kinds) byName() map[string]*bool {
+	return map[string]*bool{
+		"ranges": &k.ranges, "compactions": &k.compactions, "leases": &k.leases, "users": &k.users,
+		"alarms": &k.alarms, "members": &k.members, "second-learner": &k.secondLearner,
+		"spellings": &k.spellings, "malformed": &k.malformed,
+	}
+}
+
+// parseKinds reads a list of names, or "all".
+func parseKinds(list string) (kinds, error) {
+	var chosen kinds
+	known, names := chosen.byName(), strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
+	for _, name := range names {
+		if known[name] == nil && name != "all" {
+			return chosen, fmt.Errorf("unknown kind of request %q", name)
+		}
+	}
+	for name, isOn := range known {
+		*isOn = list == "all" || slices.Contains(names, name)
+	}
+	return chosen, nil
+}
+
+func main() {
+	etcd := flag.String("etcd", "", "etcd's server")
+	seed := flag.Uint64("seed", 1, "selects the requests")
+	requests := flag.Int("requests", 5000, "number of requests")
+	list := flag.String("kinds", "all", "kinds of request beside puts, deletions and transactions, separated by commas: "+
+		"ranges, compactions, leases, users, alarms, members, second-learner, spellings, malformed")
+	suite := harness.FromFlags()
+	chosen, err := parseKinds(*list)
+	var c *cluster
+	if err == nil {
+		c, err = newCluster(suite, *etcd)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "mixedrandom:", err)
+		os.Exit(2)
+	}
+	r := newRun(c, chosen, *seed, *requests)
+	begun := time.Now()
+	for _, stage := range []struct {
+		name string
+		run  func() error
+	}{
+		{"the members start", r.begin},
+		{"the members agree", func() error { return r.rounds(*requests) }},
+		{"etcd takes our directories back", r.goBack},
+	} {
+		name := fmt.Sprintf("etcd %v, seed %d: %s", c.release, *seed, stage.name)
+		if err := stage.run(); err != nil {
+			suite.Failed(name, r.explain(err))
+			break
+		}
+		suite.Case(name, func(*harness.T) {})
+	}
+	fmt.Printf("%s in %.0f s\n", r.journal.summary(), time.Since(begun).Seconds())
+	suite.Finish()
+}

@@ -1,0 +1,121 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+)
+
+// changeMembers takes the next step of a visit, in which the guests join the cluster and leave it.
+func (r *run) changeMembers() error {
+	if len(r.visit) == 0 {
+		r.planVisit()
+	}
+	step := r.visit[0]
+	r.visit = r.visit[1:]
+	return step(rand.New(rand.NewPCG(r.seed, r.dice.Uint64())))
+}
+
+// planVisit lists the steps of a visit. The first visit has them all, and later ones leave some out.
+func (r *run) planVisit() {
+	first, second := r.guests[r.visits%2], r.guests[(r.visits+1)%2]
+	plan := func(isWanted bool, step func(*rand.Rand, *member) error, guest *member) {
+		if isWanted {
+			r.visit = append(r.visit, func(dice *rand.Rand) error { return step(dice, guest) })
+		}
+	}
+	mostly := func() bool { return r.visits == 0 || r.dice.IntN(3) != 0 }
+	plan(true, r.add, first)
+	plan(r.kinds.secondLearner && mostly(), r.add, second)
+	plan(mostly(), r.update, first)
+	plan(mostly(), r.join, first)
+	plan(r.visits > 0 && r.dice.IntN(3) == 0, r.join, second)
+	plan(mostly(), r.promote, first)
+	plan(mostly(), r.update, first)
+	plan(true, r.remove, second)
+	plan(true, r.remove, first)
+	r.visits++
+}
+
+// offer sends a change to one founder after another, until one accepts it. It returns nil if all have refused it.
+// The comparison after the round shows whether the members list what the test expects.
+func (r *run) offer(dice *rand.Rand, request proto.Message) ([]byte, error) {
+	receivers := r.receivers(root, request)
+	for _, i := range dice.Perm(len(receivers)) {
+		response, err := r.command(receivers[i], request)
+		if err == nil {
+			return response, nil
+		}
+		// A follower passes on the leader's refusal of a promotion as an unknown error.
+		if _, isPromotion := request.(*pb.MemberPromoteRequest); !isRefusal(err) && !isPromotion {
+			return nil, err
+		}
+	}
+	return nil, nil
+}
+
+func (r *run) add(dice *rand.Rand, guest *member) error {
+	raw, err := r.offer(dice, &pb.MemberAddRequest{PeerURLs: []string{guest.peers[0]}, IsLearner: true})
+	var response pb.MemberAddResponse
+	if err := errors.Join(err, proto.Unmarshal(raw, &response)); err != nil {
+		return err
+	}
+	guest.id, guest.isLearner = response.GetMember().GetID(), true
+	return nil
+}
+
+func (r *run) update(dice *rand.Rand, guest *member) error {
+	if guest.id == 0 {
+		return nil
+	}
+	if r.kinds.malformed {
+		if _, err := r.offer(dice, &pb.MemberUpdateRequest{ID: guest.id, PeerURLs: pick(dice, nil, []string{"127.0.0.1"})}); err != nil {
+			return err
+		}
+	}
+	response, err := r.offer(dice, &pb.MemberUpdateRequest{ID: guest.id, PeerURLs: []string{guest.peers[1]}})
+	if response != nil {
+		slices.Reverse(guest.peers[:])
+	}
+	return err
+}
+
+func (r *run) join(_ *rand.Rand, guest *member) error {
+	if guest.id == 0 {
+		return nil
+	}
+	if err := os.RemoveAll(r.dir(guest)); err != nil {
+		return err
+	}
+	return r.start(guest)
+}
+
+// promote asks for the promotion also of a learner that does not run, which the leader must refuse.
+func (r *run) promote(dice *rand.Rand, guest *member) error {
+	if guest.id == 0 {
+		return nil
+	}
+	response, err := r.offer(dice, &pb.MemberPromoteRequest{ID: guest.id})
+	guest.isLearner = response == nil
+	return err
+}
+
+func (r *run) remove(dice *rand.Rand, guest *member) error {
+	if guest.id == 0 {
+		return nil
+	}
+	if response, err := r.offer(dice, &pb.MemberRemoveRequest{ID: guest.id}); response == nil {
+		return errors.Join(fmt.Errorf("no member removes %v", guest), err)
+	}
+	if guest.server != nil {
+		guest.conn.Close()
+		guest.server.Discard()
+	}
+	guest.id, guest.server = 0, nil
+	return nil
+}
