@@ -2,8 +2,8 @@
 //! client's request.
 //!
 //! A proposal consists of the client's request, in the field for its operation, and a header. The
-//! request itself is neither encoded nor decoded here: the front door passes the bytes that it
-//! received, and apply gets them back as a slice.
+//! request itself is neither encoded nor decoded here, and apply gets its bytes as a slice. Bytes from a client must go
+//! through [`crate::canonical`].
 
 use crate::wire::{DecodeError, Encode, Field, Reader, Sink, Value};
 
@@ -152,7 +152,7 @@ impl<'a> InternalRequestRef<'a> {
 }
 
 /// Writes the operation and the header, whose field number is 100, in the order of their numbers.
-/// The operation's bytes are not checked, as the front door has already decoded them.
+/// The operation's bytes are not checked.
 impl Encode for InternalRequestRef<'_> {
     fn write(&self, sink: &mut impl Sink) {
         let header = Header { id: self.id, username: self.username, revision: self.auth_revision };

@@ -9,7 +9,7 @@
 //! module for each package.
 //!
 //! A put or a range does not pass through the generated messages. Its bytes are read in place
-//! ([`request`], [`txn`]), spliced into the log entry ([`internal`]), and what the backend stored
+//! ([`request`], [`txn`]), spliced into the log entry ([`internal`]) if they are [`canonical`], and what the backend stored
 //! ([`key_value`]) is spliced into the response ([`response`], [`frame`]):
 //!
 //! ```text
@@ -21,6 +21,7 @@
 //! Requests that are not hot use prost. The exception is `TxnRequest`, also inside an entry, which
 //! must be read by [`txn`]: prost refuses nesting that etcd accepts.
 
+pub mod canonical;
 pub mod error;
 pub mod frame;
 pub mod internal;

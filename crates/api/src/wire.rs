@@ -32,6 +32,8 @@ pub enum DecodeError {
     TooManyOps,
     /// An internal request holds more than one header or more than one operation.
     Ambiguous,
+    /// The generated decoder refuses the message.
+    Invalid,
 }
 
 impl fmt::Display for DecodeError {
@@ -45,6 +47,7 @@ impl fmt::Display for DecodeError {
             Self::TooDeep => "transactions nest too deep",
             Self::TooManyOps => "too many operations in a transaction",
             Self::Ambiguous => "more than one header or operation in an internal request",
+            Self::Invalid => "invalid message",
         })
     }
 }

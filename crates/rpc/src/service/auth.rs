@@ -29,8 +29,7 @@ const PASSWORD_BYTES_MAX: usize = 72;
 /// The user that must exist while authentication is on.
 const ROOT: &str = "root";
 
-/// Proposes a change of users and roles, or a question about them. The request goes into the log as it is, and
-/// permissions are checked when the entry is applied.
+/// Proposes a change of users and roles, or a question about them. Permissions are checked when the entry is applied.
 pub(crate) fn propose(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     /// Refuses a request that is not a message of this type.
     fn op<'r, M: Message + Default>(

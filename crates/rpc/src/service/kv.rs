@@ -155,7 +155,6 @@ fn read(
     Ok(())
 }
 
-/// `Put`: the request's own bytes go into the log.
 pub(crate) fn put(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let put = PutRequestRef::decode(request).map_err(undecodable)?;
     refuse_learner(core)?;

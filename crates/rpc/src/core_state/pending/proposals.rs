@@ -6,7 +6,6 @@ use std::time::Duration;
 use api::Error;
 use api::internal::{InternalRequestRef, OpRef};
 use api::service::Rpc;
-use api::wire::Encode as _;
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use tokio::sync::mpsc::error::TrySendError;
@@ -463,9 +462,9 @@ fn reserve_if_large(bytes: usize, link: &Link) -> Result<Option<Reservation>, Er
     (bytes >= CALL_BYTES).then(|| reserve(bytes, link.limits.proposal_bytes_max, link)).transpose()
 }
 
-/// Encodes the data of a log entry: its id, the user, and the operation's bytes as they are.
+/// Encodes the data of a log entry: its id, the user, and the operation in the form that every release reads alike.
 fn encode(id: u64, user: &auth::Identity, op: OpRef<'_>) -> Bytes {
     let auth::Identity { name, revision } = user;
     let request = InternalRequestRef { id, username: name, auth_revision: *revision, op: Some(op) };
-    request.encode_to_vec().into()
+    api::canonical::entry(&request).expect("the handler has decoded the request").into()
 }
