@@ -19,6 +19,7 @@ mod member;
 mod names;
 mod persist;
 mod reconfiguration;
+pub mod releases;
 mod repair;
 mod url;
 mod v2store;
