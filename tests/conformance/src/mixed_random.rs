@@ -10,7 +10,7 @@ use harness::{Outcome, process};
 use super::Setup;
 
 /// The oldest supported and the newest patch release of each minor version.
-const RELEASES: [&str; 6] = ["3.5.30", "3.5.37", "3.6.11", "3.6.18", "3.7.0", "3.7.5"];
+const RELEASES: [&str; 6] = ["3.5.36", "3.5.37", "3.6.14", "3.6.18", "3.7.1", "3.7.5"];
 /// The releases of a run without `--all`.
 const SAMPLE: [&str; 2] = ["3.5.37", "3.6.18"];
 

@@ -35,9 +35,6 @@ type release struct{ minor, patch int }
 
 func (r release) String() string { return fmt.Sprintf("3.%d.%d", r.minor, r.patch) }
 
-// lacks says whether the release is older than a fix, given the first patch release with it of 3.5, 3.6 and 3.7.
-func (r release) lacks(fixedIn ...int) bool { return r.patch < fixedIn[r.minor-5] }
-
 // line is the version of a cluster with members of this release.
 func (r release) line() string { return fmt.Sprintf("3.%d", r.minor) }
 
@@ -72,11 +69,13 @@ type cluster struct {
 	founders   []*member
 	guests     []*member
 	starts     int
+	// etcdTakesTwoLearners gives etcd's members the same limit as ours. Otherwise theirs is one, as always in 3.5.
+	etcdTakesTwoLearners bool
 	// tokens has the last token of each user. All members accept it.
 	tokens sync.Map
 }
 
-func newCluster(suite *harness.Suite, etcd string) (*cluster, error) {
+func newCluster(suite *harness.Suite, etcd string, seed uint64) (*cluster, error) {
 	c := &cluster{suite: suite, ours: suite.Binary, etcd: etcd}
 	text, err := exec.Command(etcd, "--version").Output()
 	if err == nil {
@@ -85,6 +84,7 @@ func newCluster(suite *harness.Suite, etcd string) (*cluster, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the version of -etcd=%s: %w", etcd, err)
 	}
+	c.etcdTakesTwoLearners = c.release.minor > 5 && seed%2 == 0
 	place := func(name string, isOurs bool, flags ...string) *member {
 		address := func() string { return fmt.Sprintf("127.0.0.1:%d", harness.FreePort()) }
 		peers := [2]string{"http://" + address(), "http://" + address()}
@@ -94,8 +94,8 @@ func newCluster(suite *harness.Suite, etcd string) (*cluster, error) {
 	c.founders = []*member{
 		place("m0", true, "--snapshot-count=1000000"),
 		place("m1", false),
-		place("m2", true, "--snapshot-count=700", "--max-txn-ops=5"),
-		place("m3", false, "--snapshot-count=700", "--max-txn-ops=4"),
+		place("m2", true, "--snapshot-count=700", "--max-txn-ops=7"),
+		place("m3", false, "--snapshot-count=700", "--max-txn-ops=5"),
 	}
 	c.guests = []*member{place("g0", true), place("g1", false)}
 	return c, nil
@@ -119,12 +119,15 @@ func (c *cluster) launch(m *member, state string) error {
 	for _, other := range c.listed() {
 		peers = append(peers, other.name+"="+other.peers[0])
 	}
-	flags := slices.Concat(commonFlags, m.flags, learnerFlags(c.release, m), []string{
+	flags := slices.Concat(commonFlags, m.flags, []string{
 		"--name", m.name, "--data-dir", c.dir(m),
 		"--listen-client-urls", "http://" + m.addr, "--advertise-client-urls", "http://" + m.addr,
 		"--listen-peer-urls", strings.Join(m.peers[:], ","), "--initial-advertise-peer-urls", m.peers[0],
 		"--initial-cluster", strings.Join(peers, ","), "--initial-cluster-state", state,
 	})
+	if m.isOurs || c.etcdTakesTwoLearners {
+		flags = append(flags, "--max-learners=2")
+	}
 	c.suite.Binary = c.etcd
 	if m.isOurs {
 		c.suite.Binary = c.ours

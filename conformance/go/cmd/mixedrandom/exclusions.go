@@ -16,6 +16,11 @@ import (
 
 // harmsEtcd says whether a request must not be sent to a member of etcd. It is sent to one of ours instead.
 func (r *run) harmsEtcd(user string, request proto.Message) bool {
+	// With NOSPACE and CORRUPT both raised, a member of 3.5 heeds only the last change of alarms, until it restarts or
+	// gets a snapshot. Only the rounds with both alarms are affected.
+	if r.release.minor == 5 && len(r.plan.alarmTypes) > 1 && heedsAlarms(request) {
+		return true
+	}
 	switch request := request.(type) {
 	case *pb.TxnRequest:
 		return r.txnHarmsEtcd(user, request)
@@ -27,14 +32,19 @@ func (r *run) harmsEtcd(user string, request proto.Message) bool {
 		return len(request.Name) > longestName
 	case *pb.AuthRoleAddRequest:
 		return len(request.Name) > longestName
+	case *pb.MemberAddRequest:
+		// From 3.6 on, each member accepts or refuses a learner by its own --max-learners.
+		isSecond := slices.ContainsFunc(r.guests, func(m *member) bool { return m.id != 0 && m.isLearner })
+		return isSecond && r.release.minor > 5 && !r.etcdTakesTwoLearners
 	case *pb.MemberUpdateRequest:
 		// The other members panic at a list of URLs that is empty or invalid.
 		if len(request.PeerURLs) == 0 || !strings.HasPrefix(request.PeerURLs[0], "http://") {
 			return true
 		}
-		// An update makes a learner a voter in the list of members, but not in raft.
+		// Before 3.5.31, an update makes a learner a voter in the list of members, but not in raft. A member of 3.6 does
+		// the same, or forgets the learner's later promotion when it restarts.
 		isLearner := slices.ContainsFunc(r.guests, func(m *member) bool { return m.id == request.ID && m.isLearner })
-		return isLearner && r.release.lacks(31, 12, 0)
+		return isLearner && (r.release.minor == 5 && r.release.patch < 31 || r.release.minor == 6)
 	}
 	return false
 }
@@ -67,13 +77,12 @@ func (r *run) txnHarmsEtcd(user string, txn *pb.TxnRequest) bool {
 	return false
 }
 
-// learnerFlags lets a member accept two learners. From 3.6 on, each member of etcd applies the addition of a learner by
-// its own limit, so all members need the same. 3.5 has no such flag, and accepts one learner.
-func learnerFlags(etcd release, m *member) []string {
-	if m.isOurs || etcd.minor > 5 {
-		return []string{"--max-learners=2"}
+func heedsAlarms(request proto.Message) bool {
+	switch request.(type) {
+	case *pb.PutRequest, *pb.DeleteRangeRequest, *pb.TxnRequest, *pb.CompactionRequest, *pb.LeaseGrantRequest, *pb.LeaseRevokeRequest, *pb.AlarmRequest:
+		return true
 	}
-	return nil
+	return false
 }
 
 func isKnown(value protoreflect.Enum) bool {

@@ -82,6 +82,7 @@ type journal struct {
 	mu                         sync.Mutex
 	round                      []*entry
 	accepted, refused, unknown int
+	memberChanges, promotions  int
 }
 
 func (j *journal) newRound() { j.round = nil }
@@ -94,6 +95,12 @@ func (j *journal) add(e *entry) {
 	switch {
 	case e.err == nil:
 		j.accepted++
+		if strings.HasPrefix(e.name(), "Member") {
+			j.memberChanges++
+		}
+		if _, ok := e.request.(*pb.MemberPromoteRequest); ok {
+			j.promotions++
+		}
 	case isRefusal(e.err):
 		j.refused++
 	default:
@@ -102,7 +109,8 @@ func (j *journal) add(e *entry) {
 }
 
 func (j *journal) summary() string {
-	return fmt.Sprintf("%d requests accepted, %d refused, %d with an unknown outcome", j.accepted, j.refused, j.unknown)
+	return fmt.Sprintf("%d requests accepted (changes of members: %d, promotions: %d), %d refused, %d with an unknown outcome",
+		j.accepted, j.memberChanges, j.promotions, j.refused, j.unknown)
 }
 
 var requestNumber = regexp.MustCompile(`#\d+`)

@@ -53,7 +53,7 @@ func main() {
 	chosen, err := parseKinds(*list)
 	var c *cluster
 	if err == nil {
-		c, err = newCluster(suite, *etcd)
+		c, err = newCluster(suite, *etcd, *seed)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "mixedrandom:", err)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -48,6 +49,8 @@ type generator struct {
 	number int
 	// home is the prefix of most keys of this request, so that a narrow user often has all rights but one.
 	home string
+	// used has the keys of this request so far.
+	used []string
 }
 
 func (g *generator) oneIn(n int) bool { return g.IntN(n) == 0 }
@@ -58,6 +61,7 @@ func (g *generator) rarely() bool { return g.plan.malformed && g.oneIn(25) }
 // next returns a request, and the user who sends it.
 func (g *generator) next() (proto.Message, string) {
 	g.home = pick(g.Rand, "a/", "a/", "a/", "b/", "b/", "c/", "d/")
+	g.used = nil
 	user, admin := root, root
 	if g.plan.users {
 		user = pick(g.Rand, root, root, "owner", "owner", "owner", "writer", "reader", g.changingUser())
@@ -79,7 +83,7 @@ func (g *generator) next() (proto.Message, string) {
 			return g.leaseChange(), user
 		case 84 <= n && n < 94 && g.plan.changesAuth:
 			return g.authChange(), admin
-		case 94 <= n && g.plan.alarms:
+		case 94 <= n && len(g.plan.alarmTypes) > 0:
 			return g.alarm(), admin
 		}
 	}
@@ -93,13 +97,19 @@ func (g *generator) key() []byte {
 	if g.oneIn(300) {
 		return pick(g.Rand, nil, []byte{0}, []byte(prefix+"\xff"))
 	}
-	return fmt.Appendf(nil, "%s%d", prefix, g.IntN(10))
+	key := fmt.Sprint(prefix, g.IntN(10))
+	// A transaction that writes a key twice is refused before it reaches the log.
+	if slices.Contains(g.used, key) && !g.oneIn(8) {
+		return g.key()
+	}
+	g.used = append(g.used, key)
+	return []byte(key)
 }
 
 // span returns a key, and mostly no end of a range.
 func (g *generator) span() (key, end []byte) {
 	key = g.key()
-	switch g.IntN(30) {
+	switch g.IntN(40) {
 	case 0:
 		return key, []byte{0}
 	case 1, 2:
@@ -223,15 +233,12 @@ func (g *generator) leaseChange() proto.Message {
 }
 
 func (g *generator) alarm() *pb.AlarmRequest {
-	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pick(g.Rand, pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT)}
-	if g.oneIn(3) {
+	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pick(g.Rand, g.plan.alarmTypes...), MemberID: pick[uint64](g.Rand, 0, 7)}
+	if g.oneIn(4) {
 		alarm.Action = pb.AlarmRequest_ACTIVATE
 	}
-	if g.oneIn(5) && alarm.Action == pb.AlarmRequest_ACTIVATE || g.oneIn(3) && alarm.Action != pb.AlarmRequest_ACTIVATE {
-		alarm.MemberID = 7
-	}
-	if g.oneIn(8) {
-		alarm.Action, alarm.Alarm = pb.AlarmRequest_AlarmAction(g.enum(3)), pb.AlarmType(g.enum(3))
+	if g.plan.malformed && g.oneIn(8) {
+		alarm.Action, alarm.Alarm = pick(g.Rand, alarm.Action, pb.AlarmRequest_ACTIVATE, 3), pick(g.Rand, alarm.Alarm, pb.AlarmType_NONE, 3)
 	}
 	return alarm
 }

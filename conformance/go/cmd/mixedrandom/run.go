@@ -23,6 +23,8 @@ type plan struct {
 	kinds
 	// Most rounds leave users and roles alone, because each change makes the requests in flight fail.
 	changesAuth, togglesAuth bool
+	// alarmTypes are the alarms that are raised and cleared.
+	alarmTypes []pb.AlarmType
 	// keptFrom is the highest revision to compact. Most rounds keep their own history, which the checks read.
 	keptFrom int64
 }
@@ -35,6 +37,7 @@ type run struct {
 	dice      *rand.Rand
 	roundSize int
 	round     int
+	plan      plan
 	journal   journal
 	// agreed is the state after the last round.
 	agreed *state
@@ -100,14 +103,14 @@ func (r *run) goBack() error {
 			return err
 		}
 	}
-	r.kinds.members = false
+	r.kinds.members, r.kinds.alarms = false, false
 	return r.oneRound(r.roundSize)
 }
 
 func (r *run) oneRound(requests int) error {
 	r.round++
 	r.journal.newRound()
-	p, err := r.prepareRound()
+	err := r.prepareRound()
 	if err != nil {
 		return err
 	}
@@ -117,7 +120,7 @@ func (r *run) oneRound(requests int) error {
 	for client := range clients {
 		first := r.round*r.roundSize + client
 		all.Go(func() {
-			g := &generator{Rand: rand.New(rand.NewPCG(r.seed, uint64(r.round*clients+client))), plan: p}
+			g := &generator{Rand: rand.New(rand.NewPCG(r.seed, uint64(r.round*clients+client))), plan: r.plan}
 			for g.number = first; g.number < r.round*r.roundSize+requests && ctx.Err() == nil; g.number += clients {
 				if err := r.sendRandom(ctx, g); err != nil && !isRefusal(err) && stopped(r.founders) != nil {
 					cancel()
@@ -136,15 +139,21 @@ func (r *run) oneRound(requests int) error {
 }
 
 // prepareRound draws a plan, and chooses the leader and whether authentication is on.
-func (r *run) prepareRound() (plan, error) {
+func (r *run) prepareRound() error {
 	p := plan{kinds: r.kinds, changesAuth: r.kinds.users && r.round%4 == 1, togglesAuth: r.dice.IntN(2) == 0, keptFrom: r.agreed.revision}
-	p.alarms = p.alarms && r.round%3 == 0
+	if p.alarms && r.round%3 == 0 {
+		both := []pb.AlarmType{pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT}
+		p.alarmTypes = [][]pb.AlarmType{both, both[:1], both[1:]}[r.round/3%3]
+	}
 	if r.dice.IntN(4) == 0 {
 		p.keptFrom = math.MaxInt64
 	}
-	leader, via, wantsAuth := pick(r.dice, r.founders...), pick(r.dice, r.founders...), r.dice.IntN(4) != 0
+	r.plan = p
+	// The leader proposes the end of the leases that expire.
+	leaders := r.receivers(root, &pb.LeaseRevokeRequest{})
+	leader, via, wantsAuth := leaders[r.dice.Int()%len(leaders)], pick(r.dice, r.founders...), r.dice.IntN(4) != 0
 	if err := r.moveLeader(leader); err != nil || !r.kinds.users {
-		return p, err
+		return err
 	}
 	requests := []proto.Message{&pb.AuthDisableRequest{}}
 	if wantsAuth {
@@ -157,10 +166,10 @@ func (r *run) prepareRound() (plan, error) {
 	}
 	for _, request := range requests {
 		if _, err := r.command(via, request); err != nil && rpctypes.Error(errors.Unwrap(err)) != rpctypes.ErrUserAlreadyExist {
-			return p, err
+			return err
 		}
 	}
-	return p, nil
+	return nil
 }
 
 func (r *run) moveLeader(to *member) error {
