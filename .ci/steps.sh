@@ -205,10 +205,10 @@ step_chart_sample() {
     "$debug/chart" --ours "$debug/etcd" --manual
 }
 
-step conformance-sample 15m "etcd's tools, client library and JSON gateway" --needs build --totals 'conformance: '
+step conformance-sample 25m "etcd's tools, client library, JSON gateway and members" --needs build --totals 'conformance: '
 step_conformance_sample() {
     from_debian curl
-    "$debug/conformance" --ours "$debug/etcd" cli gateway auth
+    "$debug/conformance" --ours "$debug/etcd" cli gateway auth mixed-random
 }
 
 step cases-sample 15m "taking over etcd's directories and clusters" --needs build --totals 'cases: '
@@ -243,7 +243,7 @@ step_dist() {
     "$debug/dist" --check --binaries "$target/release" archive crates deb
 }
 
-step conformance 75m "etcd's clients, tools, files and members" --needs 'build release' --totals 'conformance: '
+step conformance 90m "etcd's clients, tools, files and members" --needs 'build release' --totals 'conformance: '
 step_conformance() {
     from_debian /usr/lib/postgresql/15/bin/initdb postgresql-15
     from_debian nghttp nghttp2-client

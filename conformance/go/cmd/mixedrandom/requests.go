@@ -233,8 +233,12 @@ func (g *generator) leaseChange() proto.Message {
 }
 
 func (g *generator) alarm() *pb.AlarmRequest {
-	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pick(g.Rand, g.plan.alarmTypes...), MemberID: pick[uint64](g.Rand, 0, 7)}
-	if g.oneIn(4) {
+	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pick(g.Rand, g.plan.alarmTypes...)}
+	if len(g.plan.alarmTypes) == 1 {
+		// Several members raise the same alarm. With two types, this would leave little time without one of them.
+		alarm.MemberID = pick[uint64](g.Rand, 0, 7)
+	}
+	if g.oneIn(4 / len(g.plan.alarmTypes)) {
 		alarm.Action = pb.AlarmRequest_ACTIVATE
 	}
 	if g.plan.malformed && g.oneIn(8) {

@@ -143,7 +143,7 @@ func (r *run) prepareRound() error {
 	p := plan{kinds: r.kinds, changesAuth: r.kinds.users && r.round%4 == 1, togglesAuth: r.dice.IntN(2) == 0, keptFrom: r.agreed.revision}
 	if p.alarms && r.round%3 == 0 {
 		both := []pb.AlarmType{pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT}
-		p.alarmTypes = [][]pb.AlarmType{both, both[:1], both[1:]}[r.round/3%3]
+		p.alarmTypes = [][]pb.AlarmType{both[1:], both, both[:1], both}[r.round/3%4]
 	}
 	if r.dice.IntN(4) == 0 {
 		p.keptFrom = math.MaxInt64
