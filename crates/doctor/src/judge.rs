@@ -12,21 +12,20 @@ mod tests;
 mod versions;
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 use crate::facts::{Facts, Member, Observation};
 use crate::metrics::Metrics;
 use crate::text::shell_word;
-use crate::{Check, Report};
+use crate::{Check, Options, Report};
 use sheet::Sheet;
 
 /// `now` is in seconds since 1970.
-pub(crate) fn judge(facts: &Facts, skip: &BTreeSet<Check>, now: i64) -> Report {
-    let cluster = Cluster::new(facts, now);
+pub(crate) fn judge(facts: &Facts, options: &Options, now: i64) -> Report {
+    let cluster = Cluster::new(facts, options, now);
     let mut report = Report::default();
     for check in Check::ALL {
         let mut sheet = Sheet::new(check);
-        if skip.contains(&check) {
+        if options.skip.contains(&check) {
             sheet.skip("left out");
         } else {
             note_missing_members(&cluster, &mut sheet);
@@ -77,6 +76,7 @@ fn note_missing_members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
 /// The facts, arranged for the checks.
 struct Cluster<'a> {
     facts: &'a Facts,
+    options: &'a Options,
     now: i64,
     members: &'a [Member],
     /// The members that have answered.
@@ -84,12 +84,12 @@ struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    fn new(facts: &'a Facts, now: i64) -> Self {
+    fn new(facts: &'a Facts, options: &'a Options, now: i64) -> Self {
         let members = facts.members.as_deref().unwrap_or_default();
         let seen = members.iter().filter_map(|member| {
             Some(Seen { member, observation: member.observation.as_ref().ok()? })
         });
-        Self { facts, now, members, seen: seen.collect() }
+        Self { facts, options, now, members, seen: seen.collect() }
     }
 
     fn voters(&self) -> impl Iterator<Item = &'a Member> {

@@ -8,6 +8,7 @@ mod facts;
 mod gather;
 mod judge;
 mod metrics;
+mod releases;
 mod report;
 mod text;
 
@@ -15,6 +16,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub use check::Check;
+pub use releases::unsafe_releases;
 pub use report::{Finding, NotChecked, Report, Severity};
 
 /// What to examine, and how patiently.
@@ -29,6 +31,8 @@ pub struct Options {
     pub observation: Duration,
     /// How long a request may take. A hash may take a minute at least.
     pub timeout: Duration,
+    /// Whether a release of etcd that is unsafe beside quorate is only worth knowing. Otherwise it is critical.
+    pub allow_unsafe_release: bool,
 }
 
 impl Default for Options {
@@ -38,6 +42,7 @@ impl Default for Options {
             hash_bytes_max: 256 << 20,
             observation: Duration::from_secs(3),
             timeout: Duration::from_secs(5),
+            allow_unsafe_release: false,
         }
     }
 }
@@ -47,5 +52,5 @@ impl Default for Options {
 pub async fn examine(client: &client::Client, options: &Options) -> Report {
     // Boxed, so that the future of each caller stays small.
     let facts = Box::pin(gather::gather(client, options)).await;
-    judge::judge(&facts, &options.skip, jiff::Timestamp::now().as_second())
+    judge::judge(&facts, options, jiff::Timestamp::now().as_second())
 }

@@ -93,7 +93,7 @@ fn changed(change: impl FnOnce(&mut Observation)) -> Facts {
 }
 
 fn report(facts: &Facts) -> Report {
-    judge(facts, &BTreeSet::new(), NOW)
+    judge(facts, &Options::default(), NOW)
 }
 
 fn found(facts: &Facts) -> Vec<(&'static str, Severity)> {
@@ -112,7 +112,8 @@ fn a_healthy_cluster_passes_all_checks_that_apply() {
     let names = Check::ALL.map(Check::name);
     assert_eq!(report(&healthy()).passed, names[..15]);
     assert!(found(&healthy()).is_empty() && failed(&healthy()).is_empty());
-    let skipping = judge(&healthy(), &[Check::Quota].into(), NOW);
+    let options = Options { skip: [Check::Quota].into(), ..Options::default() };
+    let skipping = judge(&healthy(), &options, NOW);
     assert!(!skipping.passed.contains(&"quota"));
 }
 
@@ -126,6 +127,21 @@ fn no_check_passes_without_the_facts_that_it_needs() {
     let facts = changed(|it| it.last.metrics = Err(Failure::new("404")));
     let expected = "versions quota forecast compaction disk network elections descriptors";
     assert_eq!(failed(&facts).join(" "), expected);
+}
+
+#[test]
+fn an_unsafe_release_is_critical_unless_it_is_allowed() {
+    let allowing = Options { allow_unsafe_release: true, ..Options::default() };
+    for (release, is_safe) in [("3.7.1", true), ("3.7.0", false), ("", false), ("new", false)] {
+        let mut facts = changed(|it| release.clone_into(&mut it.last.status.version));
+        member(&mut facts, 3).entry.is_learner = true;
+        for (options, severity) in [(&Options::default(), Critical), (&allowing, Info)] {
+            let findings = judge(&facts, options, NOW).findings;
+            let found = findings.iter().filter(|it| it.check == "versions");
+            let found: Vec<_> = found.map(|it| (it.severity, &it.evidence[..3])).collect();
+            assert_eq!(found, Vec::from_iter((!is_safe).then_some((severity, "m3:"))), "{release}");
+        }
+    }
 }
 
 #[test]

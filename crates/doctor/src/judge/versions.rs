@@ -3,24 +3,22 @@
 use std::collections::BTreeSet;
 
 use super::{Cluster, Sheet};
-use crate::Severity::{Info, Warning};
-
-/// These releases can lose applied entries when they are killed, after which the member's data differs from the others'.
-const INCONSISTENT: [&str; 3] = ["3.5.0", "3.5.1", "3.5.2"];
+use crate::Severity::{Critical, Info, Warning};
+use crate::unsafe_releases;
 
 pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let releases = || cluster.seen.iter().map(|seen| (seen, seen.last.status.version.as_str()));
-    let evidence = |wanted: fn(&str) -> bool| {
-        let chosen = releases().filter(|(_, release)| wanted(release));
-        chosen.map(|(seen, release)| format!("{} runs {release}", seen.name())).collect::<Vec<_>>()
-    };
-    let unsafe_members = evidence(|release| INCONSISTENT.contains(&release));
-    if !unsafe_members.is_empty() {
+    let evidence = || releases().map(|(seen, release)| format!("{} runs {release}", seen.name()));
+    let unsafe_lines = unsafe_releases(releases().map(|(seen, release)| (seen.name(), release)));
+    if !unsafe_lines.is_empty() {
         sheet.find(
-            Warning,
-            "etcd 3.5.0 to 3.5.2 can lose writes on a member that is killed",
-            unsafe_members,
-            ["# Replace these members one at a time by a later release."],
+            if cluster.options.allow_unsafe_release { Info } else { Critical },
+            "a release of etcd is not safe in a cluster with quorate",
+            unsafe_lines,
+            [
+                "# This matters for a cluster that has, or will get, a member of quorate: their data can come to differ.",
+                "# Upgrade these members one at a time, the leader last. To accept the risk instead, add --allow-unsafe-release.",
+            ],
         );
     }
     let voters = releases().filter(|(seen, _)| !seen.member.entry.is_learner);
@@ -30,7 +28,7 @@ pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         sheet.find(
             if minors.len() > 1 { Warning } else { Info },
             "the voters run different releases",
-            evidence(|_| true),
+            evidence(),
             ["# Finish the upgrade or the rollback, one member at a time."],
         );
     }
@@ -57,7 +55,7 @@ pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         sheet.find(
             Info,
             format!("the cluster's version is {version}, below the release of each member"),
-            evidence(|_| true),
+            evidence(),
             ["# If --max-cluster-version holds it, remove that setting once the way back is not needed any more."],
         );
     }

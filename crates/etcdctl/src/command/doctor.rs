@@ -48,11 +48,18 @@ The exit code is 2 after a critical finding, else 1 after a warning, else 3 if a
 has failed to run, else 0.
 ";
 
+/// The commands of `migrate` have this flag too.
+pub(super) const ALLOW_UNSAFE_RELEASE: Flag = Flag::switch(
+    "allow-unsafe-release",
+    "accept releases that can apply writes differently in a cluster of etcd and quorate",
+);
+
 #[rustfmt::skip]
 const FLAGS: &[Flag] = &[
     Flag::new("skip", Kind::List, "[]", "checks to leave out"),
     Flag::new("observe", Kind::Duration, "3s", "how long to watch the members, for growth and lag"),
     Flag::new("max-hash-bytes", Kind::Uint, "268435456", "largest database whose hash is compared; etcd applies no writes while it computes one (0 is no limit)"),
+    ALLOW_UNSAFE_RELEASE,
 ];
 
 fn run(session: &mut Session) -> Result<(), Exit> {
@@ -107,6 +114,7 @@ fn options(session: &Session) -> Result<Options, Exit> {
         },
         observation,
         timeout: session.timeout(),
+        allow_unsafe_release: session.input.bool(ALLOW_UNSAFE_RELEASE.name),
     })
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use cobra::{Command, Flag, Kind};
 
+use super::doctor::ALLOW_UNSAFE_RELEASE;
 use crate::exit::{BAD_FEATURE, Exit};
 use crate::printer::Format;
 use crate::session::{Action, Session};
@@ -28,6 +29,7 @@ pub(crate) const COMMAND: Command<Action> = Command::parent(
 const FLAGS: &[Flag] = &[
     Flag::new("max-hash-bytes", Kind::Uint, "268435456", "largest database whose hash is compared; etcd applies no writes while it computes one (0 is no limit)"),
     Flag::new("metrics-urls", Kind::List, "[]", "NAME=URL for each member that does not serve /metrics at its client URL"),
+    ALLOW_UNSAFE_RELEASE,
 ];
 
 /// The pause between two questions whether something has happened.

@@ -1,7 +1,9 @@
 //! The command `migrate plan`: checks the cluster, and says which member to replace next. It only reads, and keeps no
 //! state: what each member runs shows which steps are done.
 
+mod agreement;
 mod checks;
+mod releases;
 mod steps;
 
 use std::thread;
@@ -9,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use client::Client;
 use cluster::Version;
+use cluster::releases::oldest_safe;
 use cobra::{Command, Flag, Kind};
 use gotext::json;
 use serde::Serialize;
@@ -17,6 +20,7 @@ use self::checks::Check;
 use self::steps::{Goal, Server, Step};
 use super::hashes::Replica as _;
 use super::survey::{self, MetricsUrls, Node, OLDEST, Roster, SHADOW_NAME};
+use crate::command::doctor::ALLOW_UNSAFE_RELEASE;
 use crate::exit::{BAD_ARGUMENTS, ERROR, Exit};
 use crate::printable::{escape, escape_json};
 use crate::session::{Action, Session};
@@ -35,11 +39,13 @@ The exit code is 0 if all checks pass, so that you can go on, and otherwise not 
 
 #[rustfmt::skip]
 const FLAGS: &[Flag] = &[
-    Flag::new("back-to", Kind::Text, "", "plan the way back to this release of etcd, such as 3.5"),
+    Flag::new("back-to", Kind::Text, "", "plan the way back to this release of etcd, such as 3.5 or 3.5.37"),
     Flag::switch("close", "plan for members without --max-cluster-version, which closes the way back"),
     Flag::new("wait", Kind::Duration, "0s", "repeat the checks for this long until they pass"),
 ];
 
+/// The advice for a cluster that is not healthy.
+const STOP: &str = "Do not replace a member until these problems are solved.";
 /// The pause before the checks are repeated.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
@@ -54,6 +60,9 @@ struct Plan {
     /// The name of the member to replace now; `None` if a check has failed or all are done.
     next: Option<String>,
     advice: String,
+    /// Whether all checks pass, or all but that of the releases, which waiting does not change.
+    #[serde(skip)]
+    is_settled: bool,
 }
 
 fn run(session: &mut Session) -> Result<(), Exit> {
@@ -68,7 +77,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         let plan = survey::connect(session)
             .and_then(|client| session.wait(Box::pin(make(session, &client, &metrics_urls, goal))));
         let is_final = match &plan {
-            Ok(plan) => plan.go_on,
+            Ok(plan) => plan.is_settled,
             Err(exit) => exit.code == BAD_ARGUMENTS,
         };
         if is_final || Instant::now() >= deadline {
@@ -93,7 +102,7 @@ fn read_goal(session: &Session) -> Result<Goal, Exit> {
         (true, true) => Err(Exit::arguments("--back-to and --close exclude each other")),
         (true, false) => Version::parse_downgrade_target(&text)
             .filter(|version| (OLDEST..=steps::NEWEST).contains(version))
-            .map(Goal::Back)
+            .map(|minor| Goal::Back(Version::parse(&text).unwrap_or_else(|| oldest_safe(minor))))
             .ok_or_else(|| {
                 let (oldest, newest) = (OLDEST.major_minor(), steps::NEWEST.major_minor());
                 Exit::arguments(format!(
@@ -118,6 +127,7 @@ async fn make(
     let mut version = None;
     for member in &members {
         let mut server = Server::Unknown;
+        let mut release = None;
         match Node::reach(session, client, member, metrics_urls).await {
             Ok(node) => {
                 match identify(&node).await {
@@ -127,29 +137,46 @@ async fn make(
                     }
                     Err(why) => silent.push(why),
                 }
+                release = Some(node.status.version.clone());
                 nodes.push(node);
             }
             Err(why) => silent.push(why),
         }
-        servers.push((member, server));
+        servers.push((member, server, release));
     }
     let leader = nodes.iter().find(|node| node.status.leader == node.member.id);
     let steps = steps::order(servers, leader.map(|node| node.member.id), goal);
-    let checks = vec![
+    let caught_up = checks::caught_up(&nodes, session.timeout()).await;
+    let hashes = checks::hashes(session, &nodes).await;
+    let lacks_hashes = hashes.skipped.is_some();
+    let mut checks = vec![
         Check::new("all members answer", silent),
         checks::leader(&nodes, leader),
         checks::alarms(&nodes),
-        checks::caught_up(&nodes, session.timeout()).await,
-        checks::hashes(session, &nodes).await,
+        caught_up,
+        hashes,
+        agreement::lists(&nodes, session.timeout()).await,
+        agreement::users(&nodes, session.timeout()).await,
         Check::new("no shadow is left", shadows.iter().map(survey::about_other_shadow)),
         checks::version(&nodes, &steps, version, goal),
     ];
-    let go_on = checks.iter().all(|check| check.problems.is_empty());
+    let releases = releases::check(&steps, goal, session.input.bool(ALLOW_UNSAFE_RELEASE.name));
+    let is_settled = checks.iter().all(|check| check.problems.is_empty());
+    let go_on = is_settled && releases.problems.is_empty();
     let next = steps.iter().find(|step| go_on && !step.done);
-    let advice = match version {
-        Some(version) if go_on => steps::advice(&steps, next, version, goal),
-        _ => "Do not replace a member until these problems are solved.".to_owned(),
+    let mut advice = match (version, &releases.remedy) {
+        (Some(version), _) if go_on => steps::advice(&steps, next, version, goal),
+        // An upgrade stops a member too, so it needs the same health as a replacement.
+        (_, Some(upgrade)) if is_settled => upgrade.clone(),
+        _ => match checks.iter().find_map(|check| check.remedy.as_ref()) {
+            Some(remedy) => format!("{STOP} {remedy}"),
+            None => STOP.to_owned(),
+        },
     };
+    if is_settled && lacks_hashes {
+        advice += " The hashes were not compared, so the members' keys may differ; --max-hash-bytes=0 compares them.";
+    }
+    checks.push(releases);
     Ok(Plan {
         cluster_id: format!("{cluster_id:x}"),
         cluster_version: version.map(Version::major_minor),
@@ -158,6 +185,7 @@ async fn make(
         checks,
         go_on,
         advice,
+        is_settled,
     })
 }
 
@@ -189,14 +217,15 @@ impl Plan {
         };
         let rows: Vec<_> = (1..).zip(&self.steps).map(row).collect();
         text += &gotext::table(&["step", "member", "id", "role", "runs", "state"], &rows);
-        for Check { name, problems, skipped } in &self.checks {
+        for Check { name, problems, skipped, allowed, .. } in &self.checks {
             let verdict = match skipped {
                 Some(_) => "skipped",
+                None if !allowed.is_empty() => "allowed",
                 None if problems.is_empty() => "ok",
                 None => "FAILED",
             };
             text += &format!("{verdict:<7} {name}\n");
-            for problem in problems.iter().chain(skipped) {
+            for problem in problems.iter().chain(skipped).chain(allowed) {
                 text += &format!("        - {}\n", escape(problem));
             }
         }

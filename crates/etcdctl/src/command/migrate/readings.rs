@@ -14,6 +14,8 @@ pub(super) struct Readings {
     /// The value of `--max-cluster-version`.
     pub(super) max_cluster_version: Option<Version>,
     pub(super) applied_index: Option<u64>,
+    /// The revision of the users and roles.
+    pub(super) auth_revision: Option<u64>,
     pub(super) cpu_seconds: Option<f64>,
     pub(super) resident_bytes: Option<u64>,
 }
@@ -46,6 +48,7 @@ impl Readings {
                 "etcd_server_proposals_applied_total" => {
                     readings.applied_index = Some(value as u64);
                 }
+                "etcd_debugging_auth_revision" => readings.auth_revision = Some(value as u64),
                 "process_cpu_seconds_total" => readings.cpu_seconds = Some(value),
                 "process_resident_memory_bytes" => readings.resident_bytes = Some(value as u64),
                 _ => {}

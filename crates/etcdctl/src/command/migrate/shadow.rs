@@ -27,6 +27,7 @@ use self::report::Report;
 use self::server::Server;
 use self::trial::Trial;
 use super::survey::{self, MetricsUrls, Node, Roster, SHADOW_NAME, label};
+use crate::command::doctor::ALLOW_UNSAFE_RELEASE;
 use crate::exit::{BAD_FEATURE, ERROR, Exit};
 use crate::output;
 use crate::printable::escape;
@@ -104,6 +105,7 @@ async fn try_out(
     let roster = Roster::read(client).await?;
     check_room(&roster.members, options)?;
     let voters = reach_voters(session, client, &roster.members, metrics_urls).await?;
+    check_releases(session, client, &roster.members, &voters, metrics_urls).await?;
     let login = Login::choose(client, session.access()).await?;
     let without_hashes = survey::too_large_to_hash(session, &voters);
     // While the port is taken, no other server can be the one that a learner with this URL was added for.
@@ -203,6 +205,40 @@ async fn reach_voters(
     }
     voters.sort_by(|a, b| a.member.name.cmp(&b.member.name));
     Ok(voters)
+}
+
+/// Refuses a cluster in which a voter or a learner is not known to run a safe release, unless the operator allows it.
+async fn check_releases(
+    session: &Session,
+    client: &Client,
+    members: &[Member],
+    voters: &[Node],
+    metrics_urls: &MetricsUrls,
+) -> Result<(), Exit> {
+    let mut learners = Vec::new();
+    let mut lines = Vec::new();
+    for member in members.iter().filter(|member| member.is_learner) {
+        match Node::reach(session, client, member, metrics_urls).await {
+            Ok(learner) => {
+                learner.check_release().map_err(failure)?;
+                learners.push(learner);
+            }
+            Err(why) => lines.push(format!("the release of a learner is unknown: {why}")),
+        }
+    }
+    let nodes = voters.iter().chain(&learners);
+    let releases = nodes.map(|node| (label(&node.member), node.status.version.as_str()));
+    lines.extend(doctor::unsafe_releases(releases));
+    for line in &lines {
+        say(line);
+    }
+    let flag = ALLOW_UNSAFE_RELEASE.name;
+    match lines.is_empty() || session.input.bool(flag) {
+        true => Ok(()),
+        false => Err(failure(format!(
+            "a shadow needs a safe release on every member; upgrade them, or accept the risk with --{flag}"
+        ))),
+    }
 }
 
 fn left_behind(why: &str) -> Exit {

@@ -8,6 +8,7 @@ use client::maintenance::StatusResponse;
 use client::{Client, EtcdError};
 pub(super) use cluster::SHADOW_NAME;
 use cluster::Version;
+use cluster::releases::oldest_safe;
 
 use super::hashes::{HASH_TIMEOUT, Hash, HashError, Replica};
 use super::readings::Readings;
@@ -135,16 +136,15 @@ impl Node {
         Readings::from_response(self.client.http(&self.metrics_url, "/metrics", None).await)
     }
 
-    /// A sentence about the member, if its release is too old for a cluster with quorate.
+    /// A sentence about the member, if its release cannot be in a cluster with quorate, whatever the operator allows.
     pub(super) fn check_release(&self) -> Result<(), String> {
         match Version::parse(&self.status.version) {
-            Some(version) if version >= OLDEST => Ok(()),
-            _ => Err(format!(
-                "{} runs etcd {}; upgrade the cluster to etcd {} first",
+            Some(version) if version < OLDEST => Err(format!(
+                "{} runs etcd {version}; upgrade the cluster to etcd {} or a later patch release first",
                 self.name(),
-                self.status.version,
-                OLDEST.major_minor()
+                oldest_safe(version)
             )),
+            _ => Ok(()),
         }
     }
 }

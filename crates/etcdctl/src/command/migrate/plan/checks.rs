@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::steps::{Goal, NEWEST, Server, Step};
 use crate::command::migrate::POLL_PAUSE;
-use crate::command::migrate::hashes::{self, Replica as _};
+use crate::command::migrate::hashes::{self, Replica as _, Verdict};
 use crate::command::migrate::survey::{Node, too_large_to_hash};
 use crate::session::Session;
 
@@ -20,11 +20,26 @@ pub(super) struct Check {
     pub(super) problems: Vec<String>,
     /// Why it was not checked.
     pub(super) skipped: Option<String>,
+    /// The problems that the operator has accepted.
+    pub(super) allowed: Vec<String>,
+    /// What to do about the problems, if they do not say it themselves.
+    #[serde(skip)]
+    pub(super) remedy: Option<String>,
 }
+
+/// What to do about members that differ. A new member gets the leader's data.
+const REPAIR: &str = "The members differ, and a restart does not repair that. Save a snapshot of each side, decide which side is right, and move the leadership there. Then remove each other member and add it again without its data, one at a time, as docs/runbooks.md describes under \"Replace a member\".";
 
 impl Check {
     pub(super) fn new(name: &'static str, problems: impl IntoIterator<Item = String>) -> Self {
-        Self { name, problems: problems.into_iter().collect(), skipped: None }
+        let problems = problems.into_iter().collect();
+        Self { name, problems, skipped: None, allowed: Vec::new(), remedy: None }
+    }
+
+    /// A check whose problems are proven differences between members.
+    pub(super) fn of_differences(name: &'static str, differences: Vec<String>) -> Self {
+        let remedy = (!differences.is_empty()).then(|| REPAIR.to_owned());
+        Self { remedy, ..Self::new(name, differences) }
     }
 }
 
@@ -55,6 +70,15 @@ pub(super) fn alarms(nodes: &[Node]) -> Check {
 /// Each member must apply, within `patience`, all that was committed when the members were reached.
 pub(super) async fn caught_up(nodes: &[Node], patience: Duration) -> Check {
     let committed = nodes.iter().map(|node| node.status.raft_index).max().unwrap_or_default();
+    Check::new("all have caught up", wait_for_index(nodes, committed, patience).await)
+}
+
+/// Waits until the members have applied the entry `committed`. Returns a sentence about each that has not.
+pub(super) async fn wait_for_index(
+    nodes: impl IntoIterator<Item = &Node>,
+    committed: u64,
+    patience: Duration,
+) -> Vec<String> {
     let deadline = Instant::now() + patience;
     let mut problems = Vec::new();
     for node in nodes {
@@ -68,7 +92,7 @@ pub(super) async fn caught_up(nodes: &[Node], patience: Duration) -> Check {
         };
         problems.extend(problem.map(|problem| format!("{} {problem}", node.name())));
     }
-    Check::new("all have caught up", problems)
+    problems
 }
 
 /// Compares the voters. A learner gives clients no hash.
@@ -84,7 +108,11 @@ pub(super) async fn hashes(session: &Session, nodes: &[Node]) -> Check {
     match hashes::compare(*reference, others, session.timeout()).await {
         Ok(comparison) => {
             let verdicts = others.iter().zip(&comparison.verdicts);
-            Check::new(NAME, verdicts.filter_map(|(node, verdict)| verdict.complaint(&node.name())))
+            let problems = verdicts.filter_map(|(node, verdict)| verdict.complaint(&node.name()));
+            match comparison.verdicts.iter().any(|it| matches!(it, Verdict::Differs(_))) {
+                true => Check::of_differences(NAME, problems.collect()),
+                false => Check::new(NAME, problems),
+            }
         }
         Err(why) => Check::new(NAME, [why]),
     }
@@ -133,7 +161,7 @@ fn version_problems(steps: &[Step], version: Version, goal: Goal) -> Vec<String>
         }
         Goal::Back(release) if release < version => {
             let release_shown = release.major_minor();
-            let remedy = match version.is_valid_downgrade(release) {
+            let remedy = match version.is_valid_downgrade(release.cluster()) {
                 true => format!("run `etcdctl downgrade enable {release_shown}` first"),
                 false => "a downgrade goes back one release at a time".to_owned(),
             };

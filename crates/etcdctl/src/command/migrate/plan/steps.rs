@@ -4,6 +4,7 @@ use std::fmt;
 
 use client::cluster::Member;
 use cluster::Version;
+use cluster::releases::oldest_safe;
 use serde::{Serialize, Serializer};
 
 use crate::command::migrate::survey::label;
@@ -18,7 +19,7 @@ pub(super) enum Goal {
     Move,
     /// quorate, without a limit for the version.
     Close,
-    /// This release of etcd.
+    /// This patch release of etcd.
     Back(Version),
 }
 
@@ -46,12 +47,19 @@ pub(super) struct Step {
     pub(super) id: String,
     pub(super) role: Role,
     pub(super) server: Server,
+    /// The version in its status; `None` if it does not answer.
+    #[serde(skip)]
+    pub(super) release: Option<String>,
     pub(super) done: bool,
 }
 
-/// Orders the members: those that are done come first.
-pub(super) fn order(servers: Vec<(&Member, Server)>, leader: Option<u64>, goal: Goal) -> Vec<Step> {
-    let step = |(member, server): (&Member, Server)| {
+/// Orders the members: those that are done come first. Each is given with its server and the version in its status.
+pub(super) fn order(
+    servers: Vec<(&Member, Server, Option<String>)>,
+    leader: Option<u64>,
+    goal: Goal,
+) -> Vec<Step> {
+    let step = |(member, server, release): (&Member, Server, Option<String>)| {
         let role = match member.is_learner {
             true => Role::Learner,
             false if Some(member.id) == leader => Role::Leader,
@@ -64,7 +72,7 @@ pub(super) fn order(servers: Vec<(&Member, Server)>, leader: Option<u64>, goal: 
             }
             _ => false,
         };
-        Step { name: label(member), id: format!("{:x}", member.id), role, server, done }
+        Step { name: label(member), id: format!("{:x}", member.id), role, server, release, done }
     };
     let mut steps: Vec<Step> = servers.into_iter().map(step).collect();
     steps.sort_by_key(|step| (!step.done, step.role, step.name.clone()));
@@ -87,9 +95,10 @@ pub(super) fn advice(steps: &[Step], next: Option<&Step>, version: Version, goal
         };
     };
     let start = match goal {
-        Goal::Back(release) => {
-            format!("etcd {} with the flags that it had before", release.major_minor())
+        Goal::Back(release) if release == oldest_safe(release) => {
+            format!("etcd {release} or a later patch release with the flags that it had before")
         }
+        Goal::Back(release) => format!("etcd {release} with the flags that it had before"),
         Goal::Close => "quorate without --max-cluster-version".to_owned(),
         Goal::Move if version < NEWEST => {
             format!("quorate with the same flags and --max-cluster-version={shown}")
@@ -164,7 +173,8 @@ mod tests {
                 3 => Server::Quorate { max_cluster_version: Some(old) },
                 _ => Server::Etcd { release: "3.5.1".to_owned() },
             };
-            let steps = order(members.iter().map(|it| (it, server(it))).collect(), Some(1), goal);
+            let steps =
+                order(members.iter().map(|it| (it, server(it), None)).collect(), Some(1), goal);
             steps.into_iter().filter(|step| !step.done).map(|step| step.name).collect::<String>()
         };
         assert_eq!(names(Goal::Move), "dba");

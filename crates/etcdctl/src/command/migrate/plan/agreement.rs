@@ -1,0 +1,135 @@
+//! Compares state that members show only as it is now: their lists of members, and the revision of users and roles.
+//!
+//! Unequal answers may come from a member that lags. They prove a difference only if each member repeats its answer after
+//! it has applied all that any of them had applied before.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use client::cluster::Member;
+use tokio::time::sleep;
+
+use super::checks::{self, Check};
+use crate::command::migrate::POLL_PAUSE;
+use crate::command::migrate::hashes::Replica as _;
+use crate::command::migrate::survey::{Node, explain};
+
+/// How often the members are asked before changes are reported as the obstacle.
+const ROUNDS_MAX: usize = 4;
+
+/// What each member knows, with its name.
+type Answers = Vec<(String, BTreeSet<String>)>;
+
+/// Compares the voters. A learner gives clients no list.
+pub(super) async fn lists(nodes: &[Node], patience: Duration) -> Check {
+    let voters: Vec<&Node> = nodes.iter().filter(|node| !node.member.is_learner).collect();
+    let read = async |node: &Node| {
+        let list = node.client.member_list().await.map_err(|error| explain(&error))?;
+        Ok(list.members.iter().map(describe).collect())
+    };
+    check("the lists of members are equal", &voters, read, patience).await
+}
+
+/// Reads the revision from the metrics, because `AuthStatus` adds an entry to the log and learners refuse it.
+pub(super) async fn users(nodes: &[Node], patience: Duration) -> Check {
+    let read = async |node: &Node| {
+        let revision = node.readings().await?.auth_revision;
+        let revision = revision.ok_or("it has no metric etcd_debugging_auth_revision")?;
+        Ok([format!("revision {revision} of the users and roles")].into())
+    };
+    check("users and roles have one revision", &Vec::from_iter(nodes), read, patience).await
+}
+
+fn describe(member: &Member) -> String {
+    let role = if member.is_learner { "learner" } else { "voter" };
+    let mut urls = member.peer_urls.clone();
+    urls.sort_unstable();
+    format!("the {role} {:x} at {}", member.id, urls.join(","))
+}
+
+async fn check(
+    name: &'static str,
+    nodes: &[&Node],
+    read: impl AsyncFn(&Node) -> Result<BTreeSet<String>, String>,
+    patience: Duration,
+) -> Check {
+    let ask = async || {
+        let mut answers = Answers::new();
+        for node in nodes {
+            let name = node.name();
+            let answer = read(node).await.map_err(|why| format!("cannot ask {name}: {why}"))?;
+            answers.push((name, answer));
+        }
+        answers.sort_unstable();
+        Ok(answers)
+    };
+    let catch_up = async || {
+        let mut applied = 0;
+        for node in nodes {
+            let status = node.current_status().await;
+            let status = status.map_err(|why| format!("cannot ask {}: {why}", node.name()))?;
+            applied = applied.max(status.raft_index).max(status.raft_applied_index);
+        }
+        let behind = checks::wait_for_index(nodes.iter().copied(), applied, patience).await;
+        sleep(POLL_PAUSE).await;
+        behind.into_iter().next().map_or(Ok(()), |why| Err(format!("not compared, because {why}")))
+    };
+    match compare(ask, catch_up).await {
+        Ok(differences) => Check::of_differences(name, differences),
+        Err(why) => Check::new(name, [why]),
+    }
+}
+
+/// Returns the lasting differences, or why they are not known.
+async fn compare(
+    mut ask: impl AsyncFnMut() -> Result<Answers, String>,
+    catch_up: impl AsyncFn() -> Result<(), String>,
+) -> Result<Vec<String>, String> {
+    let mut earlier = None;
+    for _ in 0..ROUNDS_MAX {
+        let answers = ask().await?;
+        let found = differences(&answers);
+        if found.is_empty() || earlier.as_ref() == Some(&answers) {
+            return Ok(found);
+        }
+        earlier = Some(answers);
+        catch_up().await?;
+    }
+    Err("changes overtook the comparison; run this command again".to_owned())
+}
+
+/// A line for each fact that only some members know.
+fn differences(answers: &Answers) -> Vec<String> {
+    let mut holders: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (name, facts) in answers {
+        for fact in facts {
+            holders.entry(fact).or_default().push(name);
+        }
+    }
+    let partial = holders.into_iter().filter(|(_, names)| names.len() < answers.len());
+    partial.map(|(fact, names)| format!("only on {}: {fact}", names.join(", "))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each round has the answers of a and b, with one letter for each fact.
+    async fn outcome(rounds: &[[&str; 2]], catches_up: bool) -> Option<Vec<String>> {
+        let mut rounds = rounds.iter();
+        let ask = async || {
+            let facts = rounds.next().expect("a round").map(|it| it.chars().map(String::from));
+            Ok(["a", "b"].map(String::from).into_iter().zip(facts.map(Iterator::collect)).collect())
+        };
+        compare(ask, async || catches_up.then_some(()).ok_or_else(String::new)).await.ok()
+    }
+
+    #[tokio::test]
+    async fn only_a_difference_that_lasts_is_one() {
+        assert_eq!(outcome(&[["xy", "x"], ["xy", "xy"]], true).await, Some(Vec::new()));
+        let lasting = ["only on a: y", "only on b: z"].map(String::from).to_vec();
+        assert_eq!(outcome(&[["xy", "xz"]; 2], true).await, Some(lasting));
+        assert_eq!(outcome(&[["xy", "x"]; 2], false).await, None);
+        assert_eq!(outcome(&[["2", "1"], ["3", "2"], ["4", "3"], ["5", "4"]], true).await, None);
+    }
+}

@@ -1,0 +1,129 @@
+//! Whether the releases of the members are safe together, and how to get there.
+
+use cluster::Version;
+use cluster::releases::oldest_safe;
+
+use super::checks::Check;
+use super::steps::{Goal, Server, Step};
+use crate::command::doctor::ALLOW_UNSAFE_RELEASE;
+
+const NAME: &str = "the releases are safe";
+/// The version that quorate reports since it encodes each request anew for the log.
+const SAFE_QUORATE: Version = Version::new(3, 7, 5);
+
+/// Judges the members that have answered. If a release is unsafe and not allowed, the check's remedy names one upgrade.
+pub(super) fn check(steps: &[Step], goal: Goal, is_allowed: bool) -> Check {
+    let mut lines = Vec::new();
+    let mut remedy = None;
+    if let Goal::Back(release) = goal {
+        lines = doctor::unsafe_releases([("--back-to".to_owned(), release.to_string().as_str())]);
+        remedy = (!lines.is_empty())
+            .then(|| format!("Go back to etcd {} or a later patch release.", oldest_safe(release)));
+    }
+    let is_back = matches!(goal, Goal::Back(_));
+    // At the end of the way back, no member of quorate is left to differ from etcd.
+    if !is_back || steps.iter().any(|step| !step.done) {
+        let has_etcd = is_back || steps.iter().any(|it| matches!(it.server, Server::Etcd { .. }));
+        let of_etcd = steps.iter().filter(|step| !is_quorate(step));
+        lines.extend(doctor::unsafe_releases(of_etcd.filter_map(name_and_release)));
+        let old_quorate = steps.iter().filter(|step| has_etcd && is_old_quorate(step));
+        lines.extend(old_quorate.clone().map(|step| {
+            format!(
+                "{}: quorate 0.2.0 and earlier copy clients' bytes into the log, where etcd can read them differently; upgrade it to a later quorate, which reports {SAFE_QUORATE} or more",
+                step.name
+            )
+        }));
+        // Old quorate comes first, because any client can make it destroy data.
+        let order = |step: &&Step| (step.role, step.name.clone());
+        let next = old_quorate.min_by_key(order);
+        let next = next.or_else(|| steps.iter().filter(|it| is_old_etcd(it)).min_by_key(order));
+        remedy = remedy.or_else(|| next.map(upgrade));
+    }
+    if is_allowed {
+        return Check { allowed: lines, ..Check::new(NAME, []) };
+    }
+    let flag = ALLOW_UNSAFE_RELEASE.name;
+    let remedy = remedy.map(|it| format!("{it} To accept the risk instead, add --{flag}."));
+    Check { remedy, ..Check::new(NAME, lines) }
+}
+
+fn name_and_release(step: &Step) -> Option<(String, &str)> {
+    Some((step.name.clone(), step.release.as_deref()?))
+}
+
+fn version(step: &Step) -> Option<Version> {
+    Version::parse(step.release.as_deref()?)
+}
+
+fn is_quorate(step: &Step) -> bool {
+    matches!(step.server, Server::Quorate { .. })
+}
+
+fn is_old_quorate(step: &Step) -> bool {
+    is_quorate(step) && version(step).is_none_or(|version| version < SAFE_QUORATE)
+}
+
+fn is_old_etcd(step: &Step) -> bool {
+    !is_quorate(step) && !doctor::unsafe_releases(name_and_release(step)).is_empty()
+}
+
+fn upgrade(step: &Step) -> String {
+    let program = match version(step) {
+        _ if is_quorate(step) => "a quorate later than 0.2.0".to_owned(),
+        Some(version) => format!("etcd {} or a later patch release", oldest_safe(version)),
+        None => "a release of etcd that reports its version".to_owned(),
+    };
+    format!(
+        "Upgrade first: stop {} with SIGTERM, and on its data directory start {program} with the same flags. Then run this command again.",
+        step.name
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use client::cluster::Member;
+
+    use super::super::steps::order;
+    use super::*;
+
+    const BACK: Goal = Goal::Back(Version::new(3, 5, 36));
+
+    /// Judges the members a, b and c, of which a leads. A release that begins with `q` is one of quorate.
+    fn judge(releases: [&str; 3], goal: Goal, is_allowed: bool) -> Check {
+        let member = |id, name: &str| Member { id, name: name.to_owned(), ..Member::default() };
+        let members = [member(1, "a"), member(2, "b"), member(3, "c")];
+        let servers = members.iter().zip(releases).map(|(member, release)| {
+            let (server, release) = match release.strip_prefix('q') {
+                Some(release) => (Server::Quorate { max_cluster_version: None }, release),
+                None => (Server::Etcd { release: release.to_owned() }, release),
+            };
+            (member, server, Some(release.to_owned()))
+        });
+        check(&order(servers.collect(), Some(1), goal), goal, is_allowed)
+    }
+
+    #[test]
+    fn each_refusal_has_a_way_on() {
+        let old_target = Goal::Back(Version::new(3, 5, 21));
+        for (releases, goal, expected) in [
+            (["3.5.36", "3.5.37", "q3.7.5"], Goal::Move, &[][..]),
+            (["3.5.21", "3.5.21", "q3.7.5"], Goal::Move, &["stop b ", "3.5.36"]),
+            (["3.6.13", "3.6.14", "q3.7.5"], Goal::Close, &["stop a ", "3.6.14"]),
+            (["3.5.21", "3.5.21", "q3.7.5"], BACK, &["stop b ", "3.5.36"]),
+            (["3.5.21", "3.5.21", "3.5.36"], BACK, &[]),
+            (["3.5.36", "3.5.36", ""], Goal::Move, &["stop c "]),
+            (["3.5.36", "3.5.21", "q3.7.4"], Goal::Move, &["stop c ", "0.2.0"]),
+            (["q3.7.4", "q3.7.4", "q3.7.5"], Goal::Move, &[]),
+            (["q3.7.4", "q3.7.4", "q3.7.5"], BACK, &["stop b ", "0.2.0"]),
+            (["q3.7.5"; 3], BACK, &[]),
+            (["q3.7.5"; 3], old_target, &["3.5.36"]),
+        ] {
+            let Check { problems, remedy, .. } = judge(releases, goal, false);
+            assert_eq!(problems.is_empty(), expected.is_empty(), "{releases:?} {goal:?}");
+            let remedy = remedy.unwrap_or_default();
+            assert!(expected.iter().all(|text| remedy.contains(text)), "{releases:?}: {remedy}");
+            let allowing = judge(releases, goal, true);
+            assert_eq!((allowing.problems, allowing.allowed), (Vec::new(), problems));
+        }
+    }
+}
