@@ -10,6 +10,7 @@ mod schema;
 mod services;
 
 use prost_build::Config;
+use protox::prost_reflect::prost_types::field_descriptor_proto::Type;
 use protox::prost_reflect::prost_types::{DescriptorProto, FileDescriptorSet};
 use std::path::PathBuf;
 use std::{env, error, fs, io};
@@ -73,8 +74,17 @@ const SECRETIVE: [&str; 6] = [
 fn generate_messages(mut descriptors: FileDescriptorSet) -> io::Result<()> {
     for message in descriptors.file.iter_mut().flat_map(|file| &mut file.message_type) {
         rename_url_fields(message);
+        read_roles_as_bytes(message);
     }
     Config::new().bytes(["."]).skip_debug(SECRETIVE).compile_fds(descriptors)
+}
+
+/// Makes `authpb.User.roles` a list of bytes, because etcd 3.5 and 3.6 store names that are not UTF-8.
+fn read_roles_as_bytes(message: &mut DescriptorProto) {
+    if message.name() == "User" {
+        let roles = message.field.iter_mut().filter(|field| field.name() == "roles");
+        roles.for_each(|field| field.set_type(Type::Bytes));
+    }
 }
 
 /// Renames `peerURLs` to `peerUrls`, because prost would turn the former into `peer_ur_ls`.

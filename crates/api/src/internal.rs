@@ -91,8 +91,8 @@ pub struct InternalRequestRef<'a> {
     /// into the header. In entries of the oldest releases it is in a field of its own, which is
     /// used if it is set.
     pub id: u64,
-    /// The user who asked, empty without authentication.
-    pub username: &'a str,
+    /// The user who asked, empty without authentication. Members of etcd 3.5 and 3.6 propose names that are not UTF-8.
+    pub username: &'a [u8],
     /// The revision of the auth store at which the user was checked.
     pub auth_revision: u64,
     /// The request; `None` in an entry from a newer release, if this one does not know the request.
@@ -140,9 +140,7 @@ impl<'a> InternalRequestRef<'a> {
         while let Some(Field { number, value }) = reader.next_field()? {
             match (number, value) {
                 (1, Value::Varint(id)) => self.id = id,
-                (2, Value::Bytes(name)) => {
-                    self.username = std::str::from_utf8(name).map_err(|_| DecodeError::Utf8)?;
-                }
+                (2, Value::Bytes(name)) => self.username = name,
                 (3, Value::Varint(revision)) => self.auth_revision = revision,
                 _ => {}
             }
@@ -173,14 +171,14 @@ impl Encode for InternalRequestRef<'_> {
 /// A `RequestHeader`.
 struct Header<'a> {
     id: u64,
-    username: &'a str,
+    username: &'a [u8],
     revision: u64,
 }
 
 impl Encode for Header<'_> {
     fn write(&self, sink: &mut impl Sink) {
         sink.uint64(1, self.id);
-        sink.bytes(2, self.username.as_bytes());
+        sink.bytes(2, self.username);
         sink.uint64(3, self.revision);
     }
 }

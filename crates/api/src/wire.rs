@@ -24,8 +24,6 @@ pub enum DecodeError {
     Tag,
     /// A group ends that did not begin, or groups nest too deep.
     Group,
-    /// A string is not UTF-8.
-    Utf8,
     /// Transactions nest deeper than [`crate::txn::TXN_DEPTH_MAX`].
     TooDeep,
     /// A transaction lists more operations than the caller allows.
@@ -43,7 +41,6 @@ impl fmt::Display for DecodeError {
             Self::Varint => "invalid varint",
             Self::Tag => "invalid field number or wire type",
             Self::Group => "invalid group",
-            Self::Utf8 => "string field contains invalid UTF-8",
             Self::TooDeep => "transactions nest too deep",
             Self::TooManyOps => "too many operations in a transaction",
             Self::Ambiguous => "more than one header or operation in an internal request",

@@ -5,6 +5,7 @@ use api::request::{DeleteRangeRequestRef, PutRequestRef};
 use api::txn::{CommittedOp, CommittedTxn};
 use api::{Error, etcdserverpb as pb};
 use auth::{Access, Checks, Identity};
+use cluster::releases::REVERSED_RANGE;
 use known_bugs::known_bug;
 use prost::Message;
 
@@ -56,9 +57,10 @@ impl Applier {
         Ok(match op {
             OpRef::Put(message) => self.check_put(&checks, &PutRequestRef::decode(message)?),
             OpRef::DeleteRange(message) => {
-                check_delete(&checks, &DeleteRangeRequestRef::decode(message)?)
+                check_delete(&self.for_ranges(checks), &DeleteRangeRequestRef::decode(message)?)
             }
             OpRef::Txn(_) => {
+                let checks = self.for_ranges(checks);
                 let txns =
                     if known_bug!("33343") { txns.get(..1).unwrap_or_default() } else { txns };
                 txns.iter().try_for_each(|txn| self.check_txn(&checks, txn))
@@ -68,7 +70,8 @@ impl Applier {
                 self.check_lease_keys(&checks, id, Access::Write)
             }
             OpRef::AuthUserGet(message) => {
-                let is_own = pb::AuthUserGetRequest::decode(message)?.name == request.username;
+                let is_own =
+                    pb::AuthUserGetRequest::decode(message)?.name.as_bytes() == request.username;
                 checks.admin().or_else(|err| if is_own { Ok(()) } else { Err(err) })
             }
             OpRef::AuthRoleGet(message) => {
@@ -87,14 +90,14 @@ impl Applier {
         access: Access,
     ) -> Result<(), Error> {
         self.check_somebody(identity)?;
-        let checks = self.auth().checks(&identity.name, identity.revision);
+        let checks = self.auth().checks(identity.name.as_bytes(), identity.revision);
         self.check_lease_keys(&checks, id, access)
     }
 
     /// Whether the user may read the keys of all leases.
     pub(crate) fn check_leases(&self, identity: &Identity) -> Result<(), Error> {
         self.check_somebody(identity)?;
-        let checks = self.auth().checks(&identity.name, identity.revision);
+        let checks = self.auth().checks(identity.name.as_bytes(), identity.revision);
         if checks.admin().is_ok() {
             return Ok(());
         }
@@ -111,6 +114,13 @@ impl Applier {
 
     fn checks<'a>(&'a self, request: &InternalRequestRef<'a>) -> Checks<'a> {
         self.auth().checks(request.username, request.auth_revision)
+    }
+
+    /// Judges ranges that end before they begin as the members of the cluster's version do.
+    ///
+    /// DIFF(etcd): 3.7 uses its own rule in a cluster of an older version too, and then differs from the older members.
+    fn for_ranges<'a>(&self, checks: Checks<'a>) -> Checks<'a> {
+        if REVERSED_RANGE.concerns(self.cluster.version()) { checks.before_3_7() } else { checks }
     }
 
     /// Nested transactions have their own entries in the list, so all are checked, however deep they are. The order of the

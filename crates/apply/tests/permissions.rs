@@ -54,7 +54,8 @@ impl Member {
         member
     }
 
-    fn run(&mut self, (name, revision): (&str, u64), op: OpRef<'_>) -> Result<Outcome, Error> {
+    /// Applies an entry, and leaves [`Member::users`] as it is.
+    fn apply(&mut self, (name, revision): (&[u8], u64), op: OpRef<'_>) -> Result<Outcome, Error> {
         self.index += 1;
         let id = 1 << 48 | self.index;
         let request =
@@ -64,13 +65,29 @@ impl Member {
         let mut out = Output::default();
         self.applier.handle(Input::Entries(vec![entry]), Duration::ZERO, &mut out);
         self.tokens.append(&mut out.tokens);
+        out.replies.pop().expect("an answer").result
+    }
+
+    /// Like [`Member::apply`], for a user who has just logged in and a request whose fields, from the first on, have these
+    /// bytes.
+    fn fields(&mut self, name: &[u8], number: u32, fields: &[&[u8]]) -> Result<(), Error> {
+        let mut message = Vec::new();
+        for (tag, field) in (1..).zip(fields) {
+            prost::encoding::bytes::encode(tag, &field.to_vec(), &mut message);
+        }
+        let op = OpRef::new(number, &message).expect("a request");
+        self.apply((name, self.applier.auth().revision()), op).map(drop)
+    }
+
+    fn run(&mut self, (name, revision): (&str, u64), op: OpRef<'_>) -> Result<Outcome, Error> {
+        let result = self.apply((name.as_bytes(), revision), op);
         let changed = self.users.change((name, revision), op);
         assert_eq!(
             self.applier.auth().revision(),
             self.users.revision,
             "after {op:?}: {changed:?}"
         );
-        out.replies.pop().expect("an answer").result
+        result
     }
 
     /// Like [`Member::run`], for a user who has just logged in.
@@ -345,7 +362,7 @@ fn a_lease_expires_with_authentication_on() {
     let [revoke] = revokes.collect::<Vec<_>>()[..] else { panic!("{out:?}") };
     // The request is applied even if users have changed since it was proposed.
     member.add_user("ann");
-    let caller = (revoke.username, revoke.auth_revision);
+    let caller = (str::from_utf8(revoke.username).expect("a name"), revoke.auth_revision);
     let revoked = member.run(caller, revoke.op.expect("a lease"));
     assert!(matches!(revoked, Ok(Outcome::LeaseRevoke { .. })), "{revoked:?}");
 }
@@ -423,4 +440,63 @@ fn tokens_are_invalidated_with_their_credentials() {
     let dropped = TokenChange::UserDropped("ann".into());
     let assigned = TokenChange::Assigned { token, user };
     assert_eq!(member.tokens, [assigned, dropped.clone(), dropped, TokenChange::AllDropped]);
+}
+
+#[test]
+fn a_user_whose_name_is_not_utf8_writes_with_its_own_permissions() {
+    let mut member = Member::enabled();
+    let (user, role): (&[u8], &[u8]) = (b"u\xff", b"r\xff");
+    let perm = Permission { perm_type: 1, key: "a".into(), ..Default::default() };
+    member.add_user("u\u{fffd}");
+    assert_eq!(member.fields(b"root", 1100, &[user]), Ok(()));
+    assert_eq!(member.fields(b"root", 1200, &[role]), Ok(()));
+    assert_eq!(member.fields(b"root", 1203, &[role, &Message::encode_to_vec(&perm)]), Ok(()));
+    assert_eq!(member.fields(b"root", 1104, &[user, role]), Ok(()));
+    let mut member = member.restart();
+    assert_eq!(member.fields(user, 4, &[b"a"]), Ok(()));
+    assert_eq!(member.fields(user, 4, &[b"b"]), Err(Error::PermissionDenied));
+    assert_eq!(member.fields("u\u{fffd}".as_bytes(), 4, &[b"a"]), Err(Error::PermissionDenied));
+    // The user with the similar name neither gets nor loses a token.
+    assert_eq!(member.fields(b"", 1012, &[user, b"", b"token"]), Err(Error::AuthFailed));
+    assert_eq!(member.fields(b"root", 1101, &[user]), Ok(()));
+    assert_eq!(member.tokens, []);
+}
+
+#[test]
+fn a_name_that_is_too_long_for_the_database_is_refused() {
+    let mut member = Member::enabled();
+    let name = vec![b'n'; auth::NAME_BYTES_MAX + 1];
+    let revision = member.applier.auth().revision();
+    for number in [1100, 1200] {
+        assert_eq!(member.fields(b"root", number, &[&name]), Err(Error::InvalidAuthMgmt));
+        assert_eq!(member.fields(b"root", number, &[&name[1..]]), Ok(()));
+    }
+    assert_eq!(member.restart().applier.auth().revision(), revision + 2);
+}
+
+/// The expected answers are those of the package `adt` of each release.
+#[test]
+fn a_reversed_range_is_judged_as_in_the_version_of_the_cluster() {
+    for (ends, is_permitted_before_3_7) in [(["b", "c", "b"], true), (["c", "b", "c"], false)] {
+        for (version, is_old) in [("3.5.0", true), ("3.6.0", true), ("3.7.0", false)] {
+            let mut member = Member::enabled();
+            assert_eq!(member.fields(b"", 1300, &[version.as_bytes()]), Ok(()));
+            member.add_user("ann");
+            for (role, end) in ["r1", "r2", "r3"].into_iter().zip(ends) {
+                assert_eq!(
+                    member.root(1200, &pb::AuthRoleAddRequest { name: role.into() }),
+                    Ok(())
+                );
+                assert_eq!(member.permit(role, 2, "a", end), Ok(()));
+                member.grant_role("ann", role);
+            }
+            let is_permitted = is_old == is_permitted_before_3_7;
+            let expected = if is_permitted { Ok(()) } else { Err(Error::PermissionDenied) };
+            assert_eq!(member.fields(b"ann", 5, &[b"b", b"a"]), expected, "{ends:?} {version}");
+            let compare =
+                pb::Compare { key: "b".into(), range_end: "a".into(), ..Default::default() };
+            let compare = Message::encode_to_vec(&compare);
+            assert_eq!(member.fields(b"ann", 6, &[&compare]), expected, "{ends:?} {version}");
+        }
+    }
 }

@@ -47,8 +47,8 @@ impl Permissions {
 }
 
 impl AuthState {
-    pub(crate) fn account(&self, name: &str) -> Option<&Account> {
-        self.users.get(name.as_bytes()).map(Arc::as_ref)
+    pub(crate) fn account(&self, name: &[u8]) -> Option<&Account> {
+        self.users.get(name).map(Arc::as_ref)
     }
 
     /// Adds or replaces a user.
@@ -58,14 +58,14 @@ impl AuthState {
     }
 
     pub(crate) fn put_account(&mut self, user: User, permissions: Arc<Permissions>) {
-        let is_root = user.roles.binary_search_by(|role| role.as_str().cmp(ROOT)).is_ok();
+        let is_root = user.roles.binary_search_by(|role| role[..].cmp(ROOT.as_bytes())).is_ok();
         let account = Account { user, is_root, permissions };
         self.users.insert(account.user.name.clone(), Arc::new(account));
     }
 
     /// Merges the permissions of all users with this role again. Users with the same roles share the result.
-    pub(crate) fn refresh(&mut self, role: &str) {
-        let mut merged: BTreeMap<&[String], Arc<Permissions>> = BTreeMap::new();
+    pub(crate) fn refresh(&mut self, role: &[u8]) {
+        let mut merged: BTreeMap<&[Bytes], Arc<Permissions>> = BTreeMap::new();
         let has_role = |account: &&Arc<Account>| account.user.roles.iter().any(|it| it == role);
         let users = self.users.values().filter(has_role);
         let users: Vec<Arc<Account>> = users.cloned().collect();
@@ -77,7 +77,7 @@ impl AuthState {
         }
     }
 
-    fn merge(&self, roles: &[String]) -> Permissions {
+    fn merge(&self, roles: &[Bytes]) -> Permissions {
         let of = |access| Intervals::new(self.permissions(roles, access));
         Permissions { read: of(Access::Read), write: of(Access::Write) }
     }
@@ -86,14 +86,14 @@ impl AuthState {
     /// have none.
     pub(crate) fn permissions(
         &self,
-        roles: &[String],
+        roles: &[Bytes],
         access: Access,
     ) -> impl Iterator<Item = &Permission> {
         let wanted = match access {
             Access::Read => Type::Read as i32,
             Access::Write => Type::Write as i32,
         };
-        let roles = roles.iter().filter_map(|role| self.roles.get(role.as_bytes()));
+        let roles = roles.iter().filter_map(|role| self.roles.get(role));
         roles.flat_map(|role| &role.key_permission).filter(move |permission| {
             permission.perm_type == wanted || permission.perm_type == Type::Readwrite as i32
         })

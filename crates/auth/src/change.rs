@@ -13,6 +13,10 @@ use prost::{DecodeError, Message};
 
 use crate::auth_state::{AuthState, ROOT};
 use crate::permission_order;
+use crate::request::{
+    Authenticate, ChangePassword, GrantPermission, NAME_BYTES_MAX, Named, RevokePermission,
+    UserAdd, UserRole, decode_hash,
+};
 use crate::store::{Answer, save_enabled, save_revision};
 use crate::{LogMessage, Token, TokenChange};
 
@@ -49,42 +53,38 @@ impl Change<'_> {
                 self.disable();
                 Ok(())
             }
-            OpRef::AuthUserAdd(message) => self.add_user(pb::AuthUserAddRequest::decode(message)?),
-            OpRef::AuthUserDelete(message) => {
-                self.delete_user(&pb::AuthUserDeleteRequest::decode(message)?.name)
-            }
+            OpRef::AuthUserAdd(message) => self.add_user(UserAdd::decode(message)?),
+            OpRef::AuthUserDelete(message) => self.delete_user(&Named::decode(message)?.name),
             OpRef::AuthUserChangePassword(message) => {
-                self.change_password(&pb::AuthUserChangePasswordRequest::decode(message)?)
+                self.change_password(&ChangePassword::decode(message)?)
             }
-            OpRef::AuthUserGrantRole(message) => {
-                self.grant_role(pb::AuthUserGrantRoleRequest::decode(message)?)
-            }
-            OpRef::AuthUserRevokeRole(message) => {
-                self.revoke_role(&pb::AuthUserRevokeRoleRequest::decode(message)?)
-            }
-            OpRef::AuthRoleAdd(message) => self.add_role(pb::AuthRoleAddRequest::decode(message)?),
-            OpRef::AuthRoleDelete(message) => {
-                self.delete_role(&pb::AuthRoleDeleteRequest::decode(message)?.role)
-            }
+            OpRef::AuthUserGrantRole(message) => self.grant_role(UserRole::decode(message)?),
+            OpRef::AuthUserRevokeRole(message) => self.revoke_role(&UserRole::decode(message)?),
+            OpRef::AuthRoleAdd(message) => self.add_role(Named::decode(message)?),
+            OpRef::AuthRoleDelete(message) => self.delete_role(&Named::decode(message)?.name),
             OpRef::AuthRoleGrantPermission(message) => {
-                self.grant_permission(pb::AuthRoleGrantPermissionRequest::decode(message)?)
+                self.grant_permission(GrantPermission::decode(message)?)
             }
             OpRef::AuthRoleRevokePermission(message) => {
-                self.revoke_permission(&pb::AuthRoleRevokePermissionRequest::decode(message)?)
+                self.revoke_permission(&RevokePermission::decode(message)?)
             }
             OpRef::Authenticate(message) => {
-                return Ok(self.authenticate(&pb::InternalAuthenticateRequest::decode(message)?));
+                return Ok(self.authenticate(&Authenticate::decode(message)?));
             }
             OpRef::AuthUserGet(message) => {
-                let name = pb::AuthUserGetRequest::decode(message)?.name;
-                return Ok(self.user(&name).map(|user| Answer::UserGet(user.roles)));
+                let name = Named::decode(message)?.name;
+                return Ok(self.user(&name).map(|user| Answer::UserGet(texts(&user.roles))));
             }
             OpRef::AuthRoleGet(message) => {
-                let name = pb::AuthRoleGetRequest::decode(message)?.role;
+                let name = Named::decode(message)?.name;
                 return Ok(self.role(&name).map(permissions).map(Answer::RoleGet));
             }
-            OpRef::AuthUserList(_) => return Ok(Ok(Answer::UserList(names(&self.state.users)))),
-            OpRef::AuthRoleList(_) => return Ok(Ok(Answer::RoleList(names(&self.state.roles)))),
+            OpRef::AuthUserList(_) => {
+                return Ok(Ok(Answer::UserList(texts(self.state.users.keys()))));
+            }
+            OpRef::AuthRoleList(_) => {
+                return Ok(Ok(Answer::RoleList(texts(self.state.roles.keys()))));
+            }
             OpRef::AuthStatus(_) => {
                 let enabled = self.state.is_enabled;
                 return Ok(Ok(Answer::Status { enabled }));
@@ -99,7 +99,7 @@ impl Change<'_> {
             self.notes.push(LogMessage::AlreadyEnabled);
             return Ok(());
         }
-        let root = self.state.account(ROOT).ok_or(api::Error::RootUserNotExist)?;
+        let root = self.state.account(ROOT.as_bytes()).ok_or(api::Error::RootUserNotExist)?;
         if !root.is_root {
             return Err(api::Error::RootRoleNotExist);
         }
@@ -122,7 +122,7 @@ impl Change<'_> {
 
     /// Logs a user in. The proposer has already checked the password, and the revision tells whether it may have changed
     /// since.
-    fn authenticate(&mut self, request: &pb::InternalAuthenticateRequest) -> Result<Answer> {
+    fn authenticate(&mut self, request: &Authenticate) -> Result<Answer> {
         if !self.state.is_enabled {
             return Err(api::Error::AuthNotEnabled);
         }
@@ -130,7 +130,9 @@ impl Change<'_> {
         if has_no_password(user) {
             return Err(api::Error::AuthFailed);
         }
-        let user: Arc<str> = request.name.as_str().into();
+        // DIFF(etcd): 3.5 and 3.6 accept the token of a user whose name is not UTF-8. Here such a user only works through them.
+        let user: Arc<str> =
+            str::from_utf8(&request.name).map_err(|_| api::Error::AuthFailed)?.into();
         // As in etcd, the number in the token is the index of the entry before this one. The token must be the same on all
         // members.
         let token = Token::new(format!("{}.{}", request.simple_token, self.index - 1));
@@ -142,10 +144,11 @@ impl Change<'_> {
         Ok(Answer::Authenticated { user, token })
     }
 
-    fn add_user(&mut self, request: pb::AuthUserAddRequest) -> Result<()> {
+    fn add_user(&mut self, request: UserAdd) -> Result<()> {
         if request.name.is_empty() {
             return Err(api::Error::UserEmpty);
         }
+        check_length(&request.name)?;
         if self.state.account(&request.name).is_some() {
             return Err(api::Error::UserAlreadyExist);
         }
@@ -155,9 +158,9 @@ impl Change<'_> {
         } else {
             self.stored_password(&request.password, &request.hashed_password)?
         };
-        self.notes.push(LogMessage::UserAdded(request.name.clone()));
+        self.notes.push(LogMessage::UserAdded(text(&request.name)));
         self.put_user(User {
-            name: request.name.into(),
+            name: request.name,
             password,
             roles: Vec::new(),
             options: Some(options),
@@ -165,92 +168,93 @@ impl Change<'_> {
         Ok(())
     }
 
-    fn delete_user(&mut self, name: &str) -> Result<()> {
-        if self.state.is_enabled && name == ROOT {
+    fn delete_user(&mut self, name: &[u8]) -> Result<()> {
+        if self.state.is_enabled && name == ROOT.as_bytes() {
             self.notes.push(LogMessage::RootUserKept);
             return Err(api::Error::InvalidAuthMgmt);
         }
         let roles = self.user(name)?.roles;
-        self.backend.delete(Bucket::AuthUsers, name.as_bytes());
-        self.changed().users.remove(name.as_bytes());
-        self.tokens.push(TokenChange::UserDropped(name.into()));
-        self.notes.push(LogMessage::UserDeleted(name.to_owned(), roles));
+        self.backend.delete(Bucket::AuthUsers, name);
+        self.changed().users.remove(name);
+        self.drop_tokens(name);
+        self.notes.push(LogMessage::UserDeleted(text(name), texts(&roles)));
         Ok(())
     }
 
-    fn change_password(&mut self, request: &pb::AuthUserChangePasswordRequest) -> Result<()> {
+    fn change_password(&mut self, request: &ChangePassword) -> Result<()> {
         let mut user = self.user(&request.name)?;
         user.password = if has_no_password(&user) {
             Bytes::new()
         } else {
             self.stored_password(&request.password, &request.hashed_password)?
         };
-        self.notes.push(LogMessage::PasswordChanged(request.name.clone(), user.roles.clone()));
+        self.notes.push(LogMessage::PasswordChanged(text(&request.name), texts(&user.roles)));
         self.put_user(user);
-        self.tokens.push(TokenChange::UserDropped(request.name.as_str().into()));
+        self.drop_tokens(&request.name);
         Ok(())
     }
 
-    fn grant_role(&mut self, request: pb::AuthUserGrantRoleRequest) -> Result<()> {
+    /// Only users whose names are UTF-8 have tokens here.
+    fn drop_tokens(&mut self, name: &[u8]) {
+        self.tokens.extend(str::from_utf8(name).map(|name| TokenChange::UserDropped(name.into())));
+    }
+
+    fn grant_role(&mut self, request: UserRole) -> Result<()> {
         let mut user = self.user(&request.user)?;
         if request.role != ROOT {
             self.role(&request.role)?;
         }
+        let (name, role) = (text(&request.user), text(&request.role));
         match user.roles.binary_search(&request.role) {
-            Ok(_) => {
-                self.notes.push(LogMessage::RoleGrantIgnored(
-                    request.user,
-                    request.role,
-                    user.roles,
-                ));
-            }
+            Ok(_) => self.notes.push(LogMessage::RoleGrantIgnored(name, role, texts(&user.roles))),
             Err(place) => {
-                user.roles.insert(place, request.role.clone());
-                let roles = user.roles.clone();
+                user.roles.insert(place, request.role);
+                let roles = texts(&user.roles);
                 self.put_user(user);
-                self.notes.push(LogMessage::RoleGranted(request.user, request.role, roles));
+                self.notes.push(LogMessage::RoleGranted(name, role, roles));
             }
         }
         Ok(())
     }
 
-    fn revoke_role(&mut self, request: &pb::AuthUserRevokeRoleRequest) -> Result<()> {
-        if self.state.is_enabled && request.name == ROOT && request.role == ROOT {
+    fn revoke_role(&mut self, request: &UserRole) -> Result<()> {
+        if self.state.is_enabled && request.user == ROOT && request.role == ROOT {
             self.notes.push(LogMessage::RootKeepsRole);
             return Err(api::Error::InvalidAuthMgmt);
         }
-        let mut user = self.user(&request.name)?;
-        let before = user.roles.clone();
+        let mut user = self.user(&request.user)?;
+        let before = texts(&user.roles);
         if !take_role(&mut user, &request.role) {
             return Err(api::Error::RoleNotGranted);
         }
-        let roles = [before, user.roles.clone()];
+        let roles = [before, texts(&user.roles)];
         self.put_user(user);
-        self.notes.push(LogMessage::RoleRevoked(request.name.clone(), request.role.clone(), roles));
+        self.notes.push(LogMessage::RoleRevoked(text(&request.user), text(&request.role), roles));
         Ok(())
     }
 
-    fn add_role(&mut self, request: pb::AuthRoleAddRequest) -> Result<()> {
+    fn add_role(&mut self, request: Named) -> Result<()> {
         if request.name.is_empty() {
             return Err(api::Error::RoleEmpty);
         }
+        check_length(&request.name)?;
         if self.role(&request.name).is_ok() {
             return Err(api::Error::RoleAlreadyExist);
         }
-        self.notes.push(LogMessage::RoleAdded(request.name.clone()));
-        self.put_role(Role { name: request.name.into(), key_permission: Vec::new() });
+        self.notes.push(LogMessage::RoleAdded(text(&request.name)));
+        self.put_role(Role { name: request.name, key_permission: Vec::new() });
         Ok(())
     }
 
-    fn delete_role(&mut self, name: &str) -> Result<()> {
-        if self.state.is_enabled && name == ROOT {
+    fn delete_role(&mut self, name: &[u8]) -> Result<()> {
+        if self.state.is_enabled && name == ROOT.as_bytes() {
             self.notes.push(LogMessage::RootRoleKept);
             return Err(api::Error::InvalidAuthMgmt);
         }
         self.role(name)?;
-        self.backend.delete(Bucket::AuthRoles, name.as_bytes());
+        self.backend.delete(Bucket::AuthRoles, name);
         let state = self.changed();
-        state.roles.remove(name.as_bytes());
+        state.roles.remove(name);
         let users: Vec<User> = state.users.values().map(|account| account.user.clone()).collect();
         for mut user in users {
             if take_role(&mut user, name) {
@@ -258,17 +262,17 @@ impl Change<'_> {
                 Arc::make_mut(self.state).put_user(user);
             }
         }
-        self.notes.push(LogMessage::RoleDeleted(name.to_owned()));
+        self.notes.push(LogMessage::RoleDeleted(text(name)));
         Ok(())
     }
 
-    fn grant_permission(&mut self, request: pb::AuthRoleGrantPermissionRequest) -> Result<()> {
+    fn grant_permission(&mut self, request: GrantPermission) -> Result<()> {
         let Some(granted) = request.perm else { return Err(api::Error::PermissionNotGiven) };
         if !is_valid_range(&granted) {
             return Err(api::Error::InvalidAuthMgmt);
         }
-        let mut role = self.role(&request.name)?;
-        self.notes.push(LogMessage::PermissionGranted(request.name, granted.clone()));
+        let mut role = self.role(&request.role)?;
+        self.notes.push(LogMessage::PermissionGranted(text(&request.role), granted.clone()));
         let permissions = &mut role.key_permission;
         let first = permissions.partition_point(|permission| permission.key < granted.key);
         match permissions.get_mut(first) {
@@ -285,7 +289,7 @@ impl Change<'_> {
         Ok(())
     }
 
-    fn revoke_permission(&mut self, request: &pb::AuthRoleRevokePermissionRequest) -> Result<()> {
+    fn revoke_permission(&mut self, request: &RevokePermission) -> Result<()> {
         let mut role = self.role(&request.role)?;
         let before = role.key_permission.len();
         role.key_permission
@@ -296,17 +300,17 @@ impl Change<'_> {
         self.put_role(role);
         let key = request.key.clone();
         let range_end = request.range_end.clone();
-        self.notes.push(LogMessage::PermissionRevoked(request.role.clone(), key, range_end));
+        self.notes.push(LogMessage::PermissionRevoked(text(&request.role), key, range_end));
         Ok(())
     }
 
-    fn user(&self, name: &str) -> Result<User> {
+    fn user(&self, name: &[u8]) -> Result<User> {
         let account = self.state.account(name).ok_or(api::Error::UserNotFound)?;
         Ok(account.user.clone())
     }
 
-    fn role(&self, name: &str) -> Result<Role> {
-        let role = self.state.roles.get(name.as_bytes()).ok_or(api::Error::RoleNotFound)?;
+    fn role(&self, name: &[u8]) -> Result<Role> {
+        let role = self.state.roles.get(name).ok_or(api::Error::RoleNotFound)?;
         Ok(Role::clone(role))
     }
 
@@ -321,7 +325,7 @@ impl Change<'_> {
 
     fn put_role(&mut self, role: Role) {
         self.backend.put(Bucket::AuthRoles, &role.name, role.encode_to_vec().into());
-        let name = String::from_utf8_lossy(&role.name).into_owned();
+        let name = role.name.clone();
         let state = self.changed();
         state.roles.insert(role.name.clone(), Arc::new(role));
         state.refresh(&name);
@@ -339,21 +343,33 @@ impl Change<'_> {
     /// The bcrypt hash of a password. The proposer sends the hash in base64. Only members before 3.5 send the password
     /// itself, and each member then draws a salt. Here the salt is made from the request id and the index of the entry, which
     /// no other entry has.
-    fn stored_password(&self, password: &str, hashed: &str) -> Result<Bytes> {
+    fn stored_password(&self, password: &[u8], hashed: &[u8]) -> Result<Bytes> {
         if !password.is_empty() && hashed.is_empty() {
             let salt = u128::from(self.id) << 64 | u128::from(self.index);
             let hash = bcrypt::hash_with_salt(password, BCRYPT_COST, salt.to_be_bytes());
             let hash = hash.map_err(|_| api::Error::NoPasswordUser)?;
             return Ok(hash.format_for_version(bcrypt::Version::TwoA).into());
         }
-        let mut hash = Vec::new();
-        api::json::decode_base64(hashed, &mut hash).ok_or(api::Error::NoPasswordUser)?;
-        Ok(hash.into())
+        decode_hash(hashed).map(Bytes::from).ok_or(api::Error::NoPasswordUser)
     }
 }
 
-fn names<T>(rows: &std::collections::BTreeMap<Bytes, T>) -> Vec<String> {
-    rows.keys().map(|name| String::from_utf8_lossy(name).into_owned()).collect()
+/// Refuses a name that cannot be the key of a row.
+///
+/// DIFF(etcd): there, such a name stops every member, and stops it again at each start.
+fn check_length(name: &[u8]) -> Result<()> {
+    if name.len() > NAME_BYTES_MAX { Err(api::Error::InvalidAuthMgmt) } else { Ok(()) }
+}
+
+/// A name for an answer or for the log, with U+FFFD in place of bytes that are not UTF-8.
+///
+/// DIFF(etcd): 3.5 and 3.6 answer with the bytes, which most clients cannot decode.
+fn text(name: &[u8]) -> String {
+    String::from_utf8_lossy(name).into_owned()
+}
+
+fn texts<'a>(names: impl IntoIterator<Item = &'a Bytes>) -> Vec<String> {
+    names.into_iter().map(|name| text(name)).collect()
 }
 
 /// The permissions of a role. The role root may do everything, whatever is stored for it.
@@ -370,7 +386,7 @@ fn has_no_password(user: &User) -> bool {
 }
 
 /// Removes a role from a user. Returns whether the user had it.
-fn take_role(user: &mut User, name: &str) -> bool {
+fn take_role(user: &mut User, name: &[u8]) -> bool {
     let before = user.roles.len();
     user.roles.retain(|role| role != name);
     user.roles.len() < before

@@ -24,6 +24,15 @@ struct Node {
     is_red: bool,
 }
 
+/// The order of intervals that begin at the same key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ties {
+    /// As in etcd 3.5 and 3.6.
+    ByArrival,
+    /// As in etcd 3.7.
+    ByEnd,
+}
+
 const LEFT: usize = 0;
 const RIGHT: usize = 1;
 
@@ -34,9 +43,9 @@ fn compare(one: &[u8], other: &[u8]) -> Ordering {
 
 impl Tree {
     /// Builds the tree from intervals in the order in which etcd inserts them.
-    pub(crate) fn new(intervals: impl Iterator<Item = Interval>) -> Self {
+    pub(crate) fn new(intervals: impl Iterator<Item = Interval>, ties: Ties) -> Self {
         let mut tree = Self { nodes: vec![Node::default()], root: 0 };
-        intervals.for_each(|interval| tree.insert(interval));
+        intervals.for_each(|interval| tree.insert(interval, ties));
         tree
     }
 
@@ -60,12 +69,15 @@ impl Tree {
         false
     }
 
-    fn insert(&mut self, interval: Interval) {
+    fn insert(&mut self, interval: Interval, ties: Ties) {
         let new = self.nodes.len();
         let (mut parent, mut side, mut at) = (0, LEFT, self.root);
         while at != 0 {
             let (begin, end) = &self.nodes[at].interval;
-            let order = compare(&interval.0, begin).then_with(|| compare(&interval.1, end));
+            let order = compare(&interval.0, begin).then_with(|| match ties {
+                Ties::ByArrival => Ordering::Greater,
+                Ties::ByEnd => compare(&interval.1, end),
+            });
             side = if order.is_lt() { LEFT } else { RIGHT };
             (parent, at) = (at, self.nodes[at].children[side]);
         }

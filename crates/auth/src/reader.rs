@@ -11,7 +11,7 @@ use bytes::Bytes;
 use known_bugs::known_bug;
 
 use crate::auth_state::{Account, AuthState};
-use crate::interval_tree::Tree;
+use crate::interval_tree::{Ties, Tree};
 use crate::intervals;
 use crate::{Access, Identity};
 
@@ -31,11 +31,12 @@ pub struct Reader {
 /// The permission checks of one request. The user is looked up only once.
 pub struct Checks<'a> {
     state: &'a AuthState,
-    name: &'a str,
+    name: &'a [u8],
     revision: u64,
     account: Option<&'a Account>,
     /// The trees for reading and for writing, built when they are needed.
     trees: [OnceCell<Tree>; 2],
+    ties: Ties,
 }
 
 impl Reader {
@@ -60,14 +61,14 @@ impl Reader {
 
     /// The checks for a request of the user `name`, who was authenticated at `revision`.
     #[must_use]
-    pub fn checks<'a>(&'a self, name: &'a str, revision: u64) -> Checks<'a> {
+    pub fn checks<'a>(&'a self, name: &'a [u8], revision: u64) -> Checks<'a> {
         let state = self.state.as_ref();
         let account = if state.is_enabled { state.account(name) } else { None };
-        Checks { state, name, revision, account, trees: Default::default() }
+        Checks { state, name, revision, account, trees: Default::default(), ties: Ties::ByEnd }
     }
 
     fn checks_of<'a>(&'a self, identity: &'a Identity) -> Checks<'a> {
-        self.checks(&identity.name, identity.revision)
+        self.checks(identity.name.as_bytes(), identity.revision)
     }
 
     /// Whether the user may read these keys. An empty `range_end` means `key` alone, `"\0"` means all keys from `key` on.
@@ -121,7 +122,7 @@ impl Reader {
         if !self.is_enabled() {
             return Err(Error::AuthNotEnabled);
         }
-        let user = &self.state.account(name).ok_or(Error::AuthFailed)?.user;
+        let user = &self.state.account(name.as_bytes()).ok_or(Error::AuthFailed)?.user;
         if user.options.is_some_and(|options| options.no_password) {
             return Err(Error::NoPasswordUser);
         }
@@ -130,6 +131,12 @@ impl Reader {
 }
 
 impl Checks<'_> {
+    /// The same checks with the answers of etcd 3.5 and 3.6 for ranges that end before they begin.
+    #[must_use]
+    pub fn before_3_7(self) -> Self {
+        Self { trees: Default::default(), ties: Ties::ByArrival, ..self }
+    }
+
     /// Whether the user may read or write these keys.
     ///
     /// # Errors
@@ -158,7 +165,7 @@ impl Checks<'_> {
         let tree = if access == Access::Read { read } else { write };
         tree.get_or_init(|| {
             let permissions = self.state.permissions(&account.user.roles, access);
-            Tree::new(permissions.map(intervals::interval))
+            Tree::new(permissions.map(intervals::interval), self.ties)
         })
     }
 
@@ -218,7 +225,7 @@ fn is_reversed(key: &[u8], range_end: &[u8]) -> bool {
 impl std::fmt::Debug for Checks<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Checks")
-            .field("name", &self.name)
+            .field("name", &String::from_utf8_lossy(self.name))
             .field("revision", &self.revision)
             .finish_non_exhaustive()
     }

@@ -260,7 +260,8 @@ impl Observer {
         let [entry] = entries else { return None };
         let users = self.users_at(entry.index.checked_sub(1)?)?;
         let request = InternalRequestRef::decode(&entry.data).ok()?;
-        let (caller, op) = ((request.username, request.auth_revision), request.op?);
+        let (caller, op) =
+            ((str::from_utf8(request.username).ok()?, request.auth_revision), request.op?);
         let permitted = users.request(caller, op, &|id| keys_of(applier, id));
         Some(permitted.and_then(|()| Users::clone(users).change(caller, op)))
     }
@@ -383,7 +384,9 @@ impl Observer {
         }
         if let (Some(op), Some((_, users))) = (request.op, self.users.last_key_value()) {
             let mut changed = Users::clone(users);
-            if changed.change((request.username, request.auth_revision), op).is_ok()
+            if changed
+                .change((&String::from_utf8_lossy(request.username), request.auth_revision), op)
+                .is_ok()
                 && changed != **users
             {
                 self.users.insert(entry.index, Arc::new(changed));

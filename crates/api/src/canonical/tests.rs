@@ -8,7 +8,7 @@ use crate::{DecodeError, sample};
 
 /// The operation's bytes in the entry.
 fn proposed(op: OpRef<'_>) -> Result<Vec<u8>, DecodeError> {
-    let request = InternalRequestRef { id: 7, username: "ann", auth_revision: 3, op: Some(op) };
+    let request = InternalRequestRef { id: 7, username: b"ann", auth_revision: 3, op: Some(op) };
     let data = entry(&request)?;
     let read = InternalRequestRef::decode(&data)?;
     let message = read.op.map(OpRef::message).unwrap_or_default();

@@ -20,7 +20,7 @@ fn header() -> impl Strategy<Value = RequestHeader> {
 
 fn to_ref<'a>(header: &'a RequestHeader, op: Option<OpRef<'a>>) -> InternalRequestRef<'a> {
     let RequestHeader { id, username, auth_revision } = header;
-    InternalRequestRef { id: *id, username, auth_revision: *auth_revision, op }
+    InternalRequestRef { id: *id, username: username.as_bytes(), auth_revision: *auth_revision, op }
 }
 
 proptest! {
@@ -80,7 +80,7 @@ fn entry_encoding_matches_go() {
     let message = put.encode_to_vec();
     let entry = InternalRequestRef {
         id: 0x81,
-        username: "root",
+        username: b"root",
         auth_revision: 3,
         op: Some(OpRef::Put(&message)),
     };
@@ -113,8 +113,13 @@ fn malformed_internal_requests_are_refused() {
     check(b"\x22\x00\x22\x00", DecodeError::Ambiguous);
     check(b"\x1a\x00\x22\x00", DecodeError::Ambiguous);
     check(b"\xa2\x06\x00\xa2\x06\x00", DecodeError::Ambiguous);
-    check(b"\xa2\x06\x03\x12\x01\xff", DecodeError::Utf8);
     check(b"\x22\x05", DecodeError::Truncated);
+}
+
+#[test]
+fn the_name_in_a_header_may_be_any_bytes() {
+    let decoded = InternalRequestRef::decode(b"\xa2\x06\x03\x12\x01\xff");
+    assert_eq!(decoded, Ok(InternalRequestRef { username: b"\xff", ..Default::default() }));
 }
 
 #[test]

@@ -13,6 +13,7 @@ use api::internal::OpRef;
 use api::json::encode_base64;
 use api::service::Rpc;
 use api::{Code, Error, Status};
+use auth::NAME_BYTES_MAX;
 use prost::Message;
 use tracing::{info, warn};
 use zeroize::Zeroizing;
@@ -51,7 +52,10 @@ pub(crate) fn propose(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> 
         Rpc::AuthUserRevokeRole => {
             op::<pb::AuthUserRevokeRoleRequest>(request, OpRef::AuthUserRevokeRole)
         }
-        Rpc::AuthRoleAdd => op::<pb::AuthRoleAddRequest>(request, OpRef::AuthRoleAdd),
+        Rpc::AuthRoleAdd => {
+            check_length(&decode::<pb::AuthRoleAddRequest>(request)?.name)?;
+            Ok(OpRef::AuthRoleAdd(request))
+        }
         Rpc::AuthRoleGet => op::<pb::AuthRoleGetRequest>(request, OpRef::AuthRoleGet),
         Rpc::AuthRoleList => op::<pb::AuthRoleListRequest>(request, OpRef::AuthRoleList),
         Rpc::AuthRoleDelete => op::<pb::AuthRoleDeleteRequest>(request, OpRef::AuthRoleDelete),
@@ -67,10 +71,23 @@ pub(crate) fn propose(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> 
     ask::propose(core, call, op)
 }
 
+/// Refuses a name that is too long for a new user or role.
+///
+/// DIFF(etcd): etcd proposes it, and the entry stops every member of etcd.
+fn check_length(name: &str) -> Result<()> {
+    if name.len() <= NAME_BYTES_MAX {
+        return Ok(());
+    }
+    let text =
+        format!("etcdserver: the name of a user or role is longer than {NAME_BYTES_MAX} bytes");
+    Err(Status::new(Code::InvalidArgument, text))
+}
+
 /// `UserAdd`: the log gets the hash of the password. A hash that the client sends is ignored, as in etcd.
 pub(crate) fn user_add(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let mut add: pb::AuthUserAddRequest = decode_for_voter(core, request)?;
     let password = Zeroizing::new(std::mem::take(&mut add.password));
+    check_length(&add.name)?;
     if add.options.is_some_and(|options| options.no_password) {
         add.hashed_password.clear();
         return ask::propose(core, call, OpRef::AuthUserAdd(&add.encode_to_vec()));
@@ -91,12 +108,22 @@ pub(crate) fn change_password(
     let mut change: pb::AuthUserChangePasswordRequest = decode_for_voter(core, request)?;
     let password = Zeroizing::new(std::mem::take(&mut change.password));
     if password.is_empty() {
-        return ask::propose(core, call, OpRef::AuthUserChangePassword(request));
+        change.hashed_password = unambiguous(&change.hashed_password);
+        return ask::propose(core, call, OpRef::AuthUserChangePassword(&change.encode_to_vec()));
     }
     hash(core, call, password, move |hash| {
         change.hashed_password = hash;
         change.encode_to_vec()
     })
+}
+
+/// Spells a client's hash so that members of release 0.2.0, which accept other forms of base64 than etcd, read it as etcd does.
+/// Apply still refuses an invalid one, after the checks that come first in etcd.
+fn unambiguous(hashed: &str) -> String {
+    let Some(hash) = auth::decode_hash(hashed.as_bytes()) else { return "!".to_owned() };
+    let mut text = String::new();
+    encode_base64(&hash, &mut text);
+    text
 }
 
 /// Hashes a password on another thread. `finish` makes the request for the log from the hash.
@@ -234,4 +261,27 @@ pub(crate) fn on_authenticated(
     tracing::debug!("user-name" = user, "token-fingerprint" = fingerprint, "authenticated a user");
     let header = Some(core.header(revision));
     answer(core, &pb::AuthenticateResponse { header, token })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_must_fit_into_a_key_of_the_database() {
+        assert!(check_length(&"n".repeat(NAME_BYTES_MAX)).is_ok());
+        assert!(check_length(&"é".repeat(NAME_BYTES_MAX / 2 + 1)).is_err());
+    }
+
+    /// Release 0.2.0 decodes a hash as the JSON gateway does.
+    #[test]
+    fn a_proposed_hash_means_the_same_to_every_member() {
+        for given in ["", "YQ==", "YR==", "YQ==\n", "\n", "YQ", "YQ=", "-_-_", "+/+/"] {
+            let (proposed, mut hash) = (unambiguous(given), Vec::new());
+            let lenient = api::json::decode_base64(&proposed, &mut hash).map(|()| hash);
+            let expected = auth::decode_hash(given.as_bytes());
+            assert_eq!(auth::decode_hash(proposed.as_bytes()), expected, "{given:?}");
+            assert_eq!(lenient, expected, "{given:?}");
+        }
+    }
 }

@@ -131,7 +131,7 @@ impl World {
             ..pb::PutRequest::default()
         };
         let encoded = |op: OpRef<'_>| {
-            let (username, auth_revision) = (&*identity.name, identity.revision);
+            let (username, auth_revision) = (identity.name.as_bytes(), identity.revision);
             let request = InternalRequestRef { id, username, auth_revision, op: Some(op) };
             Some(Bytes::from(request.encode_to_vec()))
         };

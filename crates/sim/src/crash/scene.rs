@@ -379,7 +379,7 @@ impl Scene {
         let id = self.request_id();
         let process = self.seats[self.server()].process.as_deref();
         let identity = process.map(|process| users::identity(process, "root")).unwrap_or_default();
-        let (username, auth_revision) = (&*identity.name, identity.revision);
+        let (username, auth_revision) = (identity.name.as_bytes(), identity.revision);
         let request = InternalRequestRef { id, username, auth_revision, op: Some(op) };
         let data = Bytes::from(request.encode_to_vec());
         self.send(Event::Propose(vec![Proposal { id, data }]));

@@ -75,7 +75,7 @@ fn permission(permission: &Permission) -> String {
 
 fn user(value: &[u8]) -> Option<String> {
     let user = User::decode(value).ok()?;
-    let roles = list(user.roles.iter().map(|role| quote(role.as_bytes())));
+    let roles = list(user.roles.iter().map(|role| quote(role)));
     let options = match user.options {
         Some(options) if options.no_password => "no_password:true",
         Some(_) => "",

@@ -465,6 +465,11 @@ fn reserve_if_large(bytes: usize, link: &Link) -> Result<Option<Reservation>, Er
 /// Encodes the data of a log entry: its id, the user, and the operation in the form that every release reads alike.
 fn encode(id: u64, user: &auth::Identity, op: OpRef<'_>) -> Bytes {
     let auth::Identity { name, revision } = user;
-    let request = InternalRequestRef { id, username: name, auth_revision: *revision, op: Some(op) };
+    let request = InternalRequestRef {
+        id,
+        username: name.as_bytes(),
+        auth_revision: *revision,
+        op: Some(op),
+    };
     api::canonical::entry(&request).expect("the handler has decoded the request").into()
 }

@@ -193,7 +193,7 @@ proptest! {
         let header = Some(pb::ResponseHeader { revision, ..Default::default() });
         let response = pb::PutResponse { header, ..Default::default() }.encode_to_vec();
         let op = Some(api::internal::OpRef::Put(&request));
-        let entry = api::internal::InternalRequestRef { id: 7, username: "ann", auth_revision: 1, op };
+        let entry = api::internal::InternalRequestRef { id: 7, username: b"ann", auth_revision: 1, op };
         let mut out = String::new();
         let mut quick = Line::begin(&mut out, "", "KV/Put");
         quick.put(fields::operation_of_entry(&api::wire::Encode::encode_to_vec(&entry)), revision);
