@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::internal::InternalRequestRef;
+use api::internal::{InternalRequestRef, OpRef};
 use bytes::Bytes;
 use known_bugs::known_bug;
 use raft::{Entry, EntryType};
@@ -114,7 +114,24 @@ impl Applier {
         out: &mut Output,
     ) -> Result<(u64, Option<Applied>), Undecodable> {
         let applied = self.execute(request, data, self.is_local(request.id), now, out)?;
+        match request.op {
+            Some(OpRef::ClusterVersionSet(_)) => self.keep_from_replay(),
+            // A member publishes its attributes at each start, after all entries that an earlier release has left in its log.
+            Some(OpRef::ClusterMemberAttrSet(_)) if self.is_local(request.id) => {
+                self.keep_from_replay();
+            }
+            _ => {}
+        }
         Ok((request.id, applied))
+    }
+
+    /// Takes a snapshot if an older release may start on this member's files. It would check all changes of the members since
+    /// the last snapshot again, by its own rules.
+    // DIFF(etcd): etcd takes no snapshot for this.
+    fn keep_from_replay(&mut self) {
+        if self.cluster.must_snapshot_changes() {
+            self.force_snapshot();
+        }
     }
 
     /// Whether this member has proposed the request with this id.
@@ -123,6 +140,7 @@ impl Applier {
     }
 
     fn apply_conf_change(&mut self, entry: &Entry, out: &mut Output) {
+        self.keep_from_replay();
         let change = match entry.entry_type {
             EntryType::ConfChange => {
                 raft::ConfChange::decode(entry.data.clone()).map_err(|err| err.to_string())

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cluster::{Attributes, Member};
 use prost::Message as _;
 
-// DIFF(etcd): releases from v3.7.2 on ignore these requests, and so do not know the names of such
+// DIFF(etcd): releases from v3.7.4 on ignore these requests, and so do not know the names of such
 // members.
 const CLUSTER_VERSION: &str = "/0/version";
 const MEMBERS: &str = "/0/members/";

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use raft::ConfState;
 
 use crate::persist::{self, RestoreError};
+use crate::proposal::{is_decided, learner_limit};
+use crate::releases::OLD_ENTRIES_REPLAYED;
 use crate::{Attributes, Member, Version};
 
 /// The value of each row in bucket `members_removed`, whose keys are ids.
@@ -65,14 +67,25 @@ impl Cluster {
         self.cluster_id = cluster_id;
     }
 
-    /// Sets how many learners the cluster may have; the default is 1.
+    /// Sets `--max-learners`; the default is 1.
     pub fn set_max_learners(&mut self, max: usize) {
         self.max_learners = Some(max);
     }
 
-    /// How many learners the cluster may have.
+    /// This member's `--max-learners`. See [`Cluster::learner_limit`].
     pub fn max_learners(&self) -> usize {
         self.max_learners.unwrap_or(LEARNERS_MAX)
+    }
+
+    /// How many learners this member accepts at the cluster's present version.
+    // DIFF(etcd): etcd 3.6 and 3.7 follow --max-learners also while the cluster's version is 3.5.
+    pub fn learner_limit(&self) -> usize {
+        learner_limit(self.version, self.max_learners())
+    }
+
+    /// Whether this member's files may go back to a release that must not find changes of the members after the last snapshot.
+    pub fn must_snapshot_changes(&self) -> bool {
+        is_decided(self.version) && OLD_ENTRIES_REPLAYED.concerns(self.version)
     }
 
     /// This member's id.
@@ -86,7 +99,7 @@ impl Cluster {
     }
 
     /// The members by ascending id.
-    pub fn members(&self) -> impl ExactSizeIterator<Item = &Member> {
+    pub fn members(&self) -> impl ExactSizeIterator<Item = &Member> + Clone {
         self.members.values()
     }
 

@@ -92,9 +92,9 @@ impl Cluster {
                 Ok(MembershipChange::Added(context.member))
             }
             ConfChangeType::RemoveNode => {
-                let member = current.ok_or(ConfChangeError::IdNotFound)?;
+                current.ok_or(ConfChangeError::IdNotFound)?;
                 // DIFF(etcd): in etcd, raft panics at such a change, on every member and again at each start.
-                if !member.is_learner && self.voters().count() == 1 {
+                if self.is_last_voter(id) {
                     return Err(ConfChangeError::LastVoter);
                 }
                 Ok(MembershipChange::Removed(id))
@@ -122,7 +122,7 @@ impl Cluster {
 
     fn expect_room_for_learner(&self) -> Result<(), ConfChangeError> {
         let learners = self.members.values().filter(|member| member.is_learner).count();
-        if learners >= self.max_learners() {
+        if learners >= self.learner_limit() {
             return Err(ConfChangeError::TooManyLearners);
         }
         Ok(())

@@ -18,6 +18,7 @@ mod json;
 mod member;
 mod names;
 mod persist;
+mod proposal;
 mod reconfiguration;
 pub mod releases;
 mod repair;
@@ -38,6 +39,7 @@ pub use persist::{
     CONF_STATE_KEY, RestoreError, conf_state_from_json, conf_state_of, conf_state_to_json,
     is_auth_enabled, load_conf_state, load_storage_version, save_conf_state, save_storage_version,
 };
+pub use proposal::{PeerRelease, ProposalError, check_room_for_learner, learner_limit};
 pub use reconfiguration::{Connected, ReconfigurationError};
 pub use repair::{Correction, LoggedMembers};
 pub use url::Url;

@@ -2,8 +2,9 @@
 //!
 //! Those releases use the members in the log and in `.snap` files, and only write the rows of the database in addition. Some
 //! of them got these rows wrong: `snapshot restore` of 3.4 left the old cluster's members there and did not add the new ones,
-//! `--force-new-cluster` kept members that it had removed, up to 3.5.19 a promoted learner stayed a learner, and early
-//! releases of 3.5 never stored a new name or URL. Releases since 3.7 use the rows, so the rows are corrected first.
+//! `--force-new-cluster` kept members that it had removed, up to 3.5.19 a promoted learner stayed a learner, an updated
+//! learner became a voter, and early releases of 3.5 never stored a new name or URL. Releases since 3.7 use the rows, so the
+//! rows are corrected first.
 //!
 //! The log also has the changes that were refused when they were applied, and does not say which. A change that may be one of
 //! them corrects nothing.
@@ -37,6 +38,8 @@ pub enum Correction {
     Added(Member),
     /// A member was still stored as a learner, although it had been promoted.
     Promoted(u64),
+    /// A learner was stored as a voter, because its peer URLs had been updated.
+    Demoted(u64),
     /// A member was in the database, but not in the log.
     Removed(Member),
 }
@@ -76,7 +79,7 @@ impl LoggedMembers {
                     }
                 } else if !is_member {
                     let is_learner = change.change_type == ConfChangeType::AddLearnerNode;
-                    // The limit is one learner by default.
+                    // The limit is one learner at version 3.5, and later by default.
                     if self.may_clash(id, &context.member)
                         || is_learner && !self.learners.is_empty()
                     {
@@ -176,6 +179,9 @@ impl Cluster {
             } else if !logged.learners.contains(&member.id) {
                 self.drop_member(member.id, backend);
                 corrections.push(Correction::Removed(member));
+            } else if !member.is_learner && !logged.doubtful.contains(&member.id) {
+                corrections.push(Correction::Demoted(member.id));
+                self.put_member(Member { is_learner: true, ..member }, backend);
             }
         }
         let updates = self.members().map(|stored| (stored, logged.update(stored)));

@@ -85,6 +85,12 @@ impl Version {
             && target.patch == 0
     }
 
+    /// Whether this release begins or follows a downgrade from this version to `target`.
+    // DIFF(etcd): etcd accepts a downgrade to 3.4, at which members of 3.5 stop.
+    pub fn is_safe_downgrade(self, target: Self) -> bool {
+        self.is_valid_downgrade(target) && target >= Self::STORAGE_MIN
+    }
+
     /// Whether a cluster of this version may go to `target`: up within the major version, or one
     /// minor version down.
     pub fn is_valid_change(self, target: Self) -> bool {

@@ -52,12 +52,16 @@ fn stopped_files(loss: Option<Loss>) -> Files<MemDisk> {
 }
 
 fn admission(files: Files<MemDisk>, id: u64) -> Admission<MemDisk> {
+    admission_with_limit(files, id, 1)
+}
+
+fn admission_with_limit(files: Files<MemDisk>, id: u64, max_learners: usize) -> Admission<MemDisk> {
     let applicant = Applicant {
         name: format!("m{id}"),
         peer_urls: vec![url(id)],
         is_founder: false,
         others: (1..=3).filter(|other| *other != id).map(member).collect(),
-        max_learners: 1,
+        max_learners,
         patience: PATIENCE,
     };
     Admission::new(files, applicant).expect("an admission")
@@ -148,6 +152,27 @@ fn a_restored_backup_is_of_another_origin_although_its_log_begins_like_a_founder
 }
 
 #[test]
+fn a_member_becomes_a_second_learner_only_among_members_of_quorate() {
+    let learner = Member { is_learner: true, ..member(4) };
+    let list = Cluster::from_members(7, [1, 2, 3].map(member).into_iter().chain([learner]));
+    for (quorate, minor, has_room) in [(2..5, 6, true), (3..5, 6, false), (2..5, 5, false)] {
+        let mut admission = admission_with_limit(empty_files(), 1, 2);
+        [2, 3].into_iter().for_each(|id| admission.on_call(id, 1, vec![url(id)]));
+        let round = Round {
+            answers: [2, 3].map(|id| (url(id), Answer::Current(list.clone()))).into(),
+            quorate_urls: quorate.map(url).collect(),
+            cluster_version: Some(cluster::Version::new(3, minor, 0)),
+            ..Round::default()
+        };
+        assert!(admission.needs_releases(&round));
+        match admission.step(&round).expect("a step") {
+            Step::Propose { .. } => assert!(has_room),
+            step => assert!(!has_room && matches!(step, Step::Wait(Obstacle::NoRoom)), "{step:?}"),
+        }
+    }
+}
+
+#[test]
 fn an_unlisted_member_returns_only_if_it_has_removed_itself() {
     let mut first = admission(empty_files(), 1);
     [2, 3].into_iter().for_each(|id| first.on_call(id, 1, vec![url(id)]));
@@ -193,7 +218,18 @@ impl Running {
     fn with_facts<T>(&mut self, call: impl FnOnce(&mut Monitor<MemDisk>, Facts<'_>) -> T) -> T {
         let (cluster, history, reader) = (&cluster(), &History::default(), &self.reader);
         let (uptime, time) = (Duration::ZERO, Duration::ZERO);
-        call(&mut self.monitor, Facts { uptime, time, cluster, alarms: &[], reader, history })
+        call(
+            &mut self.monitor,
+            Facts {
+                uptime,
+                time,
+                cluster,
+                releases: &std::collections::BTreeMap::new(),
+                alarms: &[],
+                reader,
+                history,
+            },
+        )
     }
 
     fn poll(&mut self) {
@@ -253,7 +289,8 @@ fn a_damaged_member_does_not_return_to_a_majority_that_lacks_its_data() {
     let mut admission = admission(stopped_files(Some(Loss::Damage)), 1);
     let answers = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
     let witnesses = [2, 3].map(|id| (url(id), witness(true, PeerHash::Future))).into();
-    let step = admission.step(&Round { elapsed: 9 * PATIENCE, answers, witnesses });
+    let step =
+        admission.step(&Round { elapsed: 9 * PATIENCE, answers, witnesses, ..Round::default() });
     assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))), "{step:?}");
 }
 

@@ -316,6 +316,7 @@ impl World {
         };
         let Some(Task::Running { monitor, since, .. }) = &mut healer.task else { return Ok(()) };
         let facts = Facts {
+            releases: &std::collections::BTreeMap::new(),
             uptime: Duration::from_nanos(self.now - *since),
             time: Duration::from_nanos(self.now),
             history: process.history.as_ref().expect("a member that heals keeps its history"),

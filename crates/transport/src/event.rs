@@ -53,7 +53,15 @@ pub trait Owner: Send + Sync + 'static {
     fn defrag_turn(&self) -> Option<String> {
         None
     }
+
+    /// The member's `--max-learners`, for the header [`MAX_LEARNERS_HEADER`] of `/version`. With `None` there is no such header.
+    fn max_learners(&self) -> Option<usize> {
+        None
+    }
 }
+
+/// The header of `/version` that has [`Owner::max_learners`]. It also tells a member of quorate from one of etcd.
+pub const MAX_LEARNERS_HEADER: &str = "x-quorate-max-learners";
 
 /// The other side of a connection to the peer port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -54,7 +54,10 @@ use cluster::hex;
 pub use accept::Socket;
 pub use client::{Answer, Call};
 pub use config::{Config, DEFAULT_IO_TIMEOUT};
-pub use event::{Caller, Event, HashKv, LeaseRefusal, LeaseTtl, Owner, Refusal, Request, Versions};
+pub use event::{
+    Caller, Event, HashKv, LeaseRefusal, LeaseTtl, MAX_LEARNERS_HEADER, Owner, Refusal, Request,
+    Versions,
+};
 pub use incoming::MinThroughput;
 #[deprecated(note = "renamed to `MinThroughput`")]
 pub use incoming::MinThroughput as Pace;

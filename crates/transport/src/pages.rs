@@ -14,7 +14,7 @@ use prost::Message as _;
 use tokio::sync::oneshot;
 use tracing::warn;
 
-use crate::event::{Caller, HashKv, LeaseRefusal, Request};
+use crate::event::{Caller, HashKv, LeaseRefusal, MAX_LEARNERS_HEADER, Request};
 use crate::headers::{self, CLUSTER_ID_MISMATCH};
 use crate::hex;
 use crate::incoming::{BodyError, read_body};
@@ -54,12 +54,17 @@ pub(crate) async fn version(shared: &Shared, method: &Method) -> Page {
         Ok(versions) => versions,
         Err(page) => return *page,
     };
-    json(format!(
+    let mut page = json(format!(
         "{{\"etcdserver\":\"{}\",\"etcdcluster\":\"{}\",\"storage\":\"{}\"}}",
         shared.config.version,
         versions.cluster.as_deref().unwrap_or("not_decided"),
         versions.storage.as_deref().unwrap_or("unknown"),
-    ))
+    ));
+    // DIFF(etcd): etcd has no such header.
+    if let Some(max) = shared.owner.max_learners() {
+        page.headers_mut().insert(MAX_LEARNERS_HEADER, max.into());
+    }
+    page
 }
 
 pub(crate) async fn members(shared: &Shared, method: &Method) -> Page {

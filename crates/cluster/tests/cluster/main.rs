@@ -2,6 +2,7 @@
 
 mod initial;
 mod membership;
+mod proposal;
 mod repair;
 mod stored;
 mod url;

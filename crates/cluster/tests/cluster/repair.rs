@@ -54,6 +54,22 @@ fn promotions() {
     assert_eq!(cluster.member(2).map(|member| member.name.as_str()), Some("b"));
 }
 
+/// Releases before 3.5.31 and 3.6.12 stored a learner as a voter when its peer URLs were updated.
+#[test]
+fn updated_learners() {
+    let mut backend = backend();
+    let members = [member(1, "a"), member(2, "b"), member(3, "c")];
+    let mut cluster = cluster_of(&members, &mut backend);
+    let founded = cluster_of(&members[..1], &mut crate::backend());
+    let mut logged = LoggedMembers::new(&voters(&[1]), &founded.v2_snapshot());
+    logged.change(&add(&learner(2, "b")));
+    // It was refused as a second learner, and then added as a voter with the same id.
+    logged.change(&add(&learner(3, "c")));
+    logged.change(&add(&members[2]));
+    assert_eq!(correct(&mut cluster, &logged, &mut backend), [Correction::Demoted(2)]);
+    assert_eq!(ids(&cluster), (vec![1, 3], vec![2]));
+}
+
 /// 3.4's `snapshot restore` left the old members and did not add the new ones; `--force-new-cluster` left some, too.
 #[test]
 fn members_that_are_gone_or_missing() {

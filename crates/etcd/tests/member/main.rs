@@ -5,6 +5,7 @@
 mod activity;
 mod advice;
 mod auth;
+mod beside_etcd;
 mod corruption;
 mod crash;
 mod debug_pages;

@@ -9,7 +9,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Cluster, Member};
+use cluster::{Cluster, Member, PeerRelease, Version};
 use known_bugs::known_bug;
 use platform::Disk;
 use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
@@ -36,7 +36,7 @@ pub struct Applicant {
     pub is_founder: bool,
     /// The other members of the initial cluster. Only their URLs are used.
     pub others: Vec<Member>,
-    /// How many learners the cluster may have.
+    /// Its `--max-learners`.
     pub max_learners: usize,
     /// How long a damaged member waits for its replacement before it starts on its own data. It must outlast an election.
     pub patience: Duration,
@@ -64,6 +64,10 @@ pub struct Round {
     pub answers: BTreeMap<String, Answer>,
     /// By URL, what members say about [`Admission::revision_to_compare`], if there is one.
     pub witnesses: BTreeMap<String, Witness>,
+    /// The URLs at which quorate runs, if [`Admission::needs_releases`].
+    pub quorate_urls: BTreeSet<String>,
+    /// The highest cluster version that a member has reported, if [`Admission::needs_releases`].
+    pub cluster_version: Option<Version>,
 }
 
 /// How the member starts.
@@ -239,6 +243,13 @@ impl<D: Disk> Admission<D> {
         revision.or(self.is_unlisted.then_some(1))
     }
 
+    /// Whether a round needs [`Round::quorate_urls`] and [`Round::cluster_version`], because this member may be a second learner.
+    pub fn needs_releases(&self, round: &Round) -> bool {
+        let lists = round.answers.values().filter_map(|answer| self.list_in(answer));
+        self.applicant.max_learners > 1
+            && lists.flat_map(Cluster::members).any(|it| it.is_learner && !self.is_local(it))
+    }
+
     /// Takes the answers of one round, and returns the next step.
     ///
     /// # Errors
@@ -357,8 +368,7 @@ impl<D: Disk> Admission<D> {
     fn with_contact(&mut self, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
         let cluster = contact.cluster;
         let listed = cluster.members().find(|member| self.is_local(member));
-        let learners = cluster.members().filter(|it| it.is_learner && !self.is_local(it));
-        let has_room = learners.count() < self.applicant.max_learners;
+        let has_room = self.has_room(cluster, round);
         let is_replacing = matches!(self.journal.stage, Stage::Replacing { .. });
         let vacancy = self.vacancy(round);
         let was_unlisted =
@@ -401,6 +411,17 @@ impl<D: Disk> Admission<D> {
                 self.add(new, contact)
             }
         })
+    }
+
+    /// Whether the cluster takes this member as a learner. Members of quorate are expected to have this one's `--max-learners`.
+    fn has_room(&self, cluster: &Cluster, round: &Round) -> bool {
+        let max_learners = self.applicant.max_learners;
+        let others = cluster.members().filter(|member| !self.is_local(member)).map(|member| {
+            let is_quorate = member.peer_urls.iter().any(|url| round.quorate_urls.contains(url));
+            (member, is_quorate.then_some(PeerRelease::Quorate { max_learners }))
+        });
+        let limit = cluster::learner_limit(round.cluster_version, max_learners);
+        cluster::check_room_for_learner(limit, others).is_ok()
     }
 
     /// The place that a current member keeps for this one's successor.

@@ -1,9 +1,10 @@
 //! Decides when a running member audits its data, and what follows from the result.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use cluster::{Cluster, Member};
+use cluster::{Cluster, Member, PeerRelease};
 use known_bugs::known_bug;
 use mvcc::KvHash;
 use platform::Disk;
@@ -50,6 +51,8 @@ pub struct Facts<'a> {
     pub time: Duration,
     /// The members.
     pub cluster: &'a Cluster,
+    /// What the other members run, by id.
+    pub releases: &'a BTreeMap<u64, PeerRelease>,
     /// The ids in the raised CORRUPT alarms.
     pub alarms: &'a [u64],
     /// The store.
@@ -444,7 +447,6 @@ impl<D: Disk> Monitor<D> {
         if (self.is_verifying() && cluster.is_local_learner()) || known_bug!("heal-needed") {
             return None;
         }
-        let learners = cluster.members().filter(|it| it.is_learner && it.id != cluster.local_id());
         let current = audit.witnesses.values().filter(|witness| witness.is_current);
         let sound = current.filter(|witness| witness.is_sound() && witness.present().is_some());
         let claim =
@@ -454,7 +456,7 @@ impl<D: Disk> Monitor<D> {
             let is_unproven = is_majority(sound.count(), cluster) && !is_proven;
             return Some(if is_unproven { Obstacle::Unproven } else { Obstacle::Needed });
         }
-        if learners.count() >= cluster.max_learners() {
+        if cluster.check_room_for_learner(facts.releases).is_err() {
             return Some(Obstacle::NoRoom);
         }
         (facts.uptime < self.stop_at).then_some(Obstacle::Pause)

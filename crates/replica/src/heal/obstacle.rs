@@ -33,8 +33,8 @@ pub enum Obstacle {
     Needed,
     /// The cluster takes no further learner.
     #[error(
-        "this member has to return as a learner, but the cluster has as many as --max-learners permits. Unless another member \
-         is healing or joining, promote or remove a learner"
+        "this member has to return as a learner, but the cluster has as many as --max-learners permits, or has one and \
+         a member that is etcd or does not answer. Unless another member is healing or joining, promote or remove a learner"
     )]
     NoRoom,
     /// The other members do not dial this process.

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering}
 use std::time::Instant;
 
 use api::etcdserverpb::ResponseHeader;
-use cluster::Cluster;
+use cluster::{Cluster, PeerRelease};
 use parking_lot::RwLock;
 use replica::heal;
+use tokio::sync::Notify;
 
 use crate::member::ledger::Ledger;
 use crate::member::login::TokenOwner;
@@ -45,6 +46,14 @@ pub struct State {
     pub cluster: RwLock<Arc<Cluster>>,
     /// When the connection to each other member was established. Members without a connection are not listed.
     pub active_since: RwLock<BTreeMap<u64, Instant>>,
+    /// What the other members run, as each has last answered.
+    pub peer_releases: RwLock<BTreeMap<u64, PeerRelease>>,
+    /// How many requests have wanted all members to be asked for their releases.
+    pub releases_wanted: AtomicU64,
+    /// For how many of these requests [`State::peer_releases`] is recent enough.
+    pub releases_given: AtomicU64,
+    /// Wakes the task that keeps [`State::peer_releases`] current.
+    pub peers_changed: Notify,
     /// The cluster version, such as `3.7.0`, once it is decided.
     pub cluster_version: RwLock<Option<String>>,
     /// The storage version in the backend, such as `3.7.0`, once it is written.
@@ -90,6 +99,10 @@ impl State {
             alarms: RwLock::default(),
             cluster: RwLock::default(),
             active_since: RwLock::default(),
+            peer_releases: RwLock::default(),
+            releases_wanted: AtomicU64::new(0),
+            releases_given: AtomicU64::new(0),
+            peers_changed: Notify::new(),
             cluster_version: RwLock::default(),
             storage_version: RwLock::default(),
             defragmenting: AtomicBool::new(false),
@@ -168,6 +181,17 @@ impl State {
     #[must_use]
     pub fn cluster(&self) -> Arc<Cluster> {
         Arc::clone(&self.cluster.read())
+    }
+
+    /// Has all members asked for their releases.
+    pub(crate) fn ask_for_releases(&self) {
+        self.releases_wanted.fetch_add(1, Ordering::SeqCst);
+        self.peers_changed.notify_one();
+    }
+
+    /// Whether members may still answer to [`State::ask_for_releases`].
+    pub(crate) fn awaits_releases(&self) -> bool {
+        self.releases_given.load(Ordering::SeqCst) < self.releases_wanted.load(Ordering::SeqCst)
     }
 
     /// Whether this member leads, as far as it knows.

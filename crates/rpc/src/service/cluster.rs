@@ -5,11 +5,11 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use api::Error;
 use api::etcdserverpb as pb;
 use api::service::Rpc;
+use api::{Code, Error, Status};
 use bytes::Bytes;
-use cluster::{Connected, Member, ReconfigurationError};
+use cluster::{Connected, Member, ProposalError, ReconfigurationError};
 use raft::{ConfChange, ConfChangeType};
 use tracing::{info, warn};
 
@@ -69,7 +69,7 @@ pub(crate) fn member_add(core: &mut CoreState, call: &CallInfo, request: &[u8]) 
             );
         })?;
     }
-    ask::propose_conf_change(core, call, change, Attachment::Member(Box::new(member)))
+    propose(core, call, change, Attachment::Member(Box::new(member)))
 }
 
 pub(crate) fn member_remove(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
@@ -90,7 +90,55 @@ pub(crate) fn member_remove(core: &mut CoreState, call: &CallInfo, request: &[u8
             );
         })?;
     }
+    // DIFF(etcd): without --strict-reconfig-check, etcd proposes this, and its members stop at the entry.
+    if core.link.state.cluster().is_last_voter(id) {
+        return Err(Error::MemberNotEnoughStarted.into());
+    }
     ask::propose_conf_change(core, call, change, Attachment::None)
+}
+
+/// Proposes a change. If it is safe only with certain members, this member first finds out which it has.
+fn propose(
+    core: &mut CoreState,
+    call: &CallInfo,
+    change: ConfChange,
+    attachment: Attachment,
+) -> Result<Next> {
+    if !core.link.state.cluster().must_check_proposal(&change) {
+        return ask::propose_conf_change(core, call, change, attachment);
+    }
+    core.link.state.ask_for_releases();
+    Ok(ask::read(core, call, ReadOp::MemberChange(Box::new(change), attachment)))
+}
+
+/// Proposes a change, once this member knows the current members.
+// DIFF(etcd): etcd proposes any learner and any update of one, also if other members apply it differently.
+pub(crate) fn propose_if_safe(
+    core: &mut CoreState,
+    call: &CallInfo,
+    change: ConfChange,
+    attachment: Attachment,
+) -> Result<Next> {
+    let state = &core.link.state;
+    if state.awaits_releases() {
+        // The answers take about as long as a read, and the members must be current when they have come.
+        return Ok(ask::read(core, call, ReadOp::MemberChange(Box::new(change), attachment)));
+    }
+    let checked = state.cluster().check_proposal(&change, &state.peer_releases.read());
+    let Err(error) = checked else {
+        return ask::propose_conf_change(core, call, change, attachment);
+    };
+    warn!(
+        "local-member-id" = cluster::hex(state.member_id),
+        "requested-member-id" = cluster::hex(change.node_id),
+        %error,
+        "rejecting a change of the members"
+    );
+    Err(match error {
+        ProposalError::NoRoom | ProposalError::NoRoomAt(_) => Error::TooManyLearners.into(),
+        ProposalError::NotFound => Error::MemberNotFound.into(),
+        ProposalError::LearnerUpdate => Status::new(Code::FailedPrecondition, error.to_string()),
+    })
 }
 
 /// Why a change of the members is refused, for the log.
@@ -103,9 +151,13 @@ fn why(error: Error, peers: &str) -> String {
     }
 }
 
-/// `MemberUpdate`: the URLs are not checked, as in etcd.
+/// `MemberUpdate`: the URLs keep their order, as in etcd.
 pub(crate) fn member_update(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let pb::MemberUpdateRequest { id, peer_urls } = decode_for_voter(core, request)?;
+    // DIFF(etcd): etcd proposes the URLs as they are, and its other members stop if one is invalid or there is none.
+    let parsed = peer_urls.iter().map(|url| Some(cluster::Url::parse(url).ok()?.to_string()));
+    let parsed = parsed.collect::<Option<Vec<_>>>().filter(|urls| !urls.is_empty());
+    let peer_urls = parsed.ok_or(Error::MemberBadUrls)?;
     let member = Member { id, peer_urls, ..Member::default() };
     let change = ConfChange {
         change_type: ConfChangeType::UpdateNode,
@@ -113,7 +165,7 @@ pub(crate) fn member_update(core: &mut CoreState, call: &CallInfo, request: &[u8
         context: Bytes::from(member.to_json()),
         ..ConfChange::default()
     };
-    ask::propose_conf_change(core, call, change, Attachment::None)
+    propose(core, call, change, Attachment::None)
 }
 
 /// `MemberPromote`: a request for the leader, which alone knows how much of the log the learner has.

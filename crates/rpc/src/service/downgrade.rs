@@ -60,7 +60,7 @@ pub(crate) fn respond(core: &mut CoreState) -> Result<Next> {
 }
 
 fn check_target(cluster: &Cluster, target: Version) -> std::result::Result<(), Error> {
-    if !cluster.version().ok_or(Error::ClusterVersionUnavailable)?.is_valid_downgrade(target) {
+    if !cluster.version().ok_or(Error::ClusterVersionUnavailable)?.is_safe_downgrade(target) {
         return Err(Error::InvalidDowngradeTargetVersion);
     }
     if cluster.downgrade().enabled {

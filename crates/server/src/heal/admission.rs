@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use transport::{Declined, Tls};
 
-use super::survey::{EMPTY, Replies, Survey};
+use super::survey::{EMPTY, Replies, Survey, WAITING};
 use super::{disk_error, short_wait};
 use crate::ports::connection_limit::ConnectionLimits;
 use crate::ports::listener::Stopper;
@@ -66,7 +66,7 @@ pub(super) fn admit(
     if extra.join() {
         admission = admission.with_join(join_options(config, extra));
     }
-    let text = if admission.is_empty_founder() { EMPTY } else { "this member waits to join" };
+    let text = if admission.is_empty_founder() { EMPTY } else { WAITING };
     let runtime = new_runtime()?;
     let stopper = Stopper::new().map_err(|err| StartError::Listen(err.to_string()))?;
     let handle = runtime.handle().clone();
@@ -177,6 +177,9 @@ async fn run(
         let compared = admission.revision_to_compare().map(|revision| (revision, database_bytes));
         let Replies { mut round, failures, hashing } =
             survey.ask_all(admission.urls(), compared).await;
+        if admission.needs_releases(&round) {
+            survey.ask_for_releases(admission.urls(), &mut round).await;
+        }
         round.elapsed = begun.elapsed();
         while let Ok((from, to, urls)) = calls.try_recv() {
             admission.on_call(from, to, urls);

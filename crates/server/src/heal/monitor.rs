@@ -205,7 +205,9 @@ impl MonitorThread {
     fn with_facts<T>(&mut self, call: impl FnOnce(&mut Monitor<OsDisk>, Facts<'_>) -> T) -> T {
         let requests = &self.auditor.requests;
         let history = self.auditor.record.history.lock().clone();
+        let releases = requests.state.peer_releases.read().clone();
         let facts = Facts {
+            releases: &releases,
             uptime: self.started.elapsed(),
             time: self.clock.unix_time(),
             cluster: &requests.state.cluster(),

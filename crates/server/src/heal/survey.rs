@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use api::page::PeerPage;
-use cluster::{Cluster, Member, hex};
+use cluster::{Cluster, Member, PeerRelease, hex};
 use mvcc::KvHash;
 use replica::heal::{Answer, PeerHash, Round, Testimony, Witness};
 use tokio::task::JoinSet;
 use transport::{Call, PeerUrl, Tls};
 
 use crate::monitors::corruption::hashes::{self, Refusal};
+use crate::peers::version_page;
 
 /// The least speed at which a member is expected to hash its database, in bytes per second.
 const HASH_SPEED_MIN: u64 = 20 << 20;
@@ -19,6 +20,8 @@ const FIRST_WRITE: i64 = 2;
 
 /// What a founder without data answers to all requests, with the status 503. Other founders recognize it by this text.
 pub(super) const EMPTY: &str = "this member has no data and waits for the other founders";
+/// What any other member without usable data answers in the same way.
+pub(super) const WAITING: &str = "this member waits to join";
 
 /// The hashes that a witness is asked for.
 #[derive(Clone, Debug)]
@@ -74,6 +77,25 @@ impl Survey {
             }
         }
         replies
+    }
+
+    /// Adds to a round where quorate runs, and the cluster's version.
+    pub(super) async fn ask_for_releases(&self, urls: BTreeSet<String>, round: &mut Round) {
+        let mut asking = JoinSet::new();
+        for url in urls {
+            let survey = self.clone();
+            asking.spawn(async move { survey.get(&url, "/version").await.map(|it| (url, it)) });
+        }
+        for (url, page) in asking.join_all().await.into_iter().flatten() {
+            let is_healing = page.status == 503
+                && [EMPTY, WAITING].map(str::as_bytes).contains(&page.body.trim_ascii());
+            let release = version_page::release(&page);
+            if is_healing || matches!(release, Some(PeerRelease::Quorate { .. })) {
+                round.quorate_urls.insert(url);
+            }
+            let version = version_page::version(&page, "etcdcluster");
+            round.cluster_version = round.cluster_version.max(version);
+        }
     }
 
     /// The testimonies of those members that give one, by URL.

@@ -10,7 +10,7 @@ use api::internal::OpRef;
 use cluster::{Cluster, Member, Version};
 use prost::Message as _;
 use tracing::{info, warn};
-use transport::{Call, PeerUrl, Tls};
+use transport::Tls;
 
 use crate::VERSION;
 use crate::config::version_hold::VersionHold;
@@ -23,8 +23,6 @@ const INTERVAL: Duration = Duration::from_secs(4);
 const INTERVAL_SHORT: Duration = Duration::from_millis(20);
 /// How many checks at the beginning of a term have the short interval.
 const SHORT_INTERVALS: u32 = 100;
-/// How long a member may take to return its version.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks the cluster version while this member leads. Runs as long as the runtime.
 pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
@@ -119,7 +117,7 @@ fn decide(cluster: &Cluster, versions: &[Version], highest: Version) -> Option<V
     let downgrade = cluster.downgrade();
     if downgrade.enabled {
         let target = Version::parse(&downgrade.target_version)?;
-        let is_valid = current.is_valid_downgrade(target) && lowest.is_valid_downgrade(target);
+        let is_valid = current.is_safe_downgrade(target) && lowest.is_valid_downgrade(target);
         return is_valid.then_some(target);
     }
     let next = lowest.min(highest);
@@ -154,23 +152,9 @@ async fn versions(cluster: &Cluster, tls: &Tls, warns: bool) -> Vec<Version> {
 }
 
 async fn server_version(member: &Member, tls: &Tls, warns: bool) -> Result<Version, String> {
-    let mut error = "it has no peer URL".to_owned();
-    for url in PeerUrl::parse_all(&member.peer_urls).map_err(|err| err.to_string())? {
-        let address = format!("{url}/version");
-        match Call::get(url, "/version", ANSWER_TIMEOUT).with_tls(Some(tls)).send().await {
-            Ok(answer) => {
-                let text = String::from_utf8_lossy(&answer.body);
-                let version = version_page::field(&text, "etcdserver").and_then(Version::parse);
-                return version.ok_or_else(|| format!("not a version: {text}"));
-            }
-            Err(err) => error = err.to_string(),
-        }
-        if warns {
-            let id = format!("{:x}", member.id);
-            warn!(address, "remote-member-id" = id, error, "failed to reach the peer URL");
-        }
-    }
-    Err(error)
+    let page = version_page::fetch(member, tls, warns).await?;
+    version_page::version(&page, "etcdserver")
+        .ok_or_else(|| format!("not a version: {}", String::from_utf8_lossy(&page.body)))
 }
 
 #[cfg(test)]
@@ -237,6 +221,8 @@ mod tests {
             ("3.6.0", v(6, 0), vec![v(6, 8), v(6, 9)], None, true),
             ("3.6.0", v(7, 0), vec![], None, false),
             ("3.5.0", v(7, 0), vec![v(7, 4)], None, false),
+            // A member of etcd has enabled a downgrade at which 3.5 stops.
+            ("3.4.0", v(5, 0), vec![v(7, 4), v(5, 37)], None, false),
             // A downgrade from 3.8 to this release.
             ("3.7.0", v(7, 0), vec![v(7, 4), v(7, 1)], None, true),
         ];

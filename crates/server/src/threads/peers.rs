@@ -16,7 +16,7 @@ use wal::snap::Snapshotter;
 use crate::StartError;
 use crate::config::version_hold::VersionHold;
 use crate::monitors::defrag_turns::TurnTaker;
-use crate::monitors::{cluster_version, corruption};
+use crate::monitors::{cluster_version, corruption, peer_releases};
 use crate::peers::requests::PeerRequests;
 use crate::peers::{Peers, ask_leader, members};
 use crate::shared::Shared;
@@ -48,6 +48,8 @@ pub(crate) fn start<D: Disk>(
     let intervals = corruption::Intervals::new(shared.config);
     transport.handle().spawn(ask_leader::run(questions, Arc::clone(&requests), inboxes));
     transport.handle().spawn(cluster_version::run(Arc::clone(&requests), hold));
+    let unsafe_peers = peer_releases::show_gauge(&shared.metrics);
+    transport.handle().spawn(peer_releases::run(Arc::clone(&requests), unsafe_peers));
     let check_time = shared.config.downgrade_check_time;
     transport.handle().spawn(cluster_version::end_downgrades(Arc::clone(&requests), check_time));
     transport.handle().spawn(corruption::run(Arc::clone(&requests), intervals));
@@ -84,6 +86,7 @@ fn start_transport<D: Disk>(
         notices,
         turns: Arc::clone(&turns),
         self_heal: shared.self_heal.clone(),
+        max_learners: shared.config.max_learners,
     });
     let transport =
         Transport::start(config, owner, snapshotter, metrics).map_err(|err| cannot(&err))?;
@@ -98,6 +101,7 @@ struct EventReceiver {
     notices: Notices,
     turns: Arc<TurnTaker>,
     self_heal: Option<Arc<HealRecord>>,
+    max_learners: usize,
 }
 
 impl Owner for EventReceiver {
@@ -146,6 +150,10 @@ impl Owner for EventReceiver {
 
     fn defrag_turn(&self) -> Option<String> {
         self.turns.page()
+    }
+
+    fn max_learners(&self) -> Option<usize> {
+        Some(self.max_learners)
     }
 
     fn request(&self, request: Request) {

@@ -103,6 +103,9 @@ fn log_correction(correction: &Correction) {
         Correction::Promoted(id) => {
             (*id, "stored the promotion of a learner that an old release had not stored")
         }
+        Correction::Demoted(id) => {
+            (*id, "corrected a learner that an old release had stored as a voter")
+        }
         Correction::Removed(member) => {
             (member.id, "removed a member that an old release had left in the database")
         }

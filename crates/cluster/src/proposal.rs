@@ -1,0 +1,172 @@
+//! Which changes of the members this member proposes, so that members of etcd neither stop at them nor apply them differently.
+
+use std::collections::BTreeMap;
+
+use known_bugs::known_bug;
+use raft::{ConfChange, ConfChangeType};
+
+use crate::releases::{ONE_LEARNER, UPDATE_REPLAYED, UnsafeRelease};
+use crate::{Cluster, Member, Version};
+
+/// What another member runs, according to its page `/version`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerRelease {
+    /// It is quorate. Its version says nothing about its rules, because `--max-cluster-version` lowers it.
+    Quorate {
+        /// Its `--max-learners`.
+        max_learners: usize,
+    },
+    /// It is etcd, or a release of quorate up to 0.2.0, which cannot be told from etcd.
+    Other(Version),
+    /// It answers without a version.
+    Unnamed,
+}
+
+impl PeerRelease {
+    /// What the operator must do about this peer; `None` if it is safe in a cluster with this member.
+    #[must_use]
+    pub fn warning(self) -> Option<String> {
+        match self {
+            Self::Quorate { .. } => None,
+            Self::Other(version) => UnsafeRelease::of(version).map(|release| match version.patch {
+                0 => format!(
+                    "{release}. If the member is quorate 0.2.0 with --max-cluster-version, which reports the same version, upgrade quorate there"
+                ),
+                _ => release.to_string(),
+            }),
+            Self::Unnamed => Some(
+                "it does not report its release, and may apply some writes differently from quorate; check that its peer URL reaches a supported release".to_owned(),
+            ),
+        }
+    }
+}
+
+/// Why a change of the members is not proposed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProposalError {
+    /// The cluster has as many learners as this member accepts.
+    #[error("the cluster has as many learners as --max-learners permits, or one at version 3.5")]
+    NoRoom,
+    /// The member with this id may refuse another learner.
+    #[error(
+        "member {0:x} is not known to be quorate with room for another learner. Give all members the same --max-learners; \
+         beside etcd, add the learner through a member of etcd"
+    )]
+    NoRoomAt(u64),
+    /// There is no member to update.
+    #[error("there is no such member")]
+    NotFound,
+    /// Some releases of etcd lose track of whether an updated learner has a vote.
+    #[error(
+        "the peer URLs of a learner cannot be updated while the cluster's version is below 3.7; remove the learner and add it again"
+    )]
+    LearnerUpdate,
+}
+
+/// How many learners a member with this `--max-learners` accepts in a cluster of this version.
+#[must_use]
+pub fn learner_limit(version: Option<Version>, max_learners: usize) -> usize {
+    // A new cluster has no version, or 3.0. Its members must be able to add learners.
+    let is_fixed = is_decided(version) && ONE_LEARNER.concerns(version);
+    if is_fixed && !known_bug!("second-learner") { 1 } else { max_learners }
+}
+
+/// Whether this is the version of a cluster whose leader has once heard from all members.
+pub(crate) fn is_decided(version: Option<Version>) -> bool {
+    version >= Some(Version::STORAGE_MIN)
+}
+
+/// Checks that all members accept another learner. `limit` is the caller's [`learner_limit`], and `others` are the other
+/// members, with their releases as far as those are known. etcd does not tell its limit, so it counts as the default of one.
+///
+/// # Errors
+/// If a member may refuse the learner.
+pub fn check_room_for_learner<'a>(
+    limit: usize,
+    others: impl Iterator<Item = (&'a Member, Option<PeerRelease>)> + Clone,
+) -> Result<(), ProposalError> {
+    let learners = others.clone().filter(|(member, _)| member.is_learner).count();
+    if learners >= limit {
+        return Err(ProposalError::NoRoom);
+    }
+    if learners == 0 || known_bug!("second-learner") {
+        return Ok(());
+    }
+    first_in_doubt(others, learners + 1).map_or(Ok(()), |id| Err(ProposalError::NoRoomAt(id)))
+}
+
+/// The first member that runs or has started, and is not known to be quorate with room for this many learners.
+fn first_in_doubt<'a>(
+    mut members: impl Iterator<Item = (&'a Member, Option<PeerRelease>)>,
+    learners: usize,
+) -> Option<u64> {
+    let found = members.find(|(member, release)| match release {
+        Some(PeerRelease::Quorate { max_learners }) => *max_learners < learners,
+        Some(PeerRelease::Other(_) | PeerRelease::Unnamed) => true,
+        None => member.is_started(),
+    });
+    found.map(|(member, _)| member.id)
+}
+
+impl Cluster {
+    /// Whether a change needs [`Cluster::check_proposal`], with the current members and their releases.
+    pub fn must_check_proposal(&self, change: &ConfChange) -> bool {
+        match change.change_type {
+            ConfChangeType::AddLearnerNode => self.max_learners() > 1,
+            // A voter never becomes a learner, so outdated members can show that an update is safe.
+            ConfChangeType::UpdateNode => {
+                UPDATE_REPLAYED.concerns(self.version())
+                    && !self.voters().any(|voter| voter.id == change.node_id)
+                    && !known_bug!("learner-update")
+            }
+            ConfChangeType::AddNode | ConfChangeType::RemoveNode => false,
+        }
+    }
+
+    /// Checks that all members will apply a change alike. `releases` has those of the other members, by id.
+    ///
+    /// # Errors
+    /// See [`ProposalError`].
+    pub fn check_proposal(
+        &self,
+        change: &ConfChange,
+        releases: &BTreeMap<u64, PeerRelease>,
+    ) -> Result<(), ProposalError> {
+        if !self.must_check_proposal(change) {
+            return Ok(());
+        }
+        if change.change_type == ConfChangeType::AddLearnerNode {
+            return self.check_room_for_learner(releases);
+        }
+        self.member(change.node_id).ok_or(ProposalError::NotFound)?;
+        // A learner with a wrong URL keeps a new cluster from getting its version, so the members' releases count then.
+        if is_decided(self.version()) || first_in_doubt(self.others(releases), 0).is_some() {
+            return Err(ProposalError::LearnerUpdate);
+        }
+        Ok(())
+    }
+
+    /// Checks that all members accept a learner besides those among the other members.
+    ///
+    /// # Errors
+    /// As [`check_room_for_learner`].
+    pub fn check_room_for_learner(
+        &self,
+        releases: &BTreeMap<u64, PeerRelease>,
+    ) -> Result<(), ProposalError> {
+        check_room_for_learner(self.learner_limit(), self.others(releases))
+    }
+
+    /// Whether this member is the only one with a vote. etcd stops at an entry that removes it.
+    pub fn is_last_voter(&self, id: u64) -> bool {
+        self.voters().map(|voter| voter.id).eq([id])
+    }
+
+    fn others<'a>(
+        &'a self,
+        releases: &'a BTreeMap<u64, PeerRelease>,
+    ) -> impl Iterator<Item = (&'a Member, Option<PeerRelease>)> + Clone {
+        let others = self.members.values().filter(|member| member.id != self.local_id);
+        others.map(|member| (member, releases.get(&member.id).copied()))
+    }
+}

@@ -1,0 +1,101 @@
+//! Finds out what the other members run, and warns of releases that apply entries differently from this one.
+//!
+//! A member changes its release only by a restart. So it is asked when it connects, and when a request depends on the answer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cluster::{Member, PeerRelease};
+use metrics::Metrics;
+use prometheus::IntGauge;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+use tracing::warn;
+
+use crate::peers::requests::PeerRequests;
+use crate::peers::version_page;
+
+/// The time after which the warnings are logged again.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// The time after which a connected member that has not answered is asked again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(4);
+
+/// Adds the metric for the number of unsafe peers.
+pub(crate) fn show_gauge(metrics: &Metrics) -> IntGauge {
+    let help =
+        "The number of other members whose release may apply writes differently from this member.";
+    let gauge = IntGauge::new("etcd_server_unsafe_peers", help).expect("the name is valid");
+    metrics.show(vec![Box::new(gauge.clone())]);
+    gauge
+}
+
+/// Keeps [`rpc::State::peer_releases`] current. Runs as long as the runtime.
+// DIFF(etcd): etcd does not warn of a peer's patch release.
+pub(crate) async fn run(requests: Arc<PeerRequests>, unsafe_peers: IntGauge) {
+    let state = &requests.state;
+    // For each member that has answered, the start of the connection that it had then.
+    let mut answered = BTreeMap::new();
+    let mut remind_at = Instant::now() + REMINDER_INTERVAL;
+    loop {
+        let wanted = state.releases_wanted.load(Ordering::SeqCst);
+        let asks_all = wanted != state.releases_given.load(Ordering::SeqCst);
+        let connections = state.active_since.read().clone();
+        answered.retain(|id, since| !asks_all && connections.get(id) == Some(since));
+        let cluster = state.cluster();
+        let others = || cluster.members().filter(|member| member.id != state.member_id);
+        let due = others().filter(|member| match connections.contains_key(&member.id) {
+            true => !answered.contains_key(&member.id),
+            false => asks_all && member.is_started(),
+        });
+        let answers = ask(due.cloned().collect(), &requests).await;
+        answered.extend(answers.keys().filter_map(|id| Some((*id, *connections.get(id)?))));
+
+        // A member that does not answer keeps its last known release.
+        let before = state.peer_releases.read().clone();
+        let is_reminder = Instant::now() >= remind_at;
+        let mut releases = BTreeMap::new();
+        for member in others() {
+            let known = before.get(&member.id);
+            let Some(release) = answers.get(&member.id).or(known) else { continue };
+            if is_reminder || known != Some(release) {
+                warn_if_unsafe(member, *release);
+            }
+            releases.insert(member.id, *release);
+        }
+        unsafe_peers.set(releases.values().filter_map(|it| it.warning()).count() as i64);
+        *state.peer_releases.write() = releases;
+        state.releases_given.store(wanted, Ordering::SeqCst);
+
+        if is_reminder {
+            remind_at = Instant::now() + REMINDER_INTERVAL;
+        }
+        let is_complete = connections.keys().all(|id| answered.contains_key(id));
+        let wake_at = if is_complete { remind_at } else { Instant::now() + RETRY_INTERVAL };
+        let _ = timeout_at(wake_at, state.peers_changed.notified()).await;
+    }
+}
+
+/// Asks members at the same time. Returns the releases of those that answer.
+async fn ask(members: Vec<Member>, requests: &PeerRequests) -> BTreeMap<u64, PeerRelease> {
+    let mut asking = JoinSet::new();
+    for member in members {
+        let tls = requests.tls.clone();
+        asking.spawn(async move {
+            let page = version_page::fetch(&member, &tls, false).await.ok()?;
+            Some((member.id, version_page::release(&page)?))
+        });
+    }
+    asking.join_all().await.into_iter().flatten().collect()
+}
+
+fn warn_if_unsafe(member: &Member, release: PeerRelease) {
+    if let Some(warning) = release.warning() {
+        warn!(
+            "remote-member-id" = member.id_text(),
+            "remote-member-name" = member.name,
+            "another member is not safe in this cluster: {warning}"
+        );
+    }
+}
