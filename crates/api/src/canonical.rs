@@ -8,6 +8,7 @@
 // DIFF(etcd): etcd copies unknown fields into the log, where they can stop members of an older release.
 
 use bytes::Bytes;
+use known_bugs::known_bug;
 use prost::Message as _;
 use prost::encoding::encoded_len_varint;
 
@@ -29,7 +30,7 @@ const DEPTH_MAX: usize = 2 * TXN_DEPTH_MAX + 1;
 #[inline]
 pub fn entry(request: &InternalRequestRef<'_>) -> Result<Vec<u8>, DecodeError> {
     match request.op {
-        Some(op) if !is_canonical(op) => rewrite(request, op),
+        Some(op) if !is_canonical(op) && !known_bug!("client-bytes") => rewrite(request, op),
         _ => Ok(request.encode_to_vec()),
     }
 }

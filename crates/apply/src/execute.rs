@@ -201,7 +201,11 @@ impl Applier {
     /// Refuses requests that could make a raised alarm worse: CORRUPT refuses all changes of keys
     /// and leases, NOSPACE those that take space. `txns` is the decoded transaction, if the request
     /// is one.
-    fn check_alarms(&self, op: OpRef<'_>, txns: &[CommittedTxn<'_>]) -> Result<(), api::Error> {
+    pub(crate) fn check_alarms(
+        &self,
+        op: OpRef<'_>,
+        txns: &[CommittedTxn<'_>],
+    ) -> Result<(), api::Error> {
         if self.alarms.is_empty() {
             return Ok(());
         }

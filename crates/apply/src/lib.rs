@@ -24,6 +24,7 @@ mod kv;
 pub mod legacy;
 mod message;
 mod permissions;
+pub mod precautions;
 pub mod quota;
 mod response;
 mod scans;

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::precautions::Draft;
+
 /// An input for the owner of an [`crate::Applier`]. All inputs arrive in one queue.
 #[derive(Debug)]
 pub enum Input {
@@ -70,6 +72,8 @@ pub enum Command {
     DefragmentIfDue,
     /// Hashes the leases, users and roles. Answered by [`Answer::Tables`].
     HashTables,
+    /// Takes the [precautions](crate::precautions) for a request. Answered by [`Answer::Prepared`].
+    Prepare(Box<Draft>),
 }
 
 /// The answer to a [`Command`].
@@ -100,6 +104,8 @@ pub enum Answer {
     LeasedKeys(Vec<(i64, Bytes)>),
     /// The result of a permission check.
     Checked(Result<(), api::Error>),
+    /// The request that is to be proposed, or why it is refused.
+    Prepared(Result<Box<Draft>, api::Error>),
     /// This member is not the leader. Only the leader knows how much time leases have left.
     NotPrimary,
     /// A committed view of the backend.

@@ -12,10 +12,9 @@ use mvcc::{KeyMeta, Pinned, RangeArgs, RangeResult, Reader, Row, WriteTxn};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 
-use crate::kv;
 use crate::scans::Scan;
 use crate::stats::{Operations, needs_prev};
-use crate::{OpOutcome, PutOutcome, RangeOutcome, TxnOutcome};
+use crate::{OpOutcome, PutOutcome, RangeOutcome, TxnOutcome, kv, precautions};
 
 /// The state that compares and ranges read: an unfinished transaction, or the store at one
 /// revision.
@@ -203,7 +202,7 @@ impl Plan<'_> {
 pub(crate) fn plan<'a, V: View>(view: &V, txns: &'a [CommittedTxn<'a>]) -> Plan<'a> {
     let mut plan = Plan::default();
     let mut open = Vec::new();
-    let mut next = txns.first();
+    let mut next = txns.get(precautions::outermost(txns));
     loop {
         if let Some(txn) = next.take() {
             let failed = txn.compare.iter().position(|compare| !holds(view, compare));

@@ -37,6 +37,8 @@ pub(crate) struct CoreState {
     origin: Instant,
     /// Whether the cluster's version is known, without which no call is served.
     is_capable: bool,
+    /// Whether an alarm was raised when the turn began.
+    pub(crate) has_alarm: bool,
     /// Whether the core is shutting down.
     pub(crate) is_draining: bool,
     /// The buffer in which handlers write the response.
@@ -56,6 +58,7 @@ impl CoreState {
             now,
             origin: now,
             is_capable: false,
+            has_alarm: false,
             is_draining: false,
             frame: Frame::default(),
             pending: Pending::new(ids, &link.state, now),
@@ -70,6 +73,7 @@ impl CoreState {
     #[inline]
     pub(crate) fn begin_turn(&mut self, now: Instant) {
         self.now = now;
+        self.has_alarm = !self.link.state.alarms.read().is_empty();
         self.observer.begin_turn(now);
     }
 

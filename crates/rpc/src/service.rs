@@ -33,6 +33,7 @@ use api::{Code, Error, Status};
 
 use crate::call::CallInfo;
 use crate::core_state::{CoreState, PendingRead, ReadOp};
+pub(crate) use ask::on_prepared;
 pub(crate) use call_state::{CallState, CallStream, Next, StreamProgress};
 
 /// The result of a handler. An error is the status of the call.
@@ -107,6 +108,10 @@ pub(crate) fn read_ready(core: &mut CoreState, waiter: PendingRead, arena: &[u8]
         ReadOp::RangeStream(part) => range_stream::serve(core, &call, request(part)),
         ReadOp::Txn(request) => txn::serve_read_only(core, &call, &request),
         ReadOp::MemberList => cluster::serve_member_list(core),
+        ReadOp::MemberChange(change, attachment) => {
+            cluster::propose_if_safe(core, &call, *change, attachment)
+        }
+        ReadOp::Prepare(draft, attachment) => ask::prepare_now(core, &call, draft, attachment),
         ReadOp::Downgrade(action) => downgrade::serve(core, &call, action),
         ReadOp::LeaseTimeToLive { id, keys } => {
             ask::command(core, &call, apply::Command::LeaseTimeToLive(id, keys), id)

@@ -61,6 +61,7 @@ impl Applier {
             Command::CheckLease { id, identity, access } => {
                 Answer::Checked(self.check_lease(id, &identity, access))
             }
+            Command::Prepare(draft) => Answer::Prepared(self.prepare(*draft).map(Box::new)),
             Command::HashTables => {
                 Answer::Tables { index: self.applied.index, hash: self.hash_tables() }
             }

@@ -110,7 +110,9 @@ impl Applier {
 
     /// Proposes a request that only a leader may make.
     pub(super) fn propose_as_leader(&mut self, op: OpRef<'_>, out: &mut Output) {
-        if let Some(term) = self.leads {
+        if let Some(term) = self.leads
+            && !self.is_unsafe_under_alarm(op)
+        {
             let request = self.request(op);
             out.leader_proposals.push((term, request));
         }
@@ -122,7 +124,7 @@ impl Applier {
         // An expired lease takes all its keys with it, whatever their permissions, so the request is made as root. No other
         // request of a member itself needs a permission.
         if matches!(op, OpRef::LeaseRevoke(_)) && self.auth().is_enabled() {
-            request.username = auth::ROOT;
+            request.username = auth::ROOT.as_bytes();
             request.auth_revision = self.auth().revision();
         }
         self.next_request_id += 1;

@@ -227,6 +227,11 @@ impl Users {
         self.reader.check_admin(Some(&user))
     }
 
+    /// Whether a call's user may lack a permission when its entry is applied. A signed token can be newer than this member's state.
+    pub(crate) fn is_restricted(&mut self, id: CredentialsId) -> bool {
+        self.is_enabled() && (self.check_admin(id).is_err() || self.check_unchanged(id).is_err())
+    }
+
     /// Refuses a call whose user may not read these keys. What is read then must also pass [`Users::check_unchanged`].
     #[inline]
     pub(crate) fn check_range(

@@ -6,7 +6,7 @@ use api::{Error, Status};
 use super::EventLoop;
 use super::call_owner::{CallEvent, CallOwner as _};
 use super::connection::Connection;
-use crate::call::{CallInfo, CallKey};
+use crate::call::CallKey;
 use crate::core_state::{PendingCommand, ReadBatch};
 use crate::message::Frame;
 use crate::observe::{KeptMessage, ProposalFailure, Reply};
@@ -134,20 +134,22 @@ impl EventLoop {
         self.core.pending.reads.recycle(batch);
     }
 
-    /// The call that waits for this answer, and the lease that it is about. If users or roles have changed since the
+    /// The call that waits for this answer. If users or roles have changed since the
     /// user's permissions were checked, the call ends.
-    fn take_pending_command(&mut self, token: u64) -> Option<(CallInfo, i64)> {
-        let PendingCommand { call, lease, checked_at } = self.core.pending.commands.take(token)?;
-        if checked_at.is_some_and(|revision| self.core.users.has_changed_since(revision)) {
-            self.complete(call.key, Err(Error::AuthOldRevision.into()), None);
+    fn take_pending_command(&mut self, token: u64) -> Option<PendingCommand> {
+        let waiter = self.core.pending.commands.take(token)?;
+        if waiter.checked_at.is_some_and(|revision| self.core.users.has_changed_since(revision)) {
+            self.complete(waiter.call.key, Err(Error::AuthOldRevision.into()), None);
             return None;
         }
-        Some((call, lease))
+        Some(waiter)
     }
 
     /// Passes the apply thread's answer to a command on to the handler.
     fn on_answer(&mut self, token: u64, answer: apply::Answer) {
-        let Some((call, id)) = self.take_pending_command(token) else { return };
+        let Some(waiter) = self.take_pending_command(token) else { return };
+        let PendingCommand { call, lease: id, attachment, .. } = waiter;
+        let is_open = self.is_open(call.key);
         let core = &mut self.core;
         let result = match answer {
             apply::Answer::View(view) => service::maintenance::on_view(core, &call, view),
@@ -164,6 +166,9 @@ impl EventLoop {
                 service::lease::on_leases(core, revision, ids)
             }
             apply::Answer::Checked(result) => service::lease::on_checked(core, &call, id, result),
+            // The client has given up, and the access log has its call as one without an effect.
+            apply::Answer::Prepared(_) if !is_open => return,
+            apply::Answer::Prepared(draft) => service::on_prepared(core, &call, draft, attachment),
             apply::Answer::LeasedKeys(_) => unreachable!("only pages ask for leased keys"),
             apply::Answer::Tables { .. } => {
                 unreachable!("only audits ask for the hash of the tables")
@@ -175,7 +180,8 @@ impl EventLoop {
 
     /// The same for the answer of the leader, which is another member.
     fn on_leader_answer(&mut self, token: u64, result: Result<LeaderAnswer, Error>) {
-        let Some((call, id)) = self.take_pending_command(token) else { return };
+        let Some(waiter) = self.take_pending_command(token) else { return };
+        let PendingCommand { call, lease: id, .. } = waiter;
         let core = &mut self.core;
         let revision = core.link.reader.current_revision();
         let result = match result {

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use api::Error;
 use api::internal::OpRef;
+use apply::precautions::{self, Draft};
 
 use super::{Next, Result};
 use crate::LeaderRequest;
@@ -23,15 +24,64 @@ pub(super) fn propose_with(
     op: OpRef<'_>,
     attachment: Attachment,
 ) -> Result<Next> {
+    if core.has_alarm && precautions::is_due_under_alarm(op, core.link.state.cluster().version()) {
+        return Ok(prepare(core, call, op, attachment));
+    }
     let user = match attachment {
         // The entry of a login names no user, because the client has no token yet.
         Attachment::Login(_) => auth::Identity::default(),
         _ => core.users.proposer(call.credentials)?,
     };
+    propose_as(core, call, &user, op, attachment)
+}
+
+/// As [`propose_with`], for a change that needs [`precautions`] first.
+#[cold]
+pub(super) fn prepare(
+    core: &mut CoreState,
+    call: &CallInfo,
+    op: OpRef<'_>,
+    attachment: Attachment,
+) -> Next {
+    read(core, call, ReadOp::Prepare(Box::new(Draft::new(op)), attachment))
+}
+
+/// Sends a change to the apply thread for its precautions, once the state is fresh enough.
+pub(super) fn prepare_now(
+    core: &mut CoreState,
+    call: &CallInfo,
+    mut draft: Box<Draft>,
+    attachment: Attachment,
+) -> Result<Next> {
+    draft.user = core.users.proposer(call.credentials)?;
+    let waiter = PendingCommand { call: *call, lease: 0, checked_at: None, attachment };
+    core.pending.commands.add(waiter, apply::Command::Prepare(draft))?;
+    Ok(Next::Wait)
+}
+
+/// Proposes a change that has been prepared.
+pub(crate) fn on_prepared(
+    core: &mut CoreState,
+    call: &CallInfo,
+    prepared: std::result::Result<Box<Draft>, Error>,
+    attachment: Attachment,
+) -> Result<Next> {
+    let draft = prepared?;
+    propose_as(core, call, &draft.user, draft.op(), attachment)
+}
+
+#[inline]
+fn propose_as(
+    core: &mut CoreState,
+    call: &CallInfo,
+    user: &auth::Identity,
+    op: OpRef<'_>,
+    attachment: Attachment,
+) -> Result<Next> {
     if core.observer.is_behind() {
         return Err(Error::TooManyRequests.into());
     }
-    let id = core.pending.proposals.add(call, &user, op, attachment, &core.link, core.now)?;
+    let id = core.pending.proposals.add(call, user, op, attachment, &core.link, core.now)?;
     core.observer.on_proposed(call, id, &mut core.users);
     Ok(Next::Wait)
 }
@@ -84,7 +134,8 @@ pub(super) fn command_checked(
     lease: i64,
     checked_at: Option<u64>,
 ) -> Result<Next> {
-    core.pending.commands.add(PendingCommand { call: *call, lease, checked_at }, command)?;
+    let waiter = PendingCommand { call: *call, lease, checked_at, attachment: Attachment::None };
+    core.pending.commands.add(waiter, command)?;
     Ok(Next::Wait)
 }
 
@@ -110,7 +161,7 @@ pub(super) fn leader_checked(
     };
     let is_promotion = matches!(request, LeaderRequest::Promote(_));
     let user = if is_promotion { core.users.token(call.credentials) } else { None };
-    let waiter = PendingCommand { call: *call, lease, checked_at };
+    let waiter = PendingCommand { call: *call, lease, checked_at, attachment: Attachment::None };
     core.pending.commands.ask_leader(waiter, request, user, &core.link, core.now)?;
     if is_promotion {
         core.observer.on_change_requested(call, &mut core.users);

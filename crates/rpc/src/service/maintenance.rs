@@ -32,6 +32,14 @@ pub(crate) fn alarm(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Re
     if AlarmAction::try_from(alarm.action).is_err() {
         return Err(Error::UnknownMethod.into());
     }
+    let is_unknown = pb::AlarmType::try_from(alarm.alarm).is_err();
+    if is_unknown
+        && alarm.action == i32::from(AlarmAction::Activate)
+        && cluster::releases::UNKNOWN_ALARM.concerns(core.link.state.cluster().version())
+    {
+        let text = "etcdserver: unknown alarm type, which would stop members of etcd 3.5";
+        return Err(Status::fixed(Code::InvalidArgument, text));
+    }
     ask::propose(core, call, OpRef::Alarm(request))
 }
 

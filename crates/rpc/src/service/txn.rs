@@ -10,7 +10,7 @@ use api::request::{PutRequestRef, RangeRequestRef};
 use api::txn::decode_txn_request;
 use api::wire::DecodeError;
 use api::{Error, error::transport};
-use apply::{OpOutcome, TxnOutcome, txn_response};
+use apply::{OpOutcome, TxnOutcome, precautions, txn_response};
 use bytes::Bytes;
 use pb::request_op::Request;
 use platform::Yielder;
@@ -37,6 +37,11 @@ pub(crate) fn txn(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Resu
     core.observer.begin_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {
         let attachment = if has_range(&txn) { Attachment::KeyRange } else { Attachment::None };
+        let is_restricted = core.users.is_restricted(call.credentials);
+        if precautions::is_due_for_txn(&txn, is_restricted, || core.link.state.cluster().version())
+        {
+            return Ok(ask::prepare(core, call, OpRef::Txn(request), attachment));
+        }
         return ask::propose_with(core, call, OpRef::Txn(request), attachment);
     }
     if apply::is_serializable(&txn) {

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::Failure;
+use super::proposals::Attachment;
 use crate::call::CallInfo;
 use crate::task::LeasedKeysSender;
 use crate::{AskLeader, LeaderRequest, Link, Token};
@@ -26,6 +27,8 @@ pub(crate) struct PendingCommand {
     pub(crate) lease: i64,
     /// The revision of users and roles at which the user's permissions were checked, if the response shows keys.
     pub(crate) checked_at: Option<u64>,
+    /// What the call needs with its proposal, if that is being prepared.
+    pub(crate) attachment: Attachment,
 }
 
 /// The commands and questions of a core, from their handlers until their answers.

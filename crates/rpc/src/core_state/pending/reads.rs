@@ -6,12 +6,14 @@ use std::time::Duration;
 use api::Error;
 use api::etcdserverpb::TxnRequest;
 use api::service::Rpc;
+use apply::precautions::Draft;
 use cluster::Version;
 use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Failure;
+use super::proposals::Attachment;
 use crate::call::CallInfo;
 use crate::observe::{KeptMessage, Observer, ReadEnd};
 use crate::task::password::LoginAttempt;
@@ -26,7 +28,11 @@ pub(crate) enum ReadOp {
     RangeStream(Range<usize>),
     Txn(Box<TxnRequest>),
     MemberList,
+    /// Check a change against the current members, and propose it.
+    MemberChange(Box<raft::ConfChange>, Attachment),
     Downgrade(Downgrade),
+    /// Have the apply thread take the precautions for a change.
+    Prepare(Box<Draft>, Attachment),
     LeaseTimeToLive {
         id: i64,
         keys: bool,

@@ -1,0 +1,171 @@
+//! Precautions that make a client's request mean the same to members of etcd 3.5 and 3.6, whose rules [`cluster::releases`] lists.
+//!
+//! Most requests need none. One that does is *prepared* before it is proposed, when this member has applied all that is committed:
+//!
+//! - If this release would refuse it for its permissions or for an alarm, it is refused now, because an older one might apply it.
+//!   The entry names the revision of users and roles that was checked, so all members refuse it if these change in between.
+//! - A transaction is *enclosed* in another one: `if {} then [the transaction] else [one of its writes, an empty operation]`.
+//!   Older releases drop the ranges of the outermost transaction before they check it, and look only there for puts under NOSPACE,
+//!   some also for permissions. The enclosure has no range, and shows them a write in a branch that never runs. No front door
+//!   accepts an empty operation, so that marks the enclosure, and this member answers as if it were not there.
+// DIFF(etcd): etcd proposes these requests as they are, and its members can then differ.
+
+use api::etcdserverpb as pb;
+use api::internal::{InternalRequestRef, OpRef};
+use api::request::{DeleteRangeRequestRef, PutRequestRef};
+use api::txn::{CommittedOp, CommittedTxn, decode_committed};
+use api::wire::{Encode, Sink};
+use bytes::Bytes;
+use cluster::Version;
+use cluster::releases::{
+    ALARM_ENDS_CHECKS, LAST_ALARM_DECIDES, NESTED_PUT_IS_FREE, NESTED_UNCHECKED, PUT_UNCHECKED,
+    RANGES_DROPPED,
+};
+use known_bugs::known_bug;
+use pb::request_op::Request;
+
+use crate::Applier;
+
+const DECODED: &str = "the front door has decoded the request";
+
+/// A request that has not been proposed yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Draft {
+    /// The user whom its entry is going to name.
+    pub user: auth::Identity,
+    number: u32,
+    message: Bytes,
+}
+
+impl Draft {
+    /// Copies a valid request. It has no user yet.
+    #[must_use]
+    pub fn new(op: OpRef<'_>) -> Self {
+        let message = Bytes::copy_from_slice(op.message());
+        Self { user: auth::Identity::default(), number: op.number(), message }
+    }
+
+    /// The request.
+    #[must_use]
+    pub fn op(&self) -> OpRef<'_> {
+        OpRef::new(self.number, &self.message).expect("the number is that of an operation")
+    }
+}
+
+/// Whether a request must be prepared while an alarm is raised in a cluster of this version.
+#[must_use]
+pub fn is_due_under_alarm(op: OpRef<'_>, version: Option<Version>) -> bool {
+    !matches!(op, OpRef::Alarm(_) | OpRef::Authenticate(_))
+        && (ALARM_ENDS_CHECKS.concerns(version) || LAST_ALARM_DECIDES.concerns(version))
+        && !known_bug!("under-alarm")
+}
+
+/// Whether a transaction that is not read-only must be prepared. `is_restricted` says that its user may lack a permission.
+/// `version` returns the cluster's version, which most transactions do not need.
+#[must_use]
+pub fn is_due_for_txn(
+    txn: &pb::TxnRequest,
+    is_restricted: bool,
+    version: impl Fn() -> Option<Version>,
+) -> bool {
+    txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
+        Some(Request::RequestRange(range)) if range.revision != 0 || is_restricted => {
+            RANGES_DROPPED.concerns(version()) && !known_bug!("failed-range")
+        }
+        Some(Request::RequestPut(put)) if is_restricted && (put.prev_kv || put.lease != 0) => {
+            PUT_UNCHECKED.concerns(version()) && !known_bug!("txn-rules")
+        }
+        Some(Request::RequestTxn(_)) => {
+            let version = version();
+            (NESTED_UNCHECKED.concerns(version) || NESTED_PUT_IS_FREE.concerns(version))
+                && !known_bug!("txn-rules")
+        }
+        _ => false,
+    })
+}
+
+impl Applier {
+    /// Refuses a request, or returns it as it is to be proposed.
+    pub(crate) fn prepare(&self, draft: Draft) -> Result<Draft, api::Error> {
+        let op = draft.op();
+        let (username, auth_revision) = (draft.user.name.as_bytes(), draft.user.revision);
+        let request = InternalRequestRef { id: 0, username, auth_revision, op: Some(op) };
+        let txns = match op {
+            OpRef::Txn(message) => decode_committed(&draft.message, message).expect(DECODED),
+            _ => Vec::new(),
+        };
+        self.check_admin(&request, op)?;
+        self.check_alarms(op, &txns)?;
+        self.check_permissions(&request, op, &txns).expect(DECODED)?;
+        let Some(write) = write_to_show(&txns) else { return Ok(draft) };
+        let message = Enclosure { txn: &draft.message, write }.encode_to_vec().into();
+        Ok(Draft { message, ..draft })
+    }
+
+    /// Whether an alarm refuses a request of this member itself, while an older release might apply it.
+    pub(crate) fn is_unsafe_under_alarm(&self, op: OpRef<'_>) -> bool {
+        self.check_alarms(op, &[]).is_err() && is_due_under_alarm(op, self.cluster.version())
+    }
+}
+
+/// The write for the enclosure of a transaction: a put if it has one, so that the enclosure takes room, too. It needs no
+/// permission that the transaction does not need. `None` if the transaction needs no enclosure.
+fn write_to_show<'a>(txns: &[CommittedTxn<'a>]) -> Option<Write<'a>> {
+    let ops = || txns.iter().flat_map(|txn| txn.success.iter().chain(&txn.failure));
+    let can_fail = |op: &CommittedOp<'_>| matches!(op, CommittedOp::Range(it) if it.revision != 0);
+    if txns.len() < 2 && !ops().any(can_fail) {
+        return None;
+    }
+    let writes = ops().filter_map(|op| match *op {
+        CommittedOp::Put(PutRequestRef { key, .. }) => {
+            Some(Write::Put(PutRequestRef { key, ..PutRequestRef::default() }))
+        }
+        CommittedOp::DeleteRange(delete) => Some(Write::Delete(delete)),
+        _ => None,
+    });
+    writes.min_by_key(|write| (matches!(write, Write::Delete(_)), write.encoded_len()))
+}
+
+/// The position of the client's transaction among those of an entry.
+pub(crate) fn outermost(txns: &[CommittedTxn<'_>]) -> usize {
+    match txns.first().map(|txn| (&txn.compare[..], &txn.success[..], &txn.failure[..])) {
+        Some(([], [CommittedOp::Txn(inner)], [_, CommittedOp::Empty])) => *inner,
+        _ => 0,
+    }
+}
+
+/// A `RequestOp`.
+enum Write<'a> {
+    Put(PutRequestRef<'a>),
+    Delete(DeleteRangeRequestRef<'a>),
+}
+
+impl Encode for Write<'_> {
+    fn write(&self, sink: &mut impl Sink) {
+        match self {
+            Self::Put(put) => sink.message(2, put),
+            Self::Delete(delete) => sink.message(3, delete),
+        }
+    }
+}
+
+/// A `TxnRequest` around an encoded one.
+struct Enclosure<'a> {
+    txn: &'a [u8],
+    write: Write<'a>,
+}
+
+impl Encode for Enclosure<'_> {
+    fn write(&self, sink: &mut impl Sink) {
+        /// The `RequestOp` with the transaction.
+        struct Nested<'a>(&'a [u8]);
+        impl Encode for Nested<'_> {
+            fn write(&self, sink: &mut impl Sink) {
+                sink.present_bytes(4, self.0);
+            }
+        }
+        sink.message(2, &Nested(self.txn));
+        sink.message(3, &self.write);
+        sink.present_bytes(3, &[]);
+    }
+}
