@@ -9,6 +9,7 @@
 //! them members of one cluster, `bad` sends bad input, and `http2` runs test suites for the protocol.
 //! `doctor` plants problems in clusters of both servers, and `migrate` moves a cluster of etcd 3.5 to ours and back.
 //! `mixed-random` sends random requests to clusters of both servers, with several releases of etcd.
+//! `spellings` has the decoders of several releases read our entries.
 //! `routes` checks that no port answers more than etcd's.
 //! `backup` restores points in time from the backups of both, and `backup-s3` uses a real S3 server.
 //! `alerts` has Prometheus evaluate etcd's alert rules, and `traces` sends spans to OpenTelemetry's receiver.
@@ -37,6 +38,7 @@ mod patroni;
 mod raftexample;
 mod routes;
 mod rust;
+mod spellings;
 mod traces;
 mod ui;
 mod utl;
@@ -77,7 +79,7 @@ type Part = (&'static str, fn(&Setup<'_>, &mut Outcome) -> Result<(), String>);
 
 /// This part runs only if it is named, because `patroni` covers almost all of it.
 const PLAIN_PATRONI: &str = "patroni-plain";
-const PARTS: [Part; 28] = [
+const PARTS: [Part; 29] = [
     ("cli", cli::run),
     ("ctl", ctl::run),
     ("utl", utl::run),
@@ -96,6 +98,7 @@ const PARTS: [Part; 28] = [
     ("files", files::run),
     ("mixed", mixed::run),
     ("mixed-random", mixed_random::run),
+    ("spellings", spellings::run),
     ("doctor", doctor::run),
     ("migrate", migrate::run),
     ("bad", bad::run),
@@ -109,7 +112,7 @@ const PARTS: [Part; 28] = [
 ];
 /// These parts take long. They run only if they are named, or with `--all`.
 const LONG_PARTS: [&str; 3] = ["rust", "zoo", "patroni"];
-const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [--release VERSION|PATH] [--seed N] [--requests N] [--kinds KIND,...] [tools|cli|ctl|utl|backup|backup-long|backup-s3|gateway|routes|auth|tls|client|rust|zoo|patroni|patroni-plain|files|mixed|mixed-random|doctor|migrate|bad|http2|raftexample|metrics|alerts|traces|ui|ui-million ...]";
+const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [--release VERSION|PATH] [--seed N] [--requests N] [--kinds KIND,...] [tools|cli|ctl|utl|backup|backup-long|backup-s3|gateway|routes|auth|tls|client|rust|zoo|patroni|patroni-plain|files|mixed|mixed-random|spellings|doctor|migrate|bad|http2|raftexample|metrics|alerts|traces|ui|ui-million ...]";
 
 fn main() -> ExitCode {
     harness::main(USAGE, parse, run)

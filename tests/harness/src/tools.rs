@@ -61,6 +61,15 @@ impl Tools {
         self.build_release(version, &format!("etcd-{version}"), &[])
     }
 
+    /// Builds the program that prints what the decoders of a release read from messages, and returns its path.
+    pub fn decoder(&self, version: &str) -> Result<PathBuf, String> {
+        let module = if version == REFERENCE { "../go/go" } else { version };
+        let program = self.bin.join(format!("decoder-{version}"));
+        let pins = format!("-modfile={module}.mod");
+        go(&self.source.join("releases"), &["build", &pins], &program, "./decoder")?;
+        Ok(program)
+    }
+
     /// Builds the server of etcd's previous release, and returns its path.
     pub fn last_release(&self) -> Result<PathBuf, String> {
         self.build_release(LAST_RELEASE, "etcd36", &[])

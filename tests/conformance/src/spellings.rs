@@ -1,0 +1,350 @@
+//! Part `spellings`: sends every request that can enter the log to a member, in valid and invalid spellings of protobuf. The
+//! decoders of etcd 3.5, 3.6 and 3.7 must read from each entry what we apply, and that must be what the client has asked for.
+
+mod readings;
+mod session;
+mod speller;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use api::internal::OpRef;
+use api::schema::{self, INTERNAL_RAFT_REQUEST, Message};
+use api::service::Rpc;
+use bytes::Bytes;
+use data_encoding::HEXLOWER;
+use fastrand::Rng;
+use harness::Outcome;
+use harness::server::{Member, Server};
+use serde_json::Value;
+use tokio::runtime::Builder;
+
+use super::Setup;
+use session::Session;
+use speller::{Spelling, Way};
+
+/// The last one is the reference, whose decoder defines what a client's bytes mean.
+const RELEASES: [&str; 3] = ["3.5.37", "3.6.18", "3.7.5"];
+/// The name and the password of the user who logs in.
+const ROOT: &str = "root";
+/// How grpc-go begins the error for a request that it cannot decode.
+const UNDECODABLE: &str = "grpc: error unmarshalling request";
+/// The operations that members propose by themselves, or never.
+const NOT_FROM_CLIENTS: [OpRef<'_>; 5] = [
+    OpRef::Range(&[]),
+    OpRef::LeaseCheckpoint(&[]),
+    OpRef::ClusterVersionSet(&[]),
+    OpRef::ClusterMemberAttrSet(&[]),
+    OpRef::DowngradeVersionTest(&[]),
+];
+
+/// What a method brings into the log.
+#[derive(Clone, Copy)]
+enum Proposal {
+    /// The request itself, as this operation.
+    Same(fn(&'static [u8]) -> OpRef<'static>),
+    /// Operations that the member builds.
+    Built,
+    /// A change of members, with JSON that the member writes. No generated request names a member or a valid URL.
+    Members,
+}
+
+/// The order matters. `AuthEnable` must come before users are added, `LeaseRevoke` before leases can expire, and alarms last.
+const METHODS: [(Rpc, Proposal); 34] = [
+    (Rpc::Authenticate, Proposal::Same(OpRef::Authenticate)),
+    (Rpc::AuthEnable, Proposal::Same(OpRef::AuthEnable)),
+    (Rpc::AuthDisable, Proposal::Same(OpRef::AuthDisable)),
+    (Rpc::AuthStatus, Proposal::Same(OpRef::AuthStatus)),
+    (Rpc::AuthUserAdd, Proposal::Same(OpRef::AuthUserAdd)),
+    (Rpc::AuthRoleAdd, Proposal::Same(OpRef::AuthRoleAdd)),
+    (Rpc::AuthUserChangePassword, Proposal::Same(OpRef::AuthUserChangePassword)),
+    (Rpc::AuthUserGrantRole, Proposal::Same(OpRef::AuthUserGrantRole)),
+    (Rpc::AuthRoleGrantPermission, Proposal::Same(OpRef::AuthRoleGrantPermission)),
+    (Rpc::AuthUserGet, Proposal::Same(OpRef::AuthUserGet)),
+    (Rpc::AuthRoleGet, Proposal::Same(OpRef::AuthRoleGet)),
+    (Rpc::AuthUserList, Proposal::Same(OpRef::AuthUserList)),
+    (Rpc::AuthRoleList, Proposal::Same(OpRef::AuthRoleList)),
+    (Rpc::AuthRoleRevokePermission, Proposal::Same(OpRef::AuthRoleRevokePermission)),
+    (Rpc::AuthUserRevokeRole, Proposal::Same(OpRef::AuthUserRevokeRole)),
+    (Rpc::AuthRoleDelete, Proposal::Same(OpRef::AuthRoleDelete)),
+    (Rpc::AuthUserDelete, Proposal::Same(OpRef::AuthUserDelete)),
+    (Rpc::KvPut, Proposal::Same(OpRef::Put)),
+    (Rpc::KvDeleteRange, Proposal::Same(OpRef::DeleteRange)),
+    (Rpc::KvTxn, Proposal::Same(OpRef::Txn)),
+    (Rpc::KvCompact, Proposal::Same(OpRef::Compaction)),
+    (Rpc::LeaseRevoke, Proposal::Same(OpRef::LeaseRevoke)),
+    (Rpc::ClusterMemberAdd, Proposal::Members),
+    (Rpc::ClusterMemberUpdate, Proposal::Members),
+    (Rpc::ClusterMemberPromote, Proposal::Members),
+    (Rpc::ClusterMemberRemove, Proposal::Members),
+    (Rpc::Lock, Proposal::Built),
+    (Rpc::LockUnlock, Proposal::Built),
+    (Rpc::ElectionCampaign, Proposal::Built),
+    (Rpc::ElectionProclaim, Proposal::Built),
+    (Rpc::ElectionResign, Proposal::Built),
+    (Rpc::MaintenanceDowngrade, Proposal::Built),
+    (Rpc::LeaseGrant, Proposal::Same(OpRef::LeaseGrant)),
+    (Rpc::MaintenanceAlarm, Proposal::Same(OpRef::Alarm)),
+];
+
+/// A request, and what has become of it.
+struct Trial {
+    rpc: Rpc,
+    spelling: Spelling,
+    /// The text of the member's error.
+    error: Option<String>,
+    /// What each release reads from the request.
+    readings: Vec<Value>,
+    /// What entered the log during the call. This includes what the member proposes by itself.
+    entries: Vec<Entry>,
+}
+
+struct Entry {
+    data: Bytes,
+    /// What each release reads from the entry.
+    readings: Vec<Value>,
+}
+
+pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
+    let decoders: Result<Vec<PathBuf>, String> =
+        RELEASES.iter().map(|release| setup.tools.decoder(release)).collect();
+    let (decoders, seed) = (decoders?, setup.random.seed);
+    let mut trials = generate(&mut Rng::with_seed(seed));
+    exchange(setup, &mut trials)?;
+    for decoder in &decoders {
+        decode(decoder, &mut trials)?;
+    }
+    for (rpc, proposal) in METHODS {
+        let own: Vec<&Trial> = trials.iter().filter(|trial| trial.rpc == rpc).collect();
+        outcome.case(&format!("spellings of {rpc:?}, seed {seed}"), check_method(&own, proposal));
+    }
+    outcome.case("spellings: each way is tried", check_ways(&trials));
+    outcome.case("spellings: each operation is in the log", check_operations(&trials));
+    report(&trials);
+    Ok(())
+}
+
+fn input(rpc: Rpc) -> &'static Message {
+    schema::ROUTES.iter().find(|route| route.rpc == rpc).expect("each method has a route").input
+}
+
+/// Each way is used alone in the even rounds, and with other valid ways in the odd ones.
+fn generate(rng: &mut Rng) -> Vec<Trial> {
+    let mut trials = Vec::new();
+    for (rpc, _) in METHODS {
+        let rounds = match rpc {
+            Rpc::KvTxn => 60,
+            Rpc::KvPut | Rpc::KvDeleteRange | Rpc::MaintenanceDowngrade => 12,
+            _ => 4,
+        };
+        for way in Way::VALID.into_iter().chain(Way::INVALID) {
+            trials.extend((0..rounds).map_while(|round| {
+                let is_mixed_in = |_: &Way| round % 2 == 1 && rng.bool();
+                let others: Vec<Way> = Way::VALID.into_iter().filter(is_mixed_in).collect();
+                let spelling = speller::spell(rng, input(rpc), way, &others)?;
+                Some(Trial { rpc, spelling, error: None, readings: vec![], entries: vec![] })
+            }));
+        }
+    }
+    trials
+}
+
+/// Sends all requests to a new member, which must survive them, and records its errors and entries.
+fn exchange(setup: &Setup<'_>, trials: &mut [Trial]) -> Result<(), String> {
+    let member = Member::new(setup.work.join("member"));
+    let server = Server::start(setup.ours, &member, &["--unsafe-no-fsync", "--bcrypt-cost=4"])?;
+    // While the cluster's version is unknown or old, the member changes some requests on purpose.
+    server.wait_version(&format!("{}.0", api::API_VERSION))?;
+    let logins = trials.iter().take_while(|trial| trial.rpc == Rpc::Authenticate).count();
+    let runtime = Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
+    let sent: Result<(), String> = runtime.block_on(async {
+        let mut session = Session::open(member.endpoint()).await?;
+        session.enable_auth().await?;
+        session = Session::open(member.endpoint()).await?;
+        session.separate().await?;
+        for (number, trial) in trials.iter_mut().enumerate() {
+            if number == logins {
+                session.disable_auth().await?;
+                session = Session::open(member.endpoint()).await?;
+                session.separate().await?;
+            }
+            trial.error = session.send(trial.rpc, &trial.spelling.bytes).await?;
+        }
+        Ok(())
+    });
+    drop(runtime);
+    sent.map_err(|why| format!("{why}\n{}", server.log_tail()))?;
+    server.stop()?;
+
+    let mut groups = session::read_groups(&member.dir)?;
+    if groups.len() != trials.len() + 2 {
+        return Err(format!("{} separators in the log for {} calls", groups.len(), trials.len()));
+    }
+    // These two groups have turned authentication off and on.
+    groups.remove(logins + 1);
+    groups.remove(0);
+    for (trial, group) in trials.iter_mut().zip(groups) {
+        trial.entries = group.into_iter().map(|data| Entry { data, readings: vec![] }).collect();
+    }
+    Ok(())
+}
+
+/// Records what one release reads from all requests and entries.
+fn decode(decoder: &Path, trials: &mut [Trial]) -> Result<(), String> {
+    let mut messages = Vec::new();
+    let mut places = Vec::new();
+    for Trial { rpc, spelling, readings, entries, .. } in trials {
+        messages.push((rpc.method().input, spelling.bytes.as_slice()));
+        places.push(readings);
+        for Entry { data, readings } in entries {
+            messages.push((INTERNAL_RAFT_REQUEST.name, &data[..]));
+            places.push(readings);
+        }
+    }
+    for (place, reading) in places.into_iter().zip(readings::of_etcd(decoder, &messages)?) {
+        place.push(reading);
+    }
+    Ok(())
+}
+
+impl Trial {
+    fn is_undecodable_for_us(&self) -> bool {
+        self.error.as_ref().is_some_and(|text| text.starts_with(UNDECODABLE))
+    }
+
+    /// What the reference reads from the request; `None` if it refuses the bytes.
+    fn meaning(&self) -> Option<&Value> {
+        self.readings.last().filter(|reading| !reading.is_string())
+    }
+
+    /// The reference skips a known field with another wire type, and the older releases refuse it. We may do either.
+    fn may_have_other_wire_type(&self) -> bool {
+        let mut uses = self.spelling.uses.iter();
+        uses.any(|(way, _)| matches!(way, Way::OtherWireType | Way::ChangedByte))
+    }
+
+    fn check(&self, proposal: Proposal) -> Result<(), String> {
+        let mut applied = Vec::new();
+        for Entry { data, readings } in &self.entries {
+            let entry = HEXLOWER.encode(data);
+            let ours = readings::of_ours(data).map_err(|why| format!("entry {entry}: {why}"))?;
+            if let Some((release, read)) = RELEASES.iter().zip(readings).find(|it| *it.1 != ours) {
+                return Err(format!("entry {entry}: we apply {ours}, {release} reads {read}"));
+            }
+            applied.push(ours);
+        }
+        let refusals = self.readings.iter().filter(|reading| reading.is_string()).count();
+        match (self.is_undecodable_for_us(), refusals) {
+            (true, 0) => return Err("all releases decode it, but we do not".to_owned()),
+            (true, _) if self.meaning().is_some() && !self.may_have_other_wire_type() => {
+                return Err("the reference decodes it, but we do not".to_owned());
+            }
+            (false, _) if self.meaning().is_none() => {
+                return Err("we decode it, but the reference does not".to_owned());
+            }
+            _ => {}
+        }
+        let Proposal::Same(op) = proposal else { return Ok(()) };
+        let number = op(&[]).number().to_string();
+        let own: Vec<&Value> = applied.iter().filter_map(|entry| entry.get(&number)).collect();
+        match (&own[..], self.meaning()) {
+            ([], _) if self.error.is_some() => Ok(()),
+            ([], Some(asked)) if self.rpc == Rpc::KvTxn && only_reads(asked) => Ok(()),
+            ([applied], Some(asked)) if !self.is_undecodable_for_us() => {
+                compare(self.rpc, asked.clone(), (*applied).clone())
+            }
+            (_, meaning) => Err(format!("{} entries; the reference reads {meaning:?}", own.len())),
+        }
+    }
+}
+
+/// Whether a transaction has no put and no deletion, at any depth.
+fn only_reads(txn: &Value) -> bool {
+    let mut ops = ["2", "3"].into_iter().filter_map(|branch| txn[branch].as_array()).flatten();
+    ops.all(|op| op["2"].is_null() && op["3"].is_null() && only_reads(&op["4"]))
+}
+
+/// Compares a request with its operation, except for unknown fields and what the member fills in.
+fn compare(rpc: Rpc, mut asked: Value, mut applied: Value) -> Result<(), String> {
+    readings::drop_unknown(&mut asked);
+    let filled_in: &[&str] = match rpc {
+        // The id.
+        Rpc::LeaseGrant if asked.get("2").is_none() => &["2"],
+        // The password, and the hash or token that replaces it.
+        Rpc::AuthUserAdd => &["2", "4"],
+        Rpc::AuthUserChangePassword | Rpc::Authenticate => &["2", "3"],
+        _ => &[],
+    };
+    for fields in [&mut asked, &mut applied].into_iter().filter_map(Value::as_object_mut) {
+        fields.retain(|number, _| !filled_in.contains(&number.as_str()));
+    }
+    if asked == applied { Ok(()) } else { Err(format!("it means {asked}, we apply {applied}")) }
+}
+
+/// Checks the trials of one method, and reports the shortest that fails.
+fn check_method(trials: &[&Trial], proposal: Proposal) -> Result<(), String> {
+    let failure =
+        |trial: &&Trial| Some((trial.spelling.bytes.clone(), trial.check(proposal).err()?));
+    let failures: Vec<(Vec<u8>, String)> = trials.iter().filter_map(failure).collect();
+    if let Some((bytes, why)) = failures.iter().min_by_key(|(bytes, _)| bytes.len()) {
+        let (failed, all, bytes) = (failures.len(), trials.len(), HEXLOWER.encode(bytes));
+        return Err(format!("{failed} of {all} fail, such as {bytes}: {why}"));
+    }
+    if !trials.iter().any(|trial| trial.is_undecodable_for_us()) {
+        return Err("no request was refused as undecodable".to_owned());
+    }
+    let is_logged = trials.iter().any(|trial| !trial.entries.is_empty());
+    if !is_logged && !matches!(proposal, Proposal::Members) {
+        return Err("no request has reached the log".to_owned());
+    }
+    Ok(())
+}
+
+/// Each valid way must have reached the log, and each invalid one must have been refused. Each must also have been in a
+/// nested transaction, where there are no strings.
+fn check_ways(trials: &[Trial]) -> Result<(), String> {
+    const IN_NESTED_TXN: usize = 3;
+    let mut deepest = BTreeMap::new();
+    for trial in trials {
+        for (way, depth) in &trial.spelling.uses {
+            let is_valid = Way::VALID.contains(way);
+            let is_shown =
+                if is_valid { !trial.entries.is_empty() } else { trial.is_undecodable_for_us() };
+            if is_shown {
+                let deepest = deepest.entry(*way).or_insert(0);
+                *deepest = *depth.max(deepest);
+            }
+        }
+    }
+    let is_missing = |way: &Way| {
+        deepest.get(way).is_none_or(|depth| *depth < IN_NESTED_TXN && *way != Way::InvalidUtf8)
+    };
+    let missing: Vec<Way> = Way::VALID.into_iter().chain(Way::INVALID).filter(is_missing).collect();
+    if missing.is_empty() { Ok(()) } else { Err(format!("not tried: {missing:?}")) }
+}
+
+/// Fails if the schema has an operation that no method in [`METHODS`] has brought into the log.
+fn check_operations(trials: &[Trial]) -> Result<(), String> {
+    let entries = trials.iter().flat_map(|trial| &trial.entries);
+    let fields = entries.filter_map(|entry| entry.readings.last()?.as_object());
+    let mut seen: BTreeSet<u32> =
+        fields.flat_map(|fields| fields.keys()).filter_map(|number| number.parse().ok()).collect();
+    seen.extend(NOT_FROM_CLIENTS.map(OpRef::number));
+    let is_missing = |number| OpRef::new(number, &[]).is_some() && !seen.contains(&number);
+    let missing = INTERNAL_RAFT_REQUEST.fields.iter().filter(|field| is_missing(field.number));
+    let missing: Vec<&str> = missing.map(|field| field.name).collect();
+    if missing.is_empty() { Ok(()) } else { Err(format!("missing: {missing:?}")) }
+}
+
+/// Prints the totals, with the requests that the releases judge differently among themselves.
+fn report(trials: &[Trial]) {
+    let count = |is_counted: fn(&Trial) -> bool| trials.iter().filter(|it| is_counted(it)).count();
+    println!(
+        "spellings: {} requests, {} in the log, {} undecodable; the reference decodes {} of those, and refuses {} others",
+        trials.len(),
+        count(|trial| !trial.entries.is_empty()),
+        count(Trial::is_undecodable_for_us),
+        count(|trial| trial.is_undecodable_for_us() && trial.meaning().is_some()),
+        count(|trial| !trial.is_undecodable_for_us() && trial.meaning().is_none()),
+    );
+}
