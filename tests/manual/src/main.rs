@@ -66,6 +66,8 @@ fn run(ours: Option<PathBuf>) -> Result<bool> {
     match prepare() {
         Err(why) => outcome.skipped.push(format!("the manual: {why}")),
         Ok(_) if !machines::is_isolated() => {
+            // The namespaces have no network, so Go must have the modules before.
+            etcd_35()?;
             return machines::run_isolated(&[Path::new("--ours"), &etcd]);
         }
         Ok(Programs { prometheus, promtool }) => {
@@ -78,14 +80,18 @@ fn run(ours: Option<PathBuf>) -> Result<bool> {
     Ok(outcome.success())
 }
 
-/// Finds or downloads Prometheus and etcd 3.5. The error says what this machine lacks.
+/// Finds or downloads Prometheus. The error says what this machine lacks.
 fn prepare() -> Result<Programs> {
     if let Some(missing) = NEEDED.iter().find(|file| !Path::new(file).exists()) {
         return Err(format!("there is no {missing}"));
     }
     machines::can_isolate().map_err(|why| format!("namespaces need root: {why}"))?;
-    harness::tools::folders()?.install_35()?;
     Programs::find()
+}
+
+/// Builds the release of etcd from which the cluster moves, and returns its path.
+fn etcd_35() -> Result<PathBuf> {
+    harness::tools::folders()?.release("3.5.37")
 }
 
 /// Tells the story. Each chapter continues from the one before, so the first failure ends it.

@@ -194,7 +194,18 @@ impl Lab {
         eventually(line, || self.etcdctl(&words)?.success(line))
     }
 
+    /// Whether the server is a release of etcd that is not safe beside ours.
+    pub(super) fn is_unsafe(&self) -> bool {
+        matches!(self.server, "3.4" | "3.5")
+    }
+
+    /// Allows an unsafe release, so that the exit code is that of the other findings.
     pub(super) fn examine(&self, flags: &[&str]) -> Result<Report> {
+        let allow = self.is_unsafe().then_some("--allow-unsafe-release");
+        self.examine_strictly(&[flags, allow.as_slice()].concat())
+    }
+
+    pub(super) fn examine_strictly(&self, flags: &[&str]) -> Result<Report> {
         let words =
             ["doctor", "-w=json", "--observe=1s", "--command-timeout=2s", "--dial-timeout=10s"];
         Report::parse(&self.etcdctl(&[&words, flags].concat())?)

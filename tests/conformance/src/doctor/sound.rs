@@ -5,6 +5,7 @@ use std::thread;
 
 use client::{Client, Config};
 use harness::server::http_post;
+use serde_json::Value;
 use tokio::runtime::Builder;
 
 use super::Result;
@@ -25,13 +26,20 @@ pub(super) fn healthy(lab: &mut Lab) -> Result {
         .or_else(|_| attempt(["g", "h", "i"]))
 }
 
-/// The only release of 3.5 at hand is one that the doctor must warn of.
+/// An unsafe release is reported even if it is allowed.
 fn is_clean(lab: &Lab, report: &Report) -> bool {
-    match report.list("findings") {
-        [] => lab.server != "3.5" && report.code == 0,
-        [only] => lab.server == "3.5" && text(only, "summary").starts_with("etcd 3.5.0 to 3.5.2"),
-        _ => false,
-    }
+    report.code == 0
+        && match report.list("findings") {
+            [] => !lab.is_unsafe(),
+            [only] => lab.is_unsafe() && names_upgrade(only, "info"),
+            _ => false,
+        }
+}
+
+fn names_upgrade(finding: &Value, severity: &str) -> bool {
+    finding["check"] == "versions"
+        && finding["severity"] == severity
+        && text(finding, "evidence").contains("upgrade it to 3.5.36")
 }
 
 fn nothing_is_found(lab: &mut Lab) -> Result {
@@ -40,6 +48,11 @@ fn nothing_is_found(lab: &mut Lab) -> Result {
     let report = lab.expect("all checks run", |report| report.list("not_checked").len() == 2)?;
     let checks = report.list("passed").len() + report.list("findings").len();
     lab.case("at rest", report.require(is_clean(lab, &report) && checks == CHECKS_WITHOUT_TLS))?;
+    if lab.is_unsafe() {
+        let report = lab.examine_strictly(&[])?;
+        let is_named = report.list("findings").iter().any(|it| names_upgrade(it, "critical"));
+        lab.case("an unsafe release is refused", report.require(report.code == 2 && is_named))?;
+    }
 
     lab.insist("put key other")?;
     lab.insist(&format!("compaction {}", lab.status(0)?.header.unwrap_or_default().revision))?;

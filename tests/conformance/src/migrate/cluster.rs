@@ -17,9 +17,12 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(50);
 /// The flags of a shadow that compares three times.
 pub(super) const SHORT: [&str; 2] = ["--duration=1s", "--interval=500ms"];
+pub(super) const ALLOW: &str = "--allow-unsafe-release";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
+    /// Release 3.5.1, which is not safe beside ours.
+    Etcd351,
     Etcd35,
     Etcd36,
     Etcd37,
@@ -30,7 +33,7 @@ impl Kind {
     /// The version of a cluster of such members.
     pub(super) fn version(self) -> &'static str {
         match self {
-            Self::Etcd35 => "3.5",
+            Self::Etcd351 | Self::Etcd35 => "3.5",
             Self::Etcd36 => "3.6",
             Self::Etcd37 | Self::Ours => "3.7",
         }
@@ -46,10 +49,13 @@ pub(super) struct Node {
 pub(super) struct Cluster<'a> {
     pub(super) setup: &'a Setup<'a>,
     etcdctl: &'a Path,
+    etcd35: &'a Path,
     pub(super) folder: PathBuf,
     name: &'static str,
     /// The server of the founders.
     pub(super) kind: Kind,
+    /// Whether the doctor, the shadow and the plan always get [`ALLOW`].
+    pub(super) allows_unsafe_release: bool,
     /// Flags for all members.
     pub(super) flags: Vec<String>,
     /// Variables for all clients.
@@ -63,6 +69,7 @@ impl<'a> Cluster<'a> {
     pub(super) fn new(
         setup: &'a Setup<'a>,
         etcdctl: &'a Path,
+        etcd35: &'a Path,
         folder: PathBuf,
         name: &'static str,
         kind: Kind,
@@ -70,9 +77,11 @@ impl<'a> Cluster<'a> {
         Self {
             setup,
             etcdctl,
+            etcd35,
             folder,
             name,
             kind,
+            allows_unsafe_release: kind == Kind::Etcd351,
             flags: Vec::new(),
             variables: Vec::new(),
             nodes: Vec::new(),
@@ -124,7 +133,8 @@ impl<'a> Cluster<'a> {
     ) -> Result<(), String> {
         let tools = self.setup.tools;
         let binary = match kind {
-            Kind::Etcd35 => tools.bin35("etcd"),
+            Kind::Etcd351 => tools.bin35("etcd"),
+            Kind::Etcd35 => self.etcd35.to_owned(),
             Kind::Etcd36 => tools.bin("etcd36"),
             Kind::Etcd37 => tools.bin("etcd"),
             Kind::Ours => self.setup.ours.to_owned(),
@@ -195,6 +205,9 @@ impl<'a> Cluster<'a> {
         command.current_dir(&self.folder).envs(self.variables.iter().cloned());
         command.env("ETCDCTL_ENDPOINTS", self.endpoints());
         command.args(["--dial-timeout=20s", "--command-timeout=20s"]).args(args);
+        if self.allows_unsafe_release && args.iter().any(|it| ["doctor", "migrate"].contains(it)) {
+            command.arg(ALLOW);
+        }
         command
     }
 

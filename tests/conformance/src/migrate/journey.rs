@@ -27,8 +27,8 @@ pub(super) fn there_and_back(cluster: &mut Cluster<'_>) -> Result<(), String> {
     cluster.succeed(&["compaction", "1000"])?;
     let writers = Writers::start(cluster, record)?;
 
-    // The doctor warns of the release 3.5.1, and the two other checks depend on how busy this machine is.
-    let result = cluster.succeed(&["doctor", "--skip=versions,disk,network"]).map(drop);
+    // These two checks depend on how busy this machine is.
+    let result = cluster.succeed(&["doctor", "--skip=disk,network"]).map(drop);
     cluster.case("the doctor finds nothing", result);
     let result = cluster.shadow_agrees(&[]);
     cluster.case("the shadow agrees under writes", result);

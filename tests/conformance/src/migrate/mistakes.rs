@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use harness::process;
 use harness::server::free_port;
 
-use super::cluster::{Cluster, PATIENCE, SHORT, ensure, eventually, expect};
+use super::cluster::{ALLOW, Cluster, PATIENCE, SHORT, ensure, eventually, expect};
 
 const CLEAN_UP: [&str; 3] = ["migrate", "shadow", "--clean-up"];
 
@@ -114,11 +114,13 @@ fn killed_shadows(cluster: &mut Cluster<'_>, members: &str) -> Result<(), String
 }
 
 fn no_room(cluster: &mut Cluster<'_>) -> Result<(), String> {
+    const TWO: &str = "--max-learners=2";
     let url = format!("--peer-urls=http://127.0.0.1:{}", free_port());
     eventually("addition", || cluster.succeed(&["member", "add", "n4", "--learner", &url]))?;
     let (members, id) = (cluster.members()?, cluster.id("unstarted")?);
     let result = expect(&cluster.run_shadow(&SHORT)?, 1, &["no room for another learner", &id])
-        .and(expect(&cluster.run_shadow(&["--max-learners=2"])?, 1, &["no room for another"]))
+        .and(expect(&cluster.run_shadow(&[TWO])?, 1, &["release of a learner is unknown", &id]))
+        .and(expect(&cluster.run_shadow(&[TWO, ALLOW])?, 1, &["no room for another"]))
         .and(expect(&cluster.run(&CLEAN_UP)?, 0, &["No shadow has left anything"]))
         .and(cluster.is_as_before(&members));
     cluster.case("no room for a learner", result);

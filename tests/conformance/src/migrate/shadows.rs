@@ -26,7 +26,8 @@ pub(super) fn planted_difference(cluster: &mut Cluster<'_>) -> Result<(), String
         .and(cluster.is_as_before(&members));
     cluster.case("the shadow names the member and the key", result);
     let output = cluster.run(&["migrate", "plan"])?;
-    let result = expect(&output, 1, &["FAILED  the hashes are equal", "Do not replace"]);
+    let result =
+        expect(&output, 1, &["FAILED  the hashes are equal", "Do not replace", "runbooks.md"]);
     cluster.case("the plan stops", result);
 
     for number in [0, 2] {
@@ -104,7 +105,7 @@ pub(super) fn tls_and_users(cluster: &mut Cluster<'_>) -> Result<(), String> {
 
     cluster.variables = certificates.etcdctl("alice").into();
     let password = [&["--user=root:r"], &tls[..]].concat();
-    let result = if cluster.kind == Kind::Etcd35 {
+    let result = if cluster.kind == Kind::Etcd351 {
         // 3.5.1 puts another index into a simple token than 3.7 and our server do.
         let output = cluster.run_shadow(&[&SHORT[..], &password[..]].concat())?;
         expect(

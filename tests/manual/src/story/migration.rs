@@ -10,7 +10,7 @@ const OURS: &str = "/usr/bin/etcd";
 const ETCD_35: &str = "/usr/bin/etcd-3.5";
 
 pub(super) fn set_up_etcd(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    let etcd = harness::tools::folders()?.bin35("etcd");
+    let etcd = crate::etcd_35()?;
     machines.exchange(WORKSTATION)?;
     for name in MEMBERS {
         machines.exchange(name)?;
@@ -29,9 +29,12 @@ pub(super) fn set_up_etcd(reader: &mut Reader<'_>, machines: &Machines) -> Resul
 
 pub(super) fn try_out(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     reader.type_in(". ./admin.env")?;
-    // This release has a known fault, so the doctor warns.
+    // A busy machine can cause a warning of a slow disk or network.
     let warns = [("etcdctl doctor", "etcdctl doctor || test $? = 1")];
-    contains(&reader.follow_with(PAGE, "1. Examine the cluster", &warns)?, "WARNING versions")?;
+    contains(
+        &reader.follow_with(PAGE, "1. Examine the cluster", &warns)?,
+        "members, versions, alarms",
+    )?;
     machines.admin("etcdutl snapshot status before-the-move.db")?;
 
     reader.follow(PAGE, "A certificate for the shadow")?;
