@@ -296,6 +296,7 @@ impl<'a> Cluster<'a> {
         let path = self.folder.join("shadow.out");
         let file = File::create(&path).map_err(|e| e.to_string())?;
         let mut command = self.shadow(&["--duration=0", "--interval=300ms"]);
+        command.args(self.flags.iter().filter(|flag| flag.starts_with("--max-learners=")));
         command.stdin(Stdio::null()).stdout(file.try_clone().map_err(|e| e.to_string())?);
         let child = command.stderr(file).spawn().map_err(|e| e.to_string())?;
         let shadow = Shadow { child: KillOnDrop(child), path };
