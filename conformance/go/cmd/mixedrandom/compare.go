@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -9,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode/utf8"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -213,13 +213,16 @@ func (r *run) readNamed(m *member, s *state, section string, list proto.Message,
 	for _, name := range names {
 		var items []string
 		// Only 3.5 and 3.6 accept a name with invalid UTF-8 in a request.
-		if err == nil && utf8.ValidString(name) {
+		if err == nil && !strings.Contains(name, replacement) {
 			items, err = r.askItems(m, get(name))
 		}
 		s.note(section, "%q has %q", name, items)
 	}
 	return err
 }
+
+// replacement stands for invalid UTF-8 in the names that our members list.
+const replacement = "\uFFFD"
 
 // askItems returns the list that follows the header of a response. Go's decoder would refuse invalid UTF-8 in it.
 func (r *run) askItems(m *member, request proto.Message) (items []string, err error) {
@@ -233,7 +236,11 @@ func (r *run) askItems(m *member, request proto.Message) (items []string, err er
 		if tagLength < 0 || length < 0 {
 			return nil, fmt.Errorf("%v answers with %x", m, raw)
 		}
-		if raw = raw[tagLength+length:]; number == 2 {
+		raw = raw[tagLength+length:]
+		if _, isPermission := request.(*pb.AuthRoleGetRequest); !isPermission {
+			item = bytes.ToValidUTF8(item, []byte(replacement))
+		}
+		if number == 2 {
 			items = append(items, string(item))
 		}
 	}
