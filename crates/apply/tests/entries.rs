@@ -56,6 +56,10 @@ impl Member {
         let entry = Entry { term: 1, index: self.index, data: data.into(), entry_type };
         let mut out = Output::default();
         self.applier.handle(Input::Entries(vec![entry]), Duration::ZERO, &mut out);
+        while let Some(batch) = out.commit.take() {
+            let done = self.committer.commit(batch).expect("a disk in memory");
+            self.applier.handle(Input::Committed(done), Duration::ZERO, &mut out);
+        }
         out
     }
 
@@ -388,11 +392,7 @@ fn a_few_long_entries_make_a_snapshot_due() {
     let data = Bytes::from(request.encode_to_vec());
     let mut snapshots = Vec::new();
     for _ in 0..300 {
-        let mut out = member.entry(EntryType::Normal, data.clone());
-        while let Some(batch) = out.commit.take() {
-            let done = member.committer.commit(batch).expect("a disk in memory");
-            member.applier.handle(Input::Committed(done), Duration::ZERO, &mut out);
-        }
+        let out = member.entry(EntryType::Normal, data.clone());
         snapshots.extend(out.snapshot.map(|snapshot| snapshot.metadata.index));
     }
     assert_eq!(snapshots, [128, 256]);

@@ -123,6 +123,14 @@ impl Cluster {
         }
     }
 
+    /// Whether the result of [`Cluster::check_proposal`] depends on the releases.
+    pub fn needs_releases(&self, change: &ConfChange) -> bool {
+        let all = |release| self.members.keys().map(|id| (*id, release)).collect();
+        let best = all(PeerRelease::Quorate { max_learners: usize::MAX });
+        self.check_proposal(change, &best)
+            != self.check_proposal(change, &all(PeerRelease::Unnamed))
+    }
+
     /// Checks that all members will apply a change alike. `releases` has those of the other members, by id.
     ///
     /// # Errors

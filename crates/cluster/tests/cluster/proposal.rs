@@ -73,6 +73,8 @@ fn a_second_learner_is_proposed_only_if_all_members_have_room() {
             let refusal = with_one.check_proposal(&change, &releases).err();
             assert_eq!(refusal, expected, "{minor:?} {releases:?}");
         }
+        assert!(!without.needs_releases(&change));
+        assert_eq!(with_one.needs_releases(&change), minor != Some(5));
         assert!(!cluster(minor, 1, &[3]).must_check_proposal(&change));
     }
 }

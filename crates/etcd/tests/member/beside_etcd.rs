@@ -57,7 +57,7 @@ fn a_second_learner_is_accepted_until_a_member_is_etcd() {
     add_learner(&client, cluster.peer_url(3)).expect("a first learner");
     let second = add_learner(&client, cluster.peer_url(4)).expect("a second learner");
     remove(&client, second).expect("removed");
-    assert_eq!(cluster.server(leader).metrics()[UNSAFE_PEERS], 0.0);
+    assert_eq!(cluster.server(leader).metrics().get(UNSAFE_PEERS), None);
 
     let replaced = cluster.follower();
     drop(cluster.take(replaced).kill());

@@ -120,11 +120,12 @@ pub(crate) fn propose_if_safe(
     attachment: Attachment,
 ) -> Result<Next> {
     let state = &core.link.state;
-    if state.awaits_releases() {
+    let cluster = state.cluster();
+    if state.awaits_releases() && cluster.needs_releases(&change) {
         // The answers take about as long as a read, and the members must be current when they have come.
         return Ok(ask::read(core, call, ReadOp::MemberChange(Box::new(change), attachment)));
     }
-    let checked = state.cluster().check_proposal(&change, &state.peer_releases.read());
+    let checked = cluster.check_proposal(&change, &state.peer_releases.read());
     let Err(error) = checked else {
         return ask::propose_conf_change(core, call, change, attachment);
     };

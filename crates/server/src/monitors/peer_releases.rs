@@ -22,8 +22,8 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// The time after which a connected member that has not answered is asked again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(4);
 
-/// Adds the metric for the number of unsafe peers.
-pub(crate) fn show_gauge(metrics: &Metrics) -> IntGauge {
+/// Adds the metric for the number of unsafe peers. Until there is one, the member has only etcd's metrics.
+fn show_gauge(metrics: &Metrics) -> IntGauge {
     let help =
         "The number of other members whose release may apply writes differently from this member.";
     let gauge = IntGauge::new("etcd_server_unsafe_peers", help).expect("the name is valid");
@@ -33,10 +33,11 @@ pub(crate) fn show_gauge(metrics: &Metrics) -> IntGauge {
 
 /// Keeps [`rpc::State::peer_releases`] current. Runs as long as the runtime.
 // DIFF(etcd): etcd does not warn of a peer's patch release.
-pub(crate) async fn run(requests: Arc<PeerRequests>, unsafe_peers: IntGauge) {
+pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
     let state = &requests.state;
     // For each member that has answered, the start of the connection that it had then.
     let mut answered = BTreeMap::new();
+    let mut gauge = None;
     let mut remind_at = Instant::now() + REMINDER_INTERVAL;
     loop {
         let wanted = state.releases_wanted.load(Ordering::SeqCst);
@@ -64,7 +65,10 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, unsafe_peers: IntGauge) {
             }
             releases.insert(member.id, *release);
         }
-        unsafe_peers.set(releases.values().filter_map(|it| it.warning()).count() as i64);
+        let unsafe_peers = releases.values().filter_map(|it| it.warning()).count();
+        if unsafe_peers > 0 || gauge.is_some() {
+            gauge.get_or_insert_with(|| show_gauge(&metrics)).set(unsafe_peers as i64);
+        }
         *state.peer_releases.write() = releases;
         state.releases_given.store(wanted, Ordering::SeqCst);
 

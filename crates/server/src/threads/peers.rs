@@ -48,8 +48,8 @@ pub(crate) fn start<D: Disk>(
     let intervals = corruption::Intervals::new(shared.config);
     transport.handle().spawn(ask_leader::run(questions, Arc::clone(&requests), inboxes));
     transport.handle().spawn(cluster_version::run(Arc::clone(&requests), hold));
-    let unsafe_peers = peer_releases::show_gauge(&shared.metrics);
-    transport.handle().spawn(peer_releases::run(Arc::clone(&requests), unsafe_peers));
+    let metrics = Arc::clone(&shared.metrics);
+    transport.handle().spawn(peer_releases::run(Arc::clone(&requests), metrics));
     let check_time = shared.config.downgrade_check_time;
     transport.handle().spawn(cluster_version::end_downgrades(Arc::clone(&requests), check_time));
     transport.handle().spawn(corruption::run(Arc::clone(&requests), intervals));
