@@ -119,9 +119,9 @@ func (r *run) readAlarms(m *member, s *state) error {
 }
 
 func (r *run) readState(m *member, s *state) error {
-	readers := []func(*member, *state) error{r.readAlarms, r.readAuth, r.readLeases, r.readMembers, r.readHash, r.readKeys, r.readVoters}
+	readers := []func(*member, *state) error{r.readAlarms, r.readAuth, r.readLeases, r.readMembers, r.readKeys, r.readHash, r.readVoters}
 	if m.isLearner {
-		readers = readers[len(readers)-2:]
+		readers = []func(*member, *state) error{r.readKeys, r.readVoters}
 	}
 	for _, read := range readers {
 		if err := read(m, s); err != nil {
@@ -145,9 +145,11 @@ func (r *run) readKeys(m *member, s *state) error {
 	return nil
 }
 
+// readHash names the revision that readKeys has found. For the revision of a recent compaction, a member returns the hash
+// that it has stored then, and after a compaction at revision 0 it also does so for a request without a revision.
 func (r *run) readHash(m *member, s *state) error {
 	var response pb.HashKVResponse
-	err := r.ask(m, &pb.HashKVRequest{}, &response)
+	err := r.ask(m, &pb.HashKVRequest{Revision: s.revision}, &response)
 	s.compacted = response.CompactRevision
 	s.note("hash", "%d, compacted at %d", response.Hash, s.compacted)
 	return err
@@ -213,7 +215,8 @@ func (r *run) readNamed(m *member, s *state, section string, list proto.Message,
 	for _, name := range names {
 		var items []string
 		// Only 3.5 and 3.6 accept a name with invalid UTF-8 in a request.
-		if err == nil && !strings.Contains(name, replacement) {
+		// For the role root, 3.5 returns the stored permissions, and later releases return all keys.
+		if err == nil && !strings.Contains(name, replacement) && (section != "roles" || name != root) {
 			items, err = r.askItems(m, get(name))
 		}
 		s.note(section, "%q has %q", name, items)

@@ -165,7 +165,7 @@ func (r *run) firstDifference() (revision int64, text string) {
 	after, states := r.agreed.revision, make([]*state, len(r.founders))
 	for i, m := range r.founders {
 		states[i] = &state{sections: map[string][]string{}}
-		if errors.Join(r.readHash(m, states[i]), r.readKeys(m, states[i])) != nil {
+		if errors.Join(r.readKeys(m, states[i]), r.readHash(m, states[i])) != nil {
 			return 0, ""
 		}
 		after = max(after, states[i].compacted+1)

@@ -247,6 +247,10 @@ func (r *run) check() error {
 			return err
 		}
 	}
+	// This write moves the revision past every compaction, so that the members compute their hashes anew.
+	if _, err := r.command(r.founders[0], &pb.PutRequest{Key: []byte("round")}); err != nil {
+		return err
+	}
 	now, err := r.agreement(r.readState)
 	if err == nil {
 		err = r.checkEffects(r.agreed, now)
