@@ -1,9 +1,11 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"os"
@@ -52,6 +54,34 @@ type member struct {
 	// server is nil until the member is started.
 	server *harness.Server
 	conn   *grpc.ClientConn
+	log    raftLog
+}
+
+// raftLog follows a member's log file. It reads each line once, because the file grows with every refused request.
+type raftLog struct {
+	path   string
+	offset int64
+	last   string
+}
+
+var configurationLine = regexp.MustCompile(`switched to configuration ([^"]*)"`)
+
+// configuration returns the last configuration that raft has logged.
+func (l *raftLog) configuration() (string, error) {
+	file, err := os.Open(l.path)
+	if err != nil {
+		return "", err
+	}
+	defer file.Close()
+	text, err := io.ReadAll(io.NewSectionReader(file, l.offset, math.MaxInt64-l.offset))
+	l.offset += int64(bytes.LastIndexByte(text, '\n') + 1)
+	for _, found := range configurationLine.FindAllSubmatch(text, -1) {
+		l.last = string(found[1])
+	}
+	if err == nil && l.last == "" {
+		err = errors.New("the log has no configuration of raft")
+	}
+	return l.last, err
 }
 
 func (m *member) String() string {
@@ -136,7 +166,9 @@ func (c *cluster) launch(m *member, state string) error {
 		}
 	}
 	c.starts++
-	server, err := c.suite.Prepare("http", "http", fmt.Sprintf("start-%d-%s", c.starts, m.name), flags...)
+	name := fmt.Sprintf("start-%d-%s", c.starts, m.name)
+	m.log = raftLog{path: filepath.Join(c.suite.Work, name+".log")}
+	server, err := c.suite.Prepare("http", "http", name, flags...)
 	if err != nil {
 		return err
 	}

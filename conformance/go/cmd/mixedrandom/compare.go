@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -176,17 +175,12 @@ func (r *run) readMembers(m *member, s *state) error {
 	return err
 }
 
-var configuration = regexp.MustCompile(`^[^"\n]*`)
-
 // readVoters takes raft's voters and learners from the member's log, since no request returns them.
 func (r *run) readVoters(m *member, s *state) error {
-	const marker = "switched to configuration "
-	log := m.server.Log()
-	at := strings.LastIndex(log, marker)
-	if at < 0 {
-		return fmt.Errorf("%v has logged no configuration of raft", m)
+	text, err := m.log.configuration()
+	if err != nil {
+		return fmt.Errorf("%v: %w", m, err)
 	}
-	text := configuration.FindString(log[at+len(marker):])
 	for _, listed := range r.listed() {
 		// Older releases log the ids in decimal.
 		text = strings.ReplaceAll(text, fmt.Sprint(listed.id), fmt.Sprintf("%x", listed.id))

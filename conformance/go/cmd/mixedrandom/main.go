@@ -8,12 +8,15 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
 
 	"conformance/harness"
 )
+
+const gcPercent = 800
 
 // kinds says which kinds of request are sent in addition to puts, deletions and transactions of these.
 type kinds struct {
@@ -59,6 +62,9 @@ func main() {
 		fmt.Fprintln(os.Stderr, "mixedrandom:", err)
 		os.Exit(2)
 	}
+	// This program and etcd's members have little data, so they would otherwise collect garbage much of the time.
+	debug.SetGCPercent(gcPercent)
+	os.Setenv("GOGC", fmt.Sprint(gcPercent))
 	r := newRun(c, chosen, *seed, *requests)
 	begun := time.Now()
 	for _, stage := range []struct {
