@@ -90,14 +90,14 @@ impl Applier {
         access: Access,
     ) -> Result<(), Error> {
         self.check_somebody(identity)?;
-        let checks = self.auth().checks(identity.name.as_bytes(), identity.revision);
+        let checks = self.auth().checks(&identity.name, identity.revision);
         self.check_lease_keys(&checks, id, access)
     }
 
     /// Whether the user may read the keys of all leases.
     pub(crate) fn check_leases(&self, identity: &Identity) -> Result<(), Error> {
         self.check_somebody(identity)?;
-        let checks = self.auth().checks(identity.name.as_bytes(), identity.revision);
+        let checks = self.auth().checks(&identity.name, identity.revision);
         if checks.admin().is_ok() {
             return Ok(());
         }
@@ -113,7 +113,7 @@ impl Applier {
     }
 
     fn checks<'a>(&'a self, request: &InternalRequestRef<'a>) -> Checks<'a> {
-        self.auth().checks(request.username, request.auth_revision)
+        self.auth().checks_of_entry(request.username, request.auth_revision)
     }
 
     /// Judges ranges that end before they begin as the members of the cluster's version do.

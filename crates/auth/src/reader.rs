@@ -61,14 +61,20 @@ impl Reader {
 
     /// The checks for a request of the user `name`, who was authenticated at `revision`.
     #[must_use]
-    pub fn checks<'a>(&'a self, name: &'a [u8], revision: u64) -> Checks<'a> {
+    pub fn checks<'a>(&'a self, name: &'a str, revision: u64) -> Checks<'a> {
+        self.checks_of_entry(name.as_bytes(), revision)
+    }
+
+    /// As [`Reader::checks`], for the user in a log entry, whose name need not be UTF-8.
+    #[must_use]
+    pub fn checks_of_entry<'a>(&'a self, name: &'a [u8], revision: u64) -> Checks<'a> {
         let state = self.state.as_ref();
         let account = if state.is_enabled { state.account(name) } else { None };
         Checks { state, name, revision, account, trees: Default::default(), ties: Ties::ByEnd }
     }
 
     fn checks_of<'a>(&'a self, identity: &'a Identity) -> Checks<'a> {
-        self.checks(identity.name.as_bytes(), identity.revision)
+        self.checks(&identity.name, identity.revision)
     }
 
     /// Whether the user may read these keys. An empty `range_end` means `key` alone, `"\0"` means all keys from `key` on.

@@ -46,7 +46,8 @@ impl Teller {
 
     fn check(&self, words: &[&str]) -> Result<(), api::Error> {
         let name = self.respell(words[1].as_bytes(), [0, 1]);
-        let checks = self.store.reader().checks(&name, words[2].parse().expect("a revision"));
+        let checks =
+            self.store.reader().checks_of_entry(&name, words[2].parse().expect("a revision"));
         match *words {
             ["admin", ..] => checks.admin(),
             ["put", _, _, key] => checks.keys(Access::Write, &bytes(key), &[]),

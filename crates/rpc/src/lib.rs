@@ -75,6 +75,7 @@ pub use member::id::{PEER_CORE, RequestIds, SERVER_CORE, Token, core_of};
 pub use member::inbox::{ConnectionPermit, CoreMessage, Handshake, Inbox, Socket};
 pub use member::link::{AskLeader, LeaderAnswer, LeaderRequest, Link, WatchInput};
 pub use member::login::{Login, LoginError, LoginOptions};
+pub use member::peer_releases::PeerReleases;
 pub use member::port::Port;
 pub use member::range_memory::RangeMemory;
 pub use member::state::State;

@@ -6,6 +6,7 @@ pub(crate) mod inbox;
 pub(crate) mod ledger;
 pub(crate) mod link;
 pub(crate) mod login;
+pub(crate) mod peer_releases;
 pub(crate) mod pool;
 pub(crate) mod port;
 pub(crate) mod range_memory;

@@ -162,8 +162,7 @@ impl World {
         let identity = identity(process, caller);
         let (key, end) = (key.as_bytes(), end.as_bytes());
         let access = if writes { Access::Write } else { Access::Read };
-        let found =
-            process.auth.checks(identity.name.as_bytes(), identity.revision).keys(access, key, end);
+        let found = process.auth.checks(&identity.name, identity.revision).keys(access, key, end);
         self.agree(site, users, &identity, (access, key, end), found);
     }
 

@@ -50,7 +50,8 @@ fn at_version_3_5_one_learner_is_applied_whatever_the_flag_says() {
 
 #[test]
 fn a_second_learner_is_proposed_only_if_all_members_have_room() {
-    let cases: [(&[(u64, PeerRelease)], Option<u64>); 7] = [
+    type Releases<'a> = &'a [(u64, PeerRelease)];
+    let cases: [(Releases<'_>, Option<u64>); 7] = [
         (&[(2, quorate(2))], None),
         (&[(2, quorate(3)), (3, quorate(2))], None),
         (&[], Some(2)),

@@ -6,15 +6,14 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering}
 use std::time::Instant;
 
 use api::etcdserverpb::ResponseHeader;
-use cluster::{Cluster, PeerRelease};
+use cluster::Cluster;
 use parking_lot::RwLock;
 use replica::heal;
-use tokio::sync::Notify;
 
 use crate::member::ledger::Ledger;
 use crate::member::login::TokenOwner;
 use crate::member::pool::Pool;
-use crate::{DebugPages, Login, RangeMemory};
+use crate::{DebugPages, Login, PeerReleases, RangeMemory};
 
 /// The member's state as its front door sees it. Single values are atomics that are read without any order between
 /// them; the lists are small and change rarely.
@@ -46,14 +45,7 @@ pub struct State {
     pub cluster: RwLock<Arc<Cluster>>,
     /// When the connection to each other member was established. Members without a connection are not listed.
     pub active_since: RwLock<BTreeMap<u64, Instant>>,
-    /// What the other members run, as each has last answered.
-    pub peer_releases: RwLock<BTreeMap<u64, PeerRelease>>,
-    /// How many requests have wanted all members to be asked for their releases.
-    pub releases_wanted: AtomicU64,
-    /// For how many of these requests [`State::peer_releases`] is recent enough.
-    pub releases_given: AtomicU64,
-    /// Wakes the task that keeps [`State::peer_releases`] current.
-    pub peers_changed: Notify,
+    peer_releases: PeerReleases,
     /// The cluster version, such as `3.7.0`, once it is decided.
     pub cluster_version: RwLock<Option<String>>,
     /// The storage version in the backend, such as `3.7.0`, once it is written.
@@ -99,10 +91,7 @@ impl State {
             alarms: RwLock::default(),
             cluster: RwLock::default(),
             active_since: RwLock::default(),
-            peer_releases: RwLock::default(),
-            releases_wanted: AtomicU64::new(0),
-            releases_given: AtomicU64::new(0),
-            peers_changed: Notify::new(),
+            peer_releases: PeerReleases::default(),
             cluster_version: RwLock::default(),
             storage_version: RwLock::default(),
             defragmenting: AtomicBool::new(false),
@@ -183,15 +172,10 @@ impl State {
         Arc::clone(&self.cluster.read())
     }
 
-    /// Has all members asked for their releases.
-    pub(crate) fn ask_for_releases(&self) {
-        self.releases_wanted.fetch_add(1, Ordering::SeqCst);
-        self.peers_changed.notify_one();
-    }
-
-    /// Whether members may still answer to [`State::ask_for_releases`].
-    pub(crate) fn awaits_releases(&self) -> bool {
-        self.releases_given.load(Ordering::SeqCst) < self.releases_wanted.load(Ordering::SeqCst)
+    /// What the other members run.
+    #[must_use]
+    pub fn peer_releases(&self) -> &PeerReleases {
+        &self.peer_releases
     }
 
     /// Whether this member leads, as far as it knows.

@@ -107,7 +107,7 @@ fn propose(
     if !core.link.state.cluster().must_check_proposal(&change) {
         return ask::propose_conf_change(core, call, change, attachment);
     }
-    core.link.state.ask_for_releases();
+    core.link.state.peer_releases().renew();
     Ok(ask::read(core, call, ReadOp::MemberChange(Box::new(change), attachment)))
 }
 
@@ -121,11 +121,11 @@ pub(crate) fn propose_if_safe(
 ) -> Result<Next> {
     let state = &core.link.state;
     let cluster = state.cluster();
-    if state.awaits_releases() && cluster.needs_releases(&change) {
+    if state.peer_releases().pending_renewal().is_some() && cluster.needs_releases(&change) {
         // The answers take about as long as a read, and the members must be current when they have come.
         return Ok(ask::read(core, call, ReadOp::MemberChange(Box::new(change), attachment)));
     }
-    let checked = cluster.check_proposal(&change, &state.peer_releases.read());
+    let checked = cluster.check_proposal(&change, &state.peer_releases().known());
     let Err(error) = checked else {
         return ask::propose_conf_change(core, call, change, attachment);
     };

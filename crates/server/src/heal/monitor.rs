@@ -205,7 +205,7 @@ impl MonitorThread {
     fn with_facts<T>(&mut self, call: impl FnOnce(&mut Monitor<OsDisk>, Facts<'_>) -> T) -> T {
         let requests = &self.auditor.requests;
         let history = self.auditor.record.history.lock().clone();
-        let releases = requests.state.peer_releases.read().clone();
+        let releases = requests.state.peer_releases().known();
         let facts = Facts {
             releases: &releases,
             uptime: self.started.elapsed(),

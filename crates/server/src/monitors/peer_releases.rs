@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster::{Member, PeerRelease};
@@ -40,8 +39,8 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
     let mut gauge = None;
     let mut remind_at = Instant::now() + REMINDER_INTERVAL;
     loop {
-        let wanted = state.releases_wanted.load(Ordering::SeqCst);
-        let asks_all = wanted != state.releases_given.load(Ordering::SeqCst);
+        let renewal = state.peer_releases().pending_renewal();
+        let asks_all = renewal.is_some();
         let connections = state.active_since.read().clone();
         answered.retain(|id, since| !asks_all && connections.get(id) == Some(since));
         let cluster = state.cluster();
@@ -54,7 +53,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
         answered.extend(answers.keys().filter_map(|id| Some((*id, *connections.get(id)?))));
 
         // A member that does not answer keeps its last known release.
-        let before = state.peer_releases.read().clone();
+        let before = state.peer_releases().known();
         let is_reminder = Instant::now() >= remind_at;
         let mut releases = BTreeMap::new();
         for member in others() {
@@ -69,15 +68,14 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
         if unsafe_peers > 0 || gauge.is_some() {
             gauge.get_or_insert_with(|| show_gauge(&metrics)).set(unsafe_peers as i64);
         }
-        *state.peer_releases.write() = releases;
-        state.releases_given.store(wanted, Ordering::SeqCst);
+        state.peer_releases().publish(releases, renewal);
 
         if is_reminder {
             remind_at = Instant::now() + REMINDER_INTERVAL;
         }
         let is_complete = connections.keys().all(|id| answered.contains_key(id));
         let wake_at = if is_complete { remind_at } else { Instant::now() + RETRY_INTERVAL };
-        let _ = timeout_at(wake_at, state.peers_changed.notified()).await;
+        let _ = timeout_at(wake_at, state.peer_releases().notified()).await;
     }
 }
 

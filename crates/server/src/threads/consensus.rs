@@ -269,7 +269,7 @@ impl<C: Clock> Consensus<C> {
             .collect();
         if *self.state.active_since.read() != active_since {
             *self.state.active_since.write() = active_since;
-            self.state.peers_changed.notify_one();
+            self.state.peer_releases().notify();
         }
     }
 

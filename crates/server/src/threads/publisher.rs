@@ -198,7 +198,7 @@ impl Publisher {
         self.state.is_learner.store(is_learner, Ordering::Relaxed);
         self.metrics.server_is_learner.set(i64::from(is_learner));
         let before = std::mem::replace(&mut *self.state.cluster.write(), Arc::new(cluster.clone()));
-        self.state.peers_changed.notify_one();
+        self.state.peer_releases().notify();
         // The id is 0 until a cluster has been published.
         if before.id() == 0 {
             members::log_found(cluster);

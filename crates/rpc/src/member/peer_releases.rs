@@ -1,0 +1,55 @@
+//! What the other members run. A task of the server asks them; requests read the answers, and can have them renewed.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use cluster::PeerRelease;
+use parking_lot::RwLock;
+use tokio::sync::Notify;
+
+/// The releases of the other members, by id.
+#[derive(Debug, Default)]
+pub struct PeerReleases {
+    known: RwLock<BTreeMap<u64, PeerRelease>>,
+    /// How many requests have wanted all members to be asked, and for how many of these that is done.
+    wanted: AtomicU64,
+    given: AtomicU64,
+    changed: Notify,
+}
+
+impl PeerReleases {
+    /// What each member has last answered.
+    #[must_use]
+    pub fn known(&self) -> BTreeMap<u64, PeerRelease> {
+        self.known.read().clone()
+    }
+
+    /// Has all members asked again.
+    pub(crate) fn renew(&self) {
+        self.wanted.fetch_add(1, Ordering::SeqCst);
+        self.notify();
+    }
+
+    /// The number of the last renewal that a request has wanted, unless it is done.
+    #[must_use]
+    pub fn pending_renewal(&self) -> Option<u64> {
+        Some(self.wanted.load(Ordering::SeqCst))
+            .filter(|wanted| *wanted > self.given.load(Ordering::SeqCst))
+    }
+
+    /// Publishes the answers. `renewal` was pending when the members were asked.
+    pub fn publish(&self, releases: BTreeMap<u64, PeerRelease>, renewal: Option<u64>) {
+        *self.known.write() = releases;
+        self.given.fetch_max(renewal.unwrap_or(0), Ordering::SeqCst);
+    }
+
+    /// Wakes the task that asks, because the members or the connections to them have changed.
+    pub fn notify(&self) {
+        self.changed.notify_one();
+    }
+
+    /// Waits until there may be a member to ask.
+    pub async fn notified(&self) {
+        self.changed.notified().await;
+    }
+}
