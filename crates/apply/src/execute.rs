@@ -19,7 +19,7 @@ use crate::quota;
 use crate::scans::Scans;
 use crate::stats::Operations;
 use crate::txn::{self, Writing};
-use crate::{Applier, Outcome, SideEffect, TxnOutcome, kv};
+use crate::{Applier, Outcome, SideEffect, TxnOutcome, kv, legacy};
 
 /// `AlarmType` as on the wire.
 pub(crate) const NOSPACE: i32 = pb::AlarmType::Nospace as i32;
@@ -126,17 +126,9 @@ impl Applier {
                 Ok(self.done())
             }
             OpRef::ClusterMemberAttrSet(message) => {
-                let set = membershippb::ClusterMemberAttrSetRequest::decode(message)?;
-                let attributes = set.member_attributes.unwrap_or_default();
+                let (id, attributes) = legacy::attributes(message)?;
                 self.stats.cluster_changes += 1;
-                self.cluster.update_attributes(
-                    set.member_id,
-                    cluster::Attributes {
-                        name: attributes.name,
-                        client_urls: attributes.client_urls,
-                    },
-                    &mut self.backend,
-                );
+                self.cluster.update_attributes(id, attributes, &mut self.backend);
                 Ok(self.done())
             }
             OpRef::DowngradeInfoSet(message) => {

@@ -54,9 +54,29 @@ pub fn translate(data: &[u8]) -> Option<Bytes> {
 pub fn published(data: &[u8]) -> Option<(u64, Attributes)> {
     let Ok(request) = InternalRequestRef::decode(data) else { return published(&translate(data)?) };
     let OpRef::ClusterMemberAttrSet(message) = request.op? else { return None };
-    let set = ClusterMemberAttrSetRequest::decode(message).ok()?;
-    let membershippb::Attributes { name, client_urls } = set.member_attributes.unwrap_or_default();
-    Some((set.member_id, Attributes { name, client_urls }))
+    attributes(message).ok()
+}
+
+/// Reads a `ClusterMemberAttrSetRequest`. Members of 3.6 publish names that are not UTF-8, which the generated message refuses.
+pub(crate) fn attributes(message: &[u8]) -> Result<(u64, Attributes), prost::DecodeError> {
+    #[derive(prost::Message)]
+    struct Request {
+        #[prost(uint64, tag = "1")]
+        member_id: u64,
+        #[prost(message, optional, tag = "2")]
+        attributes: Option<Texts>,
+    }
+    #[derive(prost::Message)]
+    struct Texts {
+        #[prost(bytes = "vec", tag = "1")]
+        name: Vec<u8>,
+        #[prost(string, repeated, tag = "2")]
+        client_urls: Vec<String>,
+    }
+    let request = Request::decode(message)?;
+    let Texts { name, client_urls } = request.attributes.unwrap_or_default();
+    let name = String::from_utf8_lossy(&name).into_owned();
+    Ok((request.member_id, Attributes { name, client_urls }))
 }
 
 impl<'a> StoreRequest<'a> {

@@ -56,7 +56,7 @@ differences! {
     EMPTY_RANGE_END: [37, 18, 5], Avoid, "reads an empty range_end that is present as all keys from here on";
     SPLIT_OPERATION: [NEVER, NEVER, 0], Avoid, "reads only the last part of an operation that comes in several";
     OTHER_WIRE_TYPE: [NEVER, NEVER, 0], AvoidOwn, "stops at a known field with another wire type, which 3.7 passes on";
-    INVALID_UTF8: [NEVER, NEVER, 0], Follow, "accepts names of users and roles that are not UTF-8";
+    INVALID_UTF8: [NEVER, NEVER, 0], Follow, "accepts names of users, roles and members that are not UTF-8";
 
     // Transactions.
     RANGES_DROPPED: [NEVER, NEVER, 0], AvoidOwn, "applies a transaction in spite of a range that fails, unless it answers the client";

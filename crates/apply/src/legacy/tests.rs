@@ -58,3 +58,11 @@ fn attributes_are_found_in_both_formats() {
         assert_eq!(published(other), None);
     }
 }
+
+#[test]
+fn a_name_that_is_not_utf8_is_published() {
+    let op = Some(OpRef::ClusterMemberAttrSet(b"\x08\x0a\x12\x07\x0a\x02m\xe9\x12\x01u"));
+    let entry = api::wire::Encode::encode_to_vec(&InternalRequestRef { op, ..Default::default() });
+    let expected = Attributes { name: "m\u{fffd}".to_owned(), client_urls: vec!["u".to_owned()] };
+    assert_eq!(published(&entry), Some((10, expected)));
+}
