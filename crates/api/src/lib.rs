@@ -39,6 +39,7 @@ pub mod schema;
 pub mod service;
 pub mod splice;
 pub mod txn;
+pub mod unknown_fields;
 pub mod wire;
 
 pub use error::{Code, Error, Status};

@@ -72,7 +72,10 @@ impl Applier {
         observer: &mut Observer<'_>,
     ) {
         let applied = match InternalRequestRef::decode(&entry.data) {
-            Ok(request) => self.run(&request, &entry.data, now, out),
+            Ok(request) => self.run(&request, &entry.data, now, out).or_else(|reason| {
+                let data = Bytes::from(api::unknown_fields::blank(&entry.data).ok_or(reason)?);
+                self.run(&InternalRequestRef::decode(&data)?, &data, now, out)
+            }),
             Err(err) => match legacy::translate(&entry.data) {
                 Some(data) => {
                     let request = InternalRequestRef::decode(&data).expect("written just now");
