@@ -65,7 +65,7 @@ impl Applier {
         } else {
             Vec::new()
         };
-        let permitted = match self.check_alarms(op, &txns) {
+        let permitted = match self.check_alarms(op, &txns, |alarm| self.heeds(alarm)) {
             Ok(()) => self.check_permissions(request, op, &txns)?,
             refused => refused,
         };
@@ -192,11 +192,12 @@ impl Applier {
 
     /// Refuses requests that could make a raised alarm worse: CORRUPT refuses all changes of keys
     /// and leases, NOSPACE those that take space. `txns` is the decoded transaction, if the request
-    /// is one.
+    /// is one. `heeds` says whether the alarms of a type count.
     pub(crate) fn check_alarms(
         &self,
         op: OpRef<'_>,
         txns: &[CommittedTxn<'_>],
+        heeds: impl Fn(i32) -> bool,
     ) -> Result<(), api::Error> {
         if self.alarms.is_empty() {
             return Ok(());
@@ -210,10 +211,10 @@ impl Applier {
                 | OpRef::LeaseGrant(_)
                 | OpRef::LeaseRevoke(_)
         );
-        if changes && self.alarms.is_raised(CORRUPT) {
+        if changes && self.alarms.is_raised(CORRUPT) && heeds(CORRUPT) {
             return Err(api::Error::Corrupt);
         }
-        if self.alarms.is_raised(NOSPACE) {
+        if self.alarms.is_raised(NOSPACE) && heeds(NOSPACE) {
             let takes_room = match op {
                 OpRef::Put(_) | OpRef::LeaseGrant(_) => true,
                 OpRef::Txn(_) => quota::committed_txn_cost(txns) > 0,
@@ -224,6 +225,11 @@ impl Applier {
             }
         }
         Ok(())
+    }
+
+    /// Whether committed entries are refused for the alarms of this type.
+    fn heeds(&self, alarm: i32) -> bool {
+        !(self.alarms.is_lapsed(alarm) && self.cluster.lets_alarms_lapse())
     }
 
     /// Sets the cluster version. A lower version means that an older release will soon read this member's files. It may not
@@ -375,6 +381,7 @@ impl Applier {
 
     fn alarm(&mut self, request: &pb::AlarmRequest) -> Applied {
         let alarm = Alarm { member_id: request.member_id, alarm: request.alarm };
+        let was_raised = self.alarms.is_raised(alarm.alarm);
         let affected = match pb::alarm_request::AlarmAction::try_from(request.action) {
             Ok(pb::alarm_request::AlarmAction::Get) => self.alarms.get(request.alarm),
             Ok(pb::alarm_request::AlarmAction::Activate) if request.alarm == 0 => Vec::new(),
@@ -393,6 +400,12 @@ impl Applier {
             // member.
             Err(_) => Vec::new(),
         };
+        if was_raised != self.alarms.is_raised(alarm.alarm)
+            && matches!(alarm.alarm, NOSPACE | CORRUPT)
+            && self.cluster.lets_alarms_lapse()
+        {
+            self.alarms.lapse_others(alarm.alarm, &mut self.backend);
+        }
         self.stats.alarm_changes += 1;
         let alarms =
             affected.into_iter().map(|(member_id, alarm)| Alarm { member_id, alarm }).collect();

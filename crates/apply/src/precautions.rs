@@ -18,8 +18,8 @@ use api::wire::{Encode, Sink};
 use bytes::Bytes;
 use cluster::Version;
 use cluster::releases::{
-    ALARM_ENDS_CHECKS, LAST_ALARM_DECIDES, NESTED_PUT_IS_FREE, NESTED_UNCHECKED, PUT_UNCHECKED,
-    RANGES_DROPPED,
+    ALARM_ENDS_CHECKS, NESTED_PUT_IS_FREE, NESTED_UNCHECKED, PUT_UNCHECKED, RANGES_DROPPED,
+    RESTART_HEEDS_ALARMS,
 };
 use known_bugs::known_bug;
 use pb::request_op::Request;
@@ -56,7 +56,7 @@ impl Draft {
 #[must_use]
 pub fn is_due_under_alarm(op: OpRef<'_>, version: Option<Version>) -> bool {
     !matches!(op, OpRef::Alarm(_) | OpRef::Authenticate(_))
-        && (ALARM_ENDS_CHECKS.concerns(version) || LAST_ALARM_DECIDES.concerns(version))
+        && (ALARM_ENDS_CHECKS.concerns(version) || RESTART_HEEDS_ALARMS.concerns(version))
         && !known_bug!("under-alarm")
 }
 
@@ -95,16 +95,18 @@ impl Applier {
             _ => Vec::new(),
         };
         self.check_admin(&request, op)?;
-        self.check_alarms(op, &txns)?;
+        // A lapsed alarm counts, because a member of 3.5 that has restarted heeds it.
+        self.check_alarms(op, &txns, |_| true)?;
         self.check_permissions(&request, op, &txns).expect(DECODED)?;
         let Some(write) = write_to_show(&txns) else { return Ok(draft) };
         let message = Enclosure { txn: &draft.message, write }.encode_to_vec().into();
         Ok(Draft { message, ..draft })
     }
 
-    /// Whether an alarm refuses a request of this member itself, while an older release might apply it.
+    /// Whether an alarm refuses a request of this member itself, while some members of an older release might apply it.
     pub(crate) fn is_unsafe_under_alarm(&self, op: OpRef<'_>) -> bool {
-        self.check_alarms(op, &[]).is_err() && is_due_under_alarm(op, self.cluster.version())
+        self.check_alarms(op, &[], |_| true).is_err()
+            && is_due_under_alarm(op, self.cluster.version())
     }
 }
 

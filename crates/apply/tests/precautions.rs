@@ -11,7 +11,7 @@ use api::wire::Encode as _;
 use apply::precautions::{Draft, is_due_for_txn, is_due_under_alarm};
 use apply::{Answer, Applier, Command, Input, Outcome, Output};
 use auth::Identity;
-use cluster::Version;
+use cluster::{Alarms, Version};
 use pb::AlarmType;
 use pb::request_op::Request;
 use platform::MemDisk;
@@ -204,6 +204,53 @@ fn under_an_alarm_nothing_is_proposed_that_this_member_would_refuse() {
         assert_eq!(Member::new(true, Some(alarm)).prepare(op), expected, "{op:?}");
     }
     assert!(!is_due_under_alarm(OpRef::Alarm(b""), OLD));
+}
+
+/// All sequences of four changes of three alarms, against the rule of 3.5.
+#[test]
+fn entries_are_refused_for_the_alarm_that_3_5_heeds_also_after_a_restart() {
+    const ALARMS: [(u64, AlarmType); 3] =
+        [(1, AlarmType::Nospace), (2, AlarmType::Nospace), (1, AlarmType::Corrupt)];
+    let put = txn_text::put(&["a", "1"]).encode_to_vec();
+    for sequence in 0..3_usize.pow(4) {
+        let mut member = Member::new(false, None);
+        let mut raised = [false; 3];
+        let mut heeded = None;
+        for step in 0..4 {
+            let at = sequence / 3_usize.pow(step) % 3;
+            let (member_id, alarm) = ALARMS[at];
+            let has = |raised: [bool; 3], kind| (0..3).any(|at| raised[at] && ALARMS[at].1 == kind);
+            let had = has(raised, alarm);
+            raised[at] = !raised[at];
+            if had != has(raised, alarm) {
+                heeded = (!had).then_some(alarm);
+            }
+            let action = if raised[at] { 1 } else { 2 };
+            member.set_up(10, &pb::AlarmRequest { action, member_id, alarm: alarm.into() });
+            let expected = heeded.map(|alarm| match alarm {
+                AlarmType::Corrupt => Error::Corrupt,
+                _ => Error::NoSpace,
+            });
+            assert_eq!(member.apply(OpRef::Put(&put)).err(), expected, "{sequence}, {step}");
+            assert_eq!(member.prepare(OpRef::Put(&put)).is_err(), raised.contains(&true));
+            let restored = Alarms::restore(member.0.backend()).expect("alarms");
+            let lapsed = |alarms: &Alarms| [1, 2].map(|alarm| alarms.is_lapsed(alarm));
+            assert_eq!(lapsed(&restored), lapsed(member.0.alarms()), "{sequence}, {step}");
+        }
+        member.set_up(1300, &ClusterVersionSetRequest { ver: "3.6.0".to_owned() });
+        assert_eq!(member.apply(OpRef::Put(&put)).is_err(), raised.contains(&true));
+    }
+}
+
+#[test]
+fn fields_that_etcd_has_passed_on_without_knowing_them_are_skipped() {
+    let mut member = Member::new(false, None);
+    let with_other_type = b"\x08\x09\x10\x08\x15\x01\x00\x00\x00";
+    let granted = member.apply(OpRef::LeaseGrant(with_other_type));
+    assert_eq!(granted, Ok(Outcome::LeaseGrant { revision: 4, id: 8, ttl: 9 }));
+    let with_unmatched_group = b"\x0a\x01a\x7b\x74";
+    assert!(member.apply(OpRef::Put(with_unmatched_group)).is_ok());
+    assert_eq!(member.revision(), 5);
 }
 
 #[test]

@@ -10,12 +10,17 @@ use prost::Message;
 
 use crate::RestoreError;
 
+/// The value of an alarm's row while it is [lapsed](Alarms::is_lapsed). etcd writes no value, and reads none.
+const LAPSED: &[u8] = b"lapsed";
+
 /// The raised alarms, each for one member and one type (`AlarmType` on the wire: 1
 /// NOSPACE, 2 CORRUPT).
 #[derive(Clone, Debug, Default)]
 pub struct Alarms {
     /// Type and member.
     raised: BTreeSet<(i32, u64)>,
+    /// The types whose alarms have lapsed.
+    lapsed: BTreeSet<i32>,
 }
 
 impl Alarms {
@@ -26,9 +31,10 @@ impl Alarms {
     pub fn restore(backend: &Backend) -> Result<Self, RestoreError> {
         let mut alarms = Self::default();
         let mut damaged = None;
-        backend.reader().scan(Bucket::Alarm, &[], &[], 0, |key, _| match decode(key) {
+        backend.reader().scan(Bucket::Alarm, &[], &[], 0, |key, value| match decode(key) {
             Some((member_id, alarm)) => {
                 alarms.raised.insert((alarm, member_id));
+                alarms.lapsed.extend((value == LAPSED).then_some(alarm));
                 ControlFlow::Continue(())
             }
             None => {
@@ -50,7 +56,8 @@ impl Alarms {
     pub fn activate(&mut self, member_id: u64, alarm: i32, backend: &mut Backend) -> bool {
         let is_new = self.raised.insert((alarm, member_id));
         if is_new {
-            backend.put(Bucket::Alarm, &encode(member_id, alarm), Bytes::new());
+            let value = if self.is_lapsed(alarm) { LAPSED } else { b"" };
+            backend.put(Bucket::Alarm, &encode(member_id, alarm), Bytes::from_static(value));
         }
         is_new
     }
@@ -61,7 +68,24 @@ impl Alarms {
         if was_raised {
             backend.delete(Bucket::Alarm, &encode(member_id, alarm));
         }
+        if !self.is_raised(alarm) {
+            self.lapsed.remove(&alarm);
+        }
         was_raised
+    }
+
+    /// Lets the alarms of all other types lapse, because this type has got its first alarm or lost its last.
+    pub fn lapse_others(&mut self, changed: i32, backend: &mut Backend) {
+        for &(alarm, member_id) in self.raised.iter().filter(|(alarm, _)| *alarm != changed) {
+            self.lapsed.insert(alarm);
+            backend.put(Bucket::Alarm, &encode(member_id, alarm), Bytes::from_static(LAPSED));
+        }
+    }
+
+    /// Whether members of etcd 3.5 apply entries in spite of the alarms of this type, because the other type has changed since.
+    // DIFF(etcd): 3.5 forgets this when it restarts, and then differs from the members that have not.
+    pub fn is_lapsed(&self, alarm: i32) -> bool {
+        self.lapsed.contains(&alarm)
     }
 
     /// Returns the member and the type of each alarm of a type, ordered by type and member; type 0
@@ -83,7 +107,7 @@ impl Alarms {
     }
 }
 
-/// The key of an alarm in the backend; the row has no value.
+/// The key of an alarm in the backend.
 fn encode(member_id: u64, alarm: i32) -> Vec<u8> {
     AlarmMember { member_id, alarm }.encode_to_vec()
 }

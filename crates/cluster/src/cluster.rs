@@ -8,7 +8,7 @@ use raft::ConfState;
 
 use crate::persist::{self, RestoreError};
 use crate::proposal::{is_decided, learner_limit};
-use crate::releases::OLD_ENTRIES_REPLAYED;
+use crate::releases::{LAST_ALARM_DECIDES, OLD_ENTRIES_REPLAYED};
 use crate::{Attributes, Member, Version};
 
 /// The value of each row in bucket `members_removed`, whose keys are ids.
@@ -81,6 +81,11 @@ impl Cluster {
     // DIFF(etcd): etcd 3.6 and 3.7 follow --max-learners also while the cluster's version is 3.5.
     pub fn learner_limit(&self) -> usize {
         learner_limit(self.version, self.max_learners())
+    }
+
+    /// Whether alarms [lapse](crate::Alarms::is_lapsed) at the cluster's present version.
+    pub fn lets_alarms_lapse(&self) -> bool {
+        is_decided(self.version) && LAST_ALARM_DECIDES.concerns(self.version)
     }
 
     /// Whether this member's files may go back to a release that must not find changes of the members after the last snapshot.

@@ -31,7 +31,7 @@ pub enum Remedy {
     Avoid,
     /// This member does not propose such an entry. A member of etcd does, and then etcd's members stop or differ among themselves.
     AvoidOwn,
-    /// This member follows the old rule while the cluster has the old version.
+    /// This member follows the old rule: while the cluster has the old version, or always if only old members cause such entries.
     Follow,
     /// The members of etcd must be upgraded.
     Upgrade,
@@ -56,6 +56,7 @@ differences! {
     EMPTY_RANGE_END: [37, 18, 5], Avoid, "reads an empty range_end that is present as all keys from here on";
     SPLIT_OPERATION: [NEVER, NEVER, 0], Avoid, "reads only the last part of an operation that comes in several";
     OTHER_WIRE_TYPE: [NEVER, NEVER, 0], AvoidOwn, "stops at a known field with another wire type, which 3.7 passes on";
+    UNKNOWN_FIELDS: [NEVER; 3], Follow, "passes unknown fields on to the log, also malformed ones, and skips them there";
     INVALID_UTF8: [NEVER, NEVER, 0], Follow, "accepts names of users, roles and members that are not UTF-8";
 
     // Transactions.
@@ -80,7 +81,8 @@ differences! {
     // Alarms.
     NESTED_PUT_IS_FREE: [33, 14, 1], Upgrade, "applies the puts of a nested transaction under NOSPACE";
     ALARM_ENDS_CHECKS: [36, 0, 0], Upgrade, "checks no permissions while an alarm is raised";
-    LAST_ALARM_DECIDES: [NEVER, 0, 0], AvoidOwn, "heeds only the last change when both NOSPACE and CORRUPT were raised, until it restarts";
+    LAST_ALARM_DECIDES: [NEVER, 0, 0], Follow, "heeds only the last change when both NOSPACE and CORRUPT were raised";
+    RESTART_HEEDS_ALARMS: [NEVER, 0, 0], AvoidOwn, "heeds all alarms again after a restart or a snapshot, unlike the other members";
     UNKNOWN_ALARM: [NEVER, 0, 0], AvoidOwn, "stops at an alarm of an unknown type";
 
     // Leases, compactions and restarts.
