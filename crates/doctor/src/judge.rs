@@ -112,8 +112,24 @@ impl<'a> Cluster<'a> {
         self.newest().map_or_else(|| format!("etcdctl {words}"), |seen| seen.command(words))
     }
 
-    /// The steps that give a member the data of the others.
+    /// The steps that give a member the data of the others. There are none among different releases: then the others may
+    /// all have applied a write wrongly, and this member may have the only good copy.
     fn replacement(&self, member: &Member) -> Vec<String> {
+        let own = self.seen.iter().find(|seen| seen.member.entry.id == member.entry.id);
+        let save = own.map(|seen| seen.command(&format!("snapshot save {:x}.db", member.entry.id)));
+        let caution = format!(
+            "# {} may be the one that is right, above all if the cluster has had members of both etcd and quorate. Save its data, and compare its keys with the others':",
+            member.name()
+        );
+        let mut steps: Vec<String> = [caution].into_iter().chain(save).collect();
+        if self
+            .seen
+            .windows(2)
+            .any(|pair| pair[0].last.status.version != pair[1].last.status.version)
+        {
+            steps.push("# The members run different releases, so the majority proves nothing. Follow \"When members differ\" in docs/migration.md.".to_owned());
+            return steps;
+        }
         let other = self
             .seen
             .iter()
@@ -125,15 +141,16 @@ impl<'a> Cluster<'a> {
             ];
         };
         let peer_urls = shell_word(&member.entry.peer_urls.join(","));
-        vec![
-            format!("# Stop {}, and move its data directory aside.", member.name()),
+        steps.extend([
+            format!("# If the others are right, stop {}, and move its data directory aside.", member.name()),
             other.command(&format!("member remove {:x}", member.entry.id)),
             other.command(&format!(
                 "member add --learner --peer-urls={peer_urls} -- {}",
                 shell_word(&member.name())
             )),
             "# Start it with the variables that this prints, and promote it with `etcdctl member promote`.".to_owned(),
-        ]
+        ]);
+        steps
     }
 }
 

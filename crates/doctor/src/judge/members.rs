@@ -104,7 +104,7 @@ fn lists(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             extra.chain(missing),
             [
                 format!("# If {} is cut off or lags, repair that first.", seen.name()),
-                "# Otherwise replace the member whose list is wrong. Compare:".to_owned(),
+                "# If the lists differ only about a learner, remove that. Otherwise replace the member whose list is wrong. Compare:".to_owned(),
                 seen.command("member list --consistency=s"),
                 newest.command("member list --consistency=s"),
             ],

@@ -161,6 +161,15 @@ fn only_a_majority_of_all_voters_names_the_member_to_replace() {
 }
 
 #[test]
+fn among_different_releases_no_member_is_to_be_removed_for_its_data() {
+    let mut facts = changed(|it| "3.7.1".clone_into(&mut it.last.status.version));
+    facts.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
+    let remedy = &report(&facts).findings[0].remedy;
+    assert!(remedy.contains("--endpoints=http://m2:2379 snapshot save 2.db\n"), "{remedy}");
+    assert!(!remedy.contains("member remove"), "{remedy}");
+}
+
+#[test]
 fn revisions_must_be_equal_only_at_rest() {
     let lose = |look: &mut Look| look.status.header.as_mut().expect("a header").revision -= 1;
     assert_eq!(found(&changed(|it| lose(&mut it.first))), []);

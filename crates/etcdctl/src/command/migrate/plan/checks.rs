@@ -27,8 +27,8 @@ pub(super) struct Check {
     pub(super) remedy: Option<String>,
 }
 
-/// What to do about members that differ. A new member gets the leader's data.
-const REPAIR: &str = "The members differ, and a restart does not repair that. Save a snapshot of each side, decide which side is right, and move the leadership there. Then remove each other member and add it again without its data, one at a time, as docs/runbooks.md describes under \"Replace a member\".";
+/// What to do about members that differ.
+const REPAIR: &str = "The members differ, a restart does not repair that, and the majority can be wrong. If they differ only about a learner, remove it. Otherwise save a snapshot of each member, compare their keys, and restore the cluster from the right one: see \"When members differ\" in docs/migration.md, and docs/runbooks.md.";
 
 impl Check {
     pub(super) fn new(name: &'static str, problems: impl IntoIterator<Item = String>) -> Self {
@@ -108,9 +108,16 @@ pub(super) async fn hashes(session: &Session, nodes: &[Node]) -> Check {
     match hashes::compare(*reference, others, session.timeout()).await {
         Ok(comparison) => {
             let verdicts = others.iter().zip(&comparison.verdicts);
-            let problems = verdicts.filter_map(|(node, verdict)| verdict.complaint(&node.name()));
+            let problems =
+                verdicts.clone().filter_map(|(node, verdict)| verdict.complaint(&node.name()));
             match comparison.verdicts.iter().any(|it| matches!(it, Verdict::Differs(_))) {
-                true => Check::of_differences(NAME, problems.collect()),
+                true => {
+                    let equal = verdicts.filter(|(_, verdict)| **verdict == Verdict::Equal);
+                    let equal = equal.map(|(node, _)| {
+                        format!("{} has the same hash as {}", node.name(), reference.name())
+                    });
+                    Check::of_differences(NAME, problems.chain(equal).collect())
+                }
                 false => Check::new(NAME, problems),
             }
         }
@@ -163,7 +170,10 @@ fn version_problems(steps: &[Step], version: Version, goal: Goal) -> Vec<String>
             let release_shown = release.major_minor();
             let remedy = match version.is_valid_downgrade(release.cluster()) {
                 true => format!("run `etcdctl downgrade enable {release_shown}` first"),
-                false => "a downgrade goes back one release at a time".to_owned(),
+                false => format!(
+                    "a downgrade goes back one release at a time, so begin with --back-to=3.{}",
+                    version.minor - 1
+                ),
             };
             vec![format!(
                 "the cluster has version {shown}, on which etcd {release_shown} does not start; {remedy}"

@@ -29,7 +29,7 @@ pub(super) fn check(steps: &[Step], goal: Goal, is_allowed: bool) -> Check {
         let old_quorate = steps.iter().filter(|step| has_etcd && is_old_quorate(step));
         lines.extend(old_quorate.clone().map(|step| {
             format!(
-                "{}: quorate 0.2.0 and earlier copy clients' bytes into the log, where etcd can read them differently; upgrade it to a later quorate, which reports {SAFE_QUORATE} or more",
+                "{}: quorate 0.2.0 and earlier copy clients' bytes into the log, where etcd can read them differently; upgrade it to the quorate of this etcdctl",
                 step.name
             )
         }));
@@ -69,7 +69,7 @@ fn is_old_etcd(step: &Step) -> bool {
 
 fn upgrade(step: &Step) -> String {
     let program = match version(step) {
-        _ if is_quorate(step) => "a quorate later than 0.2.0".to_owned(),
+        _ if is_quorate(step) => "the quorate of this etcdctl in place of 0.2.0".to_owned(),
         Some(version) => format!("etcd {} or a later patch release", oldest_safe(version)),
         None => "a release of etcd that reports its version".to_owned(),
     };
