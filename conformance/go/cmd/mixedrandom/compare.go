@@ -52,8 +52,9 @@ func (r *run) agreement(read func(*member, *state) error) (*state, error) {
 			return nil, err
 		}
 		var found []string
+		verdict := "the members differ"
 		if err := errors.Join(failures...); err != nil {
-			found = []string{err.Error()}
+			verdict, found = "the members cannot be compared", []string{err.Error()}
 		} else if found = differences(members, states); found == nil {
 			return states[0], nil
 		}
@@ -61,7 +62,7 @@ func (r *run) agreement(read func(*member, *state) error) (*state, error) {
 			last, changed = found, time.Now()
 		}
 		if time.Since(changed) > settling && r.haveCaughtUp(members) || time.Now().After(deadline) {
-			return nil, fmt.Errorf("the members differ\n%s", strings.Join(found, "\n"))
+			return nil, fmt.Errorf("%s\n%s", verdict, strings.Join(found, "\n"))
 		}
 		time.Sleep(10 * time.Millisecond)
 	}

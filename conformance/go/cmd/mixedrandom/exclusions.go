@@ -14,13 +14,15 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
+// forbidsStarts says whether no member may start in this round. With NOSPACE and CORRUPT both raised, a member of 3.5
+// heeds only the last change of alarms, but it heeds all alarms after a start or a snapshot.
+//
+// A member that runs needs no snapshot, whatever its --snapshot-count: all have caught up before a round, and a leader
+// keeps 5,000 entries before its last snapshot, which is more than a round of largestRound requests adds.
+func (r *run) forbidsStarts() bool { return r.release.minor == 5 && len(r.plan.alarmTypes) > 1 }
+
 // harmsEtcd says whether a request must not be sent to a member of etcd. It is sent to one of ours instead.
 func (r *run) harmsEtcd(user string, request proto.Message) bool {
-	// With NOSPACE and CORRUPT both raised, a member of 3.5 heeds only the last change of alarms, until it restarts or
-	// gets a snapshot. Only the rounds with both alarms are affected.
-	if r.release.minor == 5 && len(r.plan.alarmTypes) > 1 && heedsAlarms(request) {
-		return true
-	}
 	switch request := request.(type) {
 	case *pb.TxnRequest:
 		return r.txnHarmsEtcd(user, request)
@@ -73,14 +75,6 @@ func (r *run) txnHarmsEtcd(user string, txn *pb.TxnRequest) bool {
 		if bytes.Equal(deletion.GetRangeEnd(), []byte{0}) && slices.ContainsFunc(all, isInside) {
 			return true
 		}
-	}
-	return false
-}
-
-func heedsAlarms(request proto.Message) bool {
-	switch request.(type) {
-	case *pb.PutRequest, *pb.DeleteRangeRequest, *pb.TxnRequest, *pb.CompactionRequest, *pb.LeaseGrantRequest, *pb.LeaseRevokeRequest, *pb.AlarmRequest:
-		return true
 	}
 	return false
 }

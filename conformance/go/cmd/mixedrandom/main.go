@@ -20,13 +20,13 @@ const gcPercent = 800
 
 // kinds says which kinds of request are sent in addition to puts, deletions and transactions of these.
 type kinds struct {
-	ranges, compactions, leases, users, alarms, members, secondLearner, spellings, malformed bool
+	ranges, compactions, leases, users, alarms, lastingAlarms, members, secondLearner, spellings, malformed bool
 }
 
 func (k *kinds) byName() map[string]*bool {
 	return map[string]*bool{
 		"ranges": &k.ranges, "compactions": &k.compactions, "leases": &k.leases, "users": &k.users,
-		"alarms": &k.alarms, "members": &k.members, "second-learner": &k.secondLearner,
+		"alarms": &k.alarms, "lasting-alarms": &k.lastingAlarms, "members": &k.members, "second-learner": &k.secondLearner,
 		"spellings": &k.spellings, "malformed": &k.malformed,
 	}
 }
@@ -51,7 +51,7 @@ func main() {
 	seed := flag.Uint64("seed", 1, "selects the requests")
 	requests := flag.Int("requests", 5000, "number of requests")
 	list := flag.String("kinds", "all", "kinds of request beside puts, deletions and transactions, separated by commas: "+
-		"ranges, compactions, leases, users, alarms, members, second-learner, spellings, malformed")
+		"ranges, compactions, leases, users, alarms, lasting-alarms, members, second-learner, spellings, malformed")
 	suite := harness.FromFlags()
 	chosen, err := parseKinds(*list)
 	var c *cluster

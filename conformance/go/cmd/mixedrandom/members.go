@@ -11,34 +11,44 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
+// step is one change of the members.
+type step struct {
+	take   func(*rand.Rand, *member) error
+	guest  *member
+	starts bool
+}
+
 // changeMembers takes the next step of a visit, in which the guests join the cluster and leave it.
 func (r *run) changeMembers() error {
 	if len(r.visit) == 0 {
 		r.planVisit()
 	}
-	step := r.visit[0]
+	next := r.visit[0]
+	if next.starts && r.forbidsStarts() {
+		return nil
+	}
 	r.visit = r.visit[1:]
-	return step(rand.New(rand.NewPCG(r.seed, r.dice.Uint64())))
+	return next.take(rand.New(rand.NewPCG(r.seed, r.dice.Uint64())), next.guest)
 }
 
 // planVisit lists the steps of a visit. The first visit has them all, and later ones leave some out.
 func (r *run) planVisit() {
 	first, second := r.guests[r.visits%2], r.guests[(r.visits+1)%2]
-	plan := func(isWanted bool, step func(*rand.Rand, *member) error, guest *member) {
+	plan := func(isWanted bool, next step) {
 		if isWanted {
-			r.visit = append(r.visit, func(dice *rand.Rand) error { return step(dice, guest) })
+			r.visit = append(r.visit, next)
 		}
 	}
 	mostly := func() bool { return r.visits == 0 || r.dice.IntN(3) != 0 }
-	plan(true, r.add, first)
-	plan(r.kinds.secondLearner && mostly(), r.add, second)
-	plan(mostly(), r.update, first)
-	plan(mostly(), r.join, first)
-	plan(r.visits > 0 && r.dice.IntN(3) == 0, r.join, second)
-	plan(mostly(), r.promote, first)
-	plan(mostly(), r.update, first)
-	plan(true, r.remove, second)
-	plan(true, r.remove, first)
+	plan(true, step{take: r.add, guest: first})
+	plan(r.kinds.secondLearner && mostly(), step{take: r.add, guest: second})
+	plan(mostly(), step{take: r.update, guest: first})
+	plan(mostly(), step{take: r.join, guest: first, starts: true})
+	plan(r.visits > 0 && r.dice.IntN(3) == 0, step{take: r.join, guest: second, starts: true})
+	plan(mostly(), step{take: r.promote, guest: first})
+	plan(mostly(), step{take: r.update, guest: first})
+	plan(true, step{take: r.remove, guest: second})
+	plan(true, step{take: r.remove, guest: first})
 	r.visits++
 }
 

@@ -16,7 +16,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-const clients = 24
+const (
+	clients      = 24
+	largestRound = 1000
+)
 
 // plan says what the clients send in one round.
 type plan struct {
@@ -42,14 +45,14 @@ type run struct {
 	// agreed is the state after the last round.
 	agreed *state
 	// visit has the changes of members that are still to be made, one in each round.
-	visit               []func(*rand.Rand) error
+	visit               []step
 	visits              int
 	revision, compacted atomic.Int64
 }
 
 func newRun(c *cluster, chosen kinds, seed uint64, requests int) *run {
 	// A short run has small rounds, so that it still has every kind of round.
-	return &run{cluster: c, kinds: chosen, seed: seed, dice: rand.New(rand.NewPCG(seed, 0)), roundSize: min(max(requests/20, 1), 1000)}
+	return &run{cluster: c, kinds: chosen, seed: seed, dice: rand.New(rand.NewPCG(seed, 0)), roundSize: min(max(requests/20, 1), largestRound)}
 }
 
 // begin starts the cluster, and adds the narrow users.
@@ -103,7 +106,7 @@ func (r *run) goBack() error {
 			return err
 		}
 	}
-	r.kinds.members, r.kinds.alarms = false, false
+	r.kinds.members, r.kinds.alarms, r.kinds.lastingAlarms = false, false, false
 	return r.oneRound(r.roundSize)
 }
 
@@ -138,7 +141,7 @@ func (r *run) oneRound(requests int) error {
 	return r.check()
 }
 
-// prepareRound draws a plan, and chooses the leader and whether authentication is on.
+// prepareRound draws a plan, chooses the leader and whether authentication is on, and raises a lasting alarm.
 func (r *run) prepareRound() error {
 	p := plan{kinds: r.kinds, changesAuth: r.kinds.users && r.round%4 == 1, togglesAuth: r.dice.IntN(2) == 0, keptFrom: r.agreed.revision}
 	if p.alarms && r.round%3 == 0 {
@@ -149,12 +152,22 @@ func (r *run) prepareRound() error {
 		p.keptFrom = math.MaxInt64
 	}
 	r.plan = p
-	// The leader proposes the end of the leases that expire.
-	leaders := r.receivers(root, &pb.LeaseRevokeRequest{})
-	leader, via, wantsAuth := leaders[r.dice.Int()%len(leaders)], pick(r.dice, r.founders...), r.dice.IntN(4) != 0
-	if err := r.moveLeader(leader); err != nil || !r.kinds.users {
-		return err
+	err := r.moveLeader(pick(r.dice, r.founders...))
+	if err == nil && p.users {
+		err = r.switchAuth(r.dice.IntN(4) != 0)
 	}
+	if err == nil && p.lastingAlarms && r.round%9 == 2 {
+		alarm := pick(r.dice, pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT)
+		_, err = r.command(r.founders[0], &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: alarm})
+		if err == nil {
+			// Each member has applied the alarm before it gets a request.
+			_, err = r.agreement(r.readAlarms)
+		}
+	}
+	return err
+}
+
+func (r *run) switchAuth(wantsAuth bool) error {
 	requests := []proto.Message{&pb.AuthDisableRequest{}}
 	if wantsAuth {
 		// While authentication was off, a request may have removed root or its role.
@@ -164,6 +177,7 @@ func (r *run) prepareRound() error {
 			&pb.AuthEnableRequest{},
 		}
 	}
+	via := pick(r.dice, r.receivers(root, requests[0])...)
 	for _, request := range requests {
 		if _, err := r.command(via, request); err != nil && rpctypes.Error(errors.Unwrap(err)) != rpctypes.ErrUserAlreadyExist {
 			return err
@@ -202,12 +216,14 @@ func (r *run) sendRandom(ctx context.Context, g *generator) error {
 	return err
 }
 
-// receivers returns the founders to which a request may be sent.
+// receivers returns the founders to which a request may be sent. Our precautions cover only what our members propose,
+// so members of an unsupported release get no requests until they are on their own.
 func (r *run) receivers(user string, request proto.Message) []*member {
-	if !r.harmsEtcd(user, request) {
-		return r.founders
+	ours := slices.DeleteFunc(slices.Clone(r.founders), func(m *member) bool { return !m.isOurs })
+	if r.harmsEtcd(user, request) || !r.release.isSupported() && len(ours) > 0 {
+		return ours
 	}
-	return slices.DeleteFunc(slices.Clone(r.founders), func(m *member) bool { return !m.isOurs })
+	return r.founders
 }
 
 // send sends a request, and records it in the journal.
