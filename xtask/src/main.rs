@@ -7,6 +7,7 @@
 
 mod cluster;
 mod known_bugs;
+mod known_bugs_mixed;
 mod known_bugs_sim;
 mod portable;
 mod programs;
@@ -39,6 +40,8 @@ const USAGE: &str = "usage: cargo xtask TASK
                       reintroduce past bugs into a crate, and check that its tests fail
   known-bugs sim [--seeds N] [...]
                       reintroduce past bugs, and check that the simulator finds them
+  known-bugs mixed [...]
+                      reintroduce past bugs, and check that the random test with etcd's members finds them
   bench-raft [...]    our raft, Go's and the crate raft 0.7 at the same work
   sim [...]           whole clusters against faults, from seeds
   crash [...]         a member's disk after a power failure at each of its operations
@@ -61,6 +64,9 @@ fn main() -> ExitCode {
         "cluster" => cluster::run(&root(), rest),
         "known-bugs" | "mutants" if rest.first().is_some_and(|word| word == "sim") => {
             known_bugs_sim::run(&root(), &rest[1..], &mut std::io::stdout())
+        }
+        "known-bugs" if rest.first().is_some_and(|word| word == "mixed") => {
+            known_bugs_mixed::run(&root(), &rest[1..], &mut std::io::stdout())
         }
         "known-bugs" | "mutants" => known_bugs::run(&root(), rest, &mut std::io::stdout()),
         "sim" | "crash" => sim::run(task, rest),
