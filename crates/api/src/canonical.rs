@@ -16,11 +16,13 @@ use crate::etcdserverpb::InternalRaftRequest;
 use crate::internal::{InternalRequestRef, OpRef};
 use crate::request::{DeleteRangeRequestRef, PutRequestRef, RangeRequestRef};
 use crate::schema::{Field, INTERNAL_RAFT_REQUEST, Kind, Message};
-use crate::txn::{TXN_DEPTH_MAX, decode_txn_request};
+use crate::txn::{TXN_DEPTH_MAX, decode_to_depth};
 use crate::wire::{DecodeError, Encode as _, Reader, Value};
 
+/// How deep transactions nest in an entry. A member may put a client's transaction inside another one.
+const TXNS_MAX: usize = TXN_DEPTH_MAX + 1;
 /// How deep the messages of a request nest: each transaction has its operations, and the last of these has a request.
-const DEPTH_MAX: usize = 2 * TXN_DEPTH_MAX + 1;
+const DEPTH_MAX: usize = 2 * TXNS_MAX + 1;
 
 /// The data of the log entry for a request, with the operation in the canonical form.
 ///
@@ -43,7 +45,7 @@ fn rewrite(request: &InternalRequestRef<'_>, op: OpRef<'_>) -> Result<Vec<u8>, D
         OpRef::Put(message) => PutRequestRef::decode(message)?.encode_to_vec(),
         OpRef::DeleteRange(message) => DeleteRangeRequestRef::decode(message)?.encode_to_vec(),
         OpRef::Txn(message) => {
-            decode_txn_request(&Bytes::copy_from_slice(message), usize::MAX)?.encode_to_vec()
+            decode_to_depth(&Bytes::copy_from_slice(message), usize::MAX, TXNS_MAX)?.encode_to_vec()
         }
         _ => {
             let entry = InternalRaftRequest::decode(request.encode_to_vec().as_slice());

@@ -33,8 +33,17 @@ pub const TXN_DEPTH_MAX: usize = 256;
 /// [`DecodeError`] when the bytes are not a valid message, nest too deep or have too many
 /// operations. The result may still contain operations without a request, which etcd refuses later.
 pub fn decode_txn_request(source: &Bytes, ops_max: usize) -> Result<TxnRequest, DecodeError> {
+    decode_to_depth(source, ops_max, TXN_DEPTH_MAX)
+}
+
+/// As [`decode_txn_request`], with another limit for the depth.
+pub(crate) fn decode_to_depth(
+    source: &Bytes,
+    ops_max: usize,
+    depth_max: usize,
+) -> Result<TxnRequest, DecodeError> {
     let mut txn = TxnRequest::default();
-    Decoder { source, ops_max }.txn(&mut txn, source, TXN_DEPTH_MAX)?;
+    Decoder { source, ops_max }.txn(&mut txn, source, depth_max)?;
     Ok(txn)
 }
 

@@ -49,8 +49,8 @@ fn spellings_that_older_releases_misread_do_not_reach_the_log() {
 }
 
 #[test]
-fn the_deepest_transaction_is_copied_or_rewritten() {
-    let deepest = sample::nested_txns(TXN_DEPTH_MAX);
+fn the_deepest_transaction_is_copied_or_rewritten_also_inside_another() {
+    let deepest = sample::nested_txns(TXN_DEPTH_MAX + 1);
     assert!(is_canonical(OpRef::Txn(&deepest)));
     let padded = [&deepest[..], b"\x78\x01"].concat();
     assert_eq!(proposed(OpRef::Txn(&padded)), Ok(deepest.to_vec()));
