@@ -35,7 +35,7 @@ pub enum Remedy {
     Follow,
     /// The members of etcd must be upgraded.
     Upgrade,
-    /// There is none. The outcome depends on each member's flags, build or crashes, among members of etcd too.
+    /// No remedy exists. The outcome depends on each member's flags, build or crashes, among members of etcd too, or no client sees it.
     None,
 }
 
@@ -75,6 +75,7 @@ differences! {
     USER_WITHOUT_OPTIONS: [8, 0, 0], Upgrade, "stops at a new password for a user without options";
     STALE_PERMISSIONS: [6, 0, 0], Upgrade, "keeps its old permissions after it has received a snapshot";
     ROLE_KEPT: [5, 0, 0], Upgrade, "leaves a deleted role with users whose names begin with the byte 0xff";
+    OPTIONS_KEEP_UNKNOWN: [NEVER; 3], None, "stores the unknown fields of a user's options, which no client can read";
     LONG_NAME: [NEVER; 3], AvoidOwn, "stops at a user or role whose name has more than 32,768 bytes";
     PERMISSION_ORDER: [NEVER; 3], None, "orders a role's permissions for one key as the Go does that has built it";
 

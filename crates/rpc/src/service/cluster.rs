@@ -155,7 +155,7 @@ fn why(error: Error, peers: &str) -> String {
 /// `MemberUpdate`: the URLs keep their order, as in etcd.
 pub(crate) fn member_update(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let pb::MemberUpdateRequest { id, peer_urls } = decode_for_voter(core, request)?;
-    // DIFF(etcd): etcd proposes the URLs as they are, and its other members stop if one is invalid or there is none.
+    // DIFF(etcd): etcd proposes the URLs as they are, and its other members stop at an invalid URL or an empty list.
     let parsed = peer_urls.iter().map(|url| Some(cluster::Url::parse(url).ok()?.to_string()));
     let parsed = parsed.collect::<Option<Vec<_>>>().filter(|urls| !urls.is_empty());
     let peer_urls = parsed.ok_or(Error::MemberBadUrls)?;
