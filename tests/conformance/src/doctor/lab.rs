@@ -256,6 +256,7 @@ impl Lab {
         let script = format!("etcdctl() {{ \"$0\" \"$@\"; }}\n{}", text(finding, "remedy"));
         let mut shell = Command::new("sh");
         shell.envs(self.variables.clone()).args(["-e", "-c", &script]).arg(&self.etcdctl);
+        shell.current_dir(&self.folder);
         process::succeed(&mut shell, PATIENCE).map(drop)
     }
 

@@ -127,10 +127,17 @@ pub(super) fn different_data(lab: &mut Lab) -> Result {
     eventually("the end of the alarm", disarm)?;
 
     // The steps of the remedy that are comments, around those that are commands.
+    let remedy = text(&finding, "remedy");
+    let mut commands = remedy.lines().filter(|line| !line.starts_with('#'));
+    lab.follow(&serde_json::json!({ "remedy": commands.next() }))?;
+    let is_saved = lab.folder.join(format!("{id:x}.db")).exists();
+    lab.case(
+        "the remedy saves the member's data first",
+        is_saved.then_some(()).ok_or(remedy.to_owned()),
+    )?;
     lab.stop(2)?;
     std::fs::remove_dir_all(&lab.members[2].dir).map_err(|e| e.to_string())?;
-    let remedy = text(&finding, "remedy");
-    for line in remedy.lines().filter(|line| !line.starts_with('#')) {
+    for line in commands {
         // The cluster refuses changes for some seconds after a member has connected.
         eventually(line, || lab.follow(&serde_json::json!({ "remedy": line })))?;
     }
