@@ -10,14 +10,13 @@
 use bytes::Bytes;
 use known_bugs::known_bug;
 use prost::Message as _;
-use prost::encoding::encoded_len_varint;
 
 use crate::etcdserverpb::InternalRaftRequest;
 use crate::internal::{InternalRequestRef, OpRef};
 use crate::request::{DeleteRangeRequestRef, PutRequestRef, RangeRequestRef};
 use crate::schema::{Field, INTERNAL_RAFT_REQUEST, Kind, Message};
 use crate::txn::{TXN_DEPTH_MAX, decode_to_depth};
-use crate::wire::{DecodeError, Encode as _, Reader, Value};
+use crate::wire::{DecodeError, Encode as _};
 
 /// How deep transactions nest in an entry. A member may put a client's transaction inside another one.
 const TXNS_MAX: usize = TXN_DEPTH_MAX + 1;
@@ -57,58 +56,88 @@ fn rewrite(request: &InternalRequestRef<'_>, op: OpRef<'_>) -> Result<Vec<u8>, D
 
 #[inline]
 fn is_canonical(op: OpRef<'_>) -> bool {
+    if let OpRef::Put(message) = op
+        && is_key_and_value(message)
+    {
+        return true;
+    }
     let number = op.number();
     let field = INTERNAL_RAFT_REQUEST.fields.iter().find(|field| field.number == number);
-    field.is_some_and(|field| is_canonical_value(field, Value::Bytes(op.message()), DEPTH_MAX))
+    let Some(Field { kind: Kind::Message(message), .. }) = field else { return false };
+    check_message(message, op.message(), DEPTH_MAX).is_some()
 }
 
-/// The fields of a request are declared in ascending order, so one pass over both finds each. If they were not, the request
-/// would only be rewritten without need.
-fn is_canonical_message(message: &Message, bytes: &[u8], depth: usize) -> bool {
-    let mut reader = Reader::new(bytes);
-    let mut declared = message.fields;
-    let mut has_oneof = false;
-    let mut shortest = 0;
-    loop {
-        let found = match reader.next_field() {
-            Ok(Some(found)) => found,
-            Ok(None) => return shortest == bytes.len(),
-            Err(_) => return false,
-        };
-        let Some(at) = declared.iter().position(|field| field.number == found.number) else {
-            return false;
-        };
-        let field = &declared[at];
-        declared = &declared[at + usize::from(!field.is_list)..];
-        let is_second_of_oneof = field.oneof.is_some() && std::mem::replace(&mut has_oneof, true);
-        if is_second_of_oneof || !is_canonical_value(field, found.value, depth) {
-            return false;
-        }
-        shortest += encoded_len_varint(u64::from(found.number) << 3);
-        shortest += match found.value {
-            Value::Varint(number) => encoded_len_varint(number),
-            Value::Bytes(bytes) => encoded_len_varint(bytes.len() as u64) + bytes.len(),
-            Value::Other => 0,
-        };
-    }
-}
-
+/// Whether a put is the most frequent one: a short key and a value, both in the canonical form.
 #[inline]
-fn is_canonical_value(field: &Field, value: Value<'_>, depth: usize) -> bool {
-    match (field.kind, value) {
-        (Kind::Message(inner), Value::Bytes(bytes)) => {
-            depth > 0 && is_canonical_message(inner, bytes, depth - 1)
+fn is_key_and_value(put: &[u8]) -> bool {
+    let [0x0a, len @ 1..0x80, rest @ ..] = put else { return false };
+    match rest.get(usize::from(*len)..) {
+        Some([0x12, len @ 1..0x80, value @ ..]) => value.len() == usize::from(*len),
+        Some([0x12, low @ 0x80..=0xff, high @ 1..0x80, value @ ..]) => {
+            value.len() == usize::from(low & 0x7f) | usize::from(*high) << 7
         }
-        (_, Value::Bytes([]) | Value::Varint(0)) if field.oneof.is_none() => false,
-        (Kind::Bytes, Value::Bytes(_)) | (Kind::Int64 | Kind::Uint64, Value::Varint(_)) => true,
-        (Kind::String, Value::Bytes(bytes)) => std::str::from_utf8(bytes).is_ok(),
-        (Kind::Bool, Value::Varint(number)) => number <= 1,
-        (Kind::Int32 | Kind::Enum(_), Value::Varint(number)) => {
-            i32::try_from(number.cast_signed()).is_ok()
-        }
-        (Kind::Uint32, Value::Varint(number)) => u32::try_from(number).is_ok(),
         _ => false,
     }
+}
+
+/// `None` unless the message is canonical. The fields of a request are declared in ascending order, so one pass over both
+/// finds each. If they were not, the request would only be rewritten without need.
+fn check_message(message: &Message, mut rest: &[u8], depth: usize) -> Option<()> {
+    let mut declared = message.fields;
+    let mut has_oneof = false;
+    while !rest.is_empty() {
+        let tag = shortest_varint(&mut rest)?;
+        // A number, or the length of bytes.
+        let value = shortest_varint(&mut rest)?;
+        let field = loop {
+            let (field, later) = declared.split_first()?;
+            let is_found = u64::from(field.number) == tag >> 3;
+            if !(is_found && field.is_list) {
+                declared = later;
+            }
+            if is_found {
+                break field;
+            }
+        };
+        if field.oneof.is_some() && std::mem::replace(&mut has_oneof, true) {
+            return None;
+        }
+        let mut bytes = || rest.split_off(..usize::try_from(value).ok()?);
+        let is_valid = match (field.kind, tag & 7) {
+            (Kind::Message(inner), 2) => {
+                check_message(inner, bytes()?, depth.checked_sub(1)?).is_some()
+            }
+            _ if value == 0 && field.oneof.is_none() => false,
+            (Kind::Bytes, 2) => bytes().is_some(),
+            (Kind::String, 2) => std::str::from_utf8(bytes()?).is_ok(),
+            (Kind::Int64 | Kind::Uint64, 0) => true,
+            (Kind::Bool, 0) => value <= 1,
+            (Kind::Int32 | Kind::Enum(_), 0) => i32::try_from(value.cast_signed()).is_ok(),
+            (Kind::Uint32, 0) => u32::try_from(value).is_ok(),
+            _ => false,
+        };
+        if !is_valid {
+            return None;
+        }
+    }
+    Some(())
+}
+
+/// Reads a varint, unless it is padded or invalid. This is faster than [`crate::wire::Reader`], and every put pays for it.
+#[inline]
+fn shortest_varint(rest: &mut &[u8]) -> Option<u64> {
+    let mut byte = *rest.split_off_first()?;
+    let mut value = u64::from(byte & 0x7f);
+    let mut shift = 0;
+    while byte >= 0x80 {
+        byte = *rest.split_off_first()?;
+        shift += 7;
+        if byte == 0 || (shift == 63 && byte > 1) {
+            return None;
+        }
+        value |= u64::from(byte & 0x7f) << shift;
+    }
+    Some(value)
 }
 
 #[cfg(test)]

@@ -273,6 +273,7 @@ impl<H: Half> Connection<H> {
 
     /// Returns the bytes to write. First it frames queued data, one stream after another, until [`Config::output_mark`]
     /// bytes are waiting. `advance` the output by the number of bytes that the socket took.
+    #[inline]
     pub fn output(&mut self) -> &mut Output {
         if !self.output.has_remaining() {
             self.control_queued = 0;

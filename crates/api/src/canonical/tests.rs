@@ -2,9 +2,11 @@ use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
 use prost::Message as _;
 
 use super::{entry, is_canonical};
+use crate::etcdserverpb::PutRequest;
 use crate::internal::{InternalRequestRef, OpRef};
+use crate::request::PutRequestRef;
 use crate::txn::{TXN_DEPTH_MAX, decode_txn_request};
-use crate::{DecodeError, sample};
+use crate::{DecodeError, sample, wire};
 
 /// The operation's bytes in the entry.
 fn proposed(op: OpRef<'_>) -> Result<Vec<u8>, DecodeError> {
@@ -62,6 +64,17 @@ proptest! {
     fn what_an_encoder_writes_is_copied(txn in sample::txn_request(), put in sample::put_request()) {
         prop_assert!(is_canonical(OpRef::Txn(&txn.encode_to_vec())));
         prop_assert!(is_canonical(OpRef::Put(&put.encode_to_vec())));
+    }
+
+    #[test]
+    fn any_put_becomes_the_encoding_of_what_was_read(key in sample::bytes(), value in sample::bytes(), at in 0..300_usize, byte: u8) {
+        let plain = PutRequest { key, value, ..PutRequest::default() }.encode_to_vec();
+        let mut altered = plain.clone();
+        altered.insert(at % (plain.len() + 1), byte);
+        for bytes in [plain, altered] {
+            let read = PutRequestRef::decode(&bytes).map(|put| wire::Encode::encode_to_vec(&put));
+            prop_assert_eq!(proposed(OpRef::Put(&bytes)), read);
+        }
     }
 
     #[test]

@@ -124,6 +124,7 @@ impl<H: Half> Connection<H> {
     /// # Errors
     /// A connection error: all streams are dropped without further events, and GOAWAY is queued. From then on,
     /// [`Connection::wants_close`] is true, and input is dropped unread.
+    #[inline]
     pub fn receive<'s, 'i>(
         &'s mut self,
         now_ms: u64,

@@ -206,6 +206,7 @@ impl Users {
     }
 
     /// The user to name in the log entry of a proposal.
+    #[inline]
     pub(crate) fn proposer(&mut self, id: CredentialsId) -> Result<Identity, Error> {
         self.user(id).cloned()
     }
