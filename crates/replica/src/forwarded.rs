@@ -1,15 +1,26 @@
-//! Finds out which of the proposals that a follower has passed to a leader can never take effect.
+//! Follows the proposals that depend on another leader: those that a follower has passed on, and a former leader's own.
 //!
-//! The message with the proposals carries the leader's term. Raft ignores a message of an earlier term, also in etcd, so the
+//! **Lost.** The message with the proposals carries the leader's term. Raft ignores a message of an earlier term, also in etcd, so the
 //! proposals enter the log in that term or not at all. Terms never decrease along the log. So when an entry of a later term
 //! is committed, each of the proposals is among the committed entries before it, or is lost for good.
+//!
+//! **In doubt.** Under the same leader nothing proves a loss, and neither a broken connection nor a leader that drops a proposal
+//! need tell. So when a proposal is overdue, the follower sends a request for a read index after it, a *probe*. On a slow link the
+//! probe is slow, too. If it is answered, and the follower has all that was committed then, a proposal that is not in its log
+//! is most likely gone.
 
 use std::collections::BTreeMap;
 
 use api::internal::InternalRequestRef;
 use raft::Entry;
 
-/// Proposals that were sent to a leader, and have not been seen among the committed entries.
+/// A proposal is overdue from this tick after it was sent, so it has had one whole heartbeat interval.
+const OVERDUE_TICKS: u64 = 2;
+
+/// The context of a probe is this, the member's id and a tick. That of a read is shorter.
+const PROBE_TAG: [u8; 8] = *b"overdue?";
+
+/// Proposals that a leader has been given, and that have not been seen among the committed entries.
 #[derive(Debug)]
 pub(crate) struct Forwarded {
     /// By request id.
@@ -20,18 +31,44 @@ pub(crate) struct Forwarded {
     ticks: u64,
     /// The number of ticks after which clients give up.
     timeout_ticks: u64,
+    /// No probe is sent before this tick, because overdue proposals are still being committed: the leader is only slow.
+    patient_until: u64,
+    /// The oldest answer to a probe that has not been looked into.
+    answer: Option<Answer>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Sent {
     term: u64,
     tick: u64,
+    /// Whether a probe has found it in the log, or has put it in doubt.
+    is_probed: bool,
+}
+
+impl Sent {
+    fn needs_probe(&self, tick: u64) -> bool {
+        !self.is_probed && self.tick + OVERDUE_TICKS <= tick
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Answer {
+    /// When the probe was sent.
+    tick: u64,
+    /// The leader's commit index when it arrived.
+    index: u64,
 }
 
 impl Forwarded {
     pub(crate) fn new(timeout_ticks: u32) -> Self {
-        let timeout_ticks = timeout_ticks.max(1).into();
-        Self { sent: BTreeMap::new(), term_min: 0, ticks: 0, timeout_ticks }
+        Self {
+            sent: BTreeMap::new(),
+            term_min: 0,
+            ticks: 0,
+            timeout_ticks: timeout_ticks.max(1).into(),
+            patient_until: 0,
+            answer: None,
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -42,17 +79,32 @@ impl Forwarded {
     pub(crate) fn add(&mut self, id: u64, data: &[u8], term: u64) -> bool {
         let is_recognized = request_id(data) == Some(id);
         if is_recognized {
-            self.sent.insert(id, Sent { term, tick: self.ticks });
-            self.term_min = self.term_min.min(term);
+            self.insert(id, term);
         }
         is_recognized
+    }
+
+    /// Records the requests of `member` among the entries that it has appended as the leader of `term`. A request's id begins
+    /// with the low 16 bits of its member's.
+    pub(crate) fn add_own(&mut self, member: u64, term: u64, entries: &[Entry]) {
+        let ids = entries.iter().filter(|it| it.term == term).filter_map(|it| request_id(&it.data));
+        for id in ids.filter(|id| id >> 48 == member & 0xffff) {
+            self.insert(id, term);
+        }
+    }
+
+    fn insert(&mut self, id: u64, term: u64) {
+        self.sent.insert(id, Sent { term, tick: self.ticks, is_probed: false });
+        self.term_min = self.term_min.min(term);
     }
 
     /// Takes the next committed entries, and returns the ids of the proposals that they prove lost.
     pub(crate) fn settle(&mut self, entries: &[Entry]) -> Vec<u64> {
         // If another member's request has the same id, ours is never reported. That is safe.
         for id in entries.iter().filter_map(|entry| request_id(&entry.data)) {
-            self.sent.remove(&id);
+            if self.sent.remove(&id).is_some_and(|sent| sent.tick + OVERDUE_TICKS <= self.ticks) {
+                self.patient_until = self.ticks + OVERDUE_TICKS;
+            }
         }
         let term = entries.last().map_or(0, |entry| entry.term);
         let mut lost = Vec::new();
@@ -68,9 +120,9 @@ impl Forwarded {
         lost
     }
 
-    /// Forgets all proposals, because a snapshot hides the entries that would show their fate.
-    pub(crate) fn clear(&mut self) {
-        self.sent.clear();
+    /// Forgets all proposals, because a snapshot hides the entries that would show their fate. Returns their ids.
+    pub(crate) fn clear(&mut self) -> Vec<u64> {
+        std::mem::take(&mut self.sent).into_keys().collect()
     }
 
     /// Forgets proposals whose clients have given up, such as those of a message that was lost under a healthy leader.
@@ -79,6 +131,41 @@ impl Forwarded {
         if self.ticks.is_multiple_of(self.timeout_ticks) {
             self.sent.retain(|_, sent| sent.tick + self.timeout_ticks >= self.ticks);
         }
+    }
+
+    /// The context of the probe that `member` must send in this tick, if any.
+    pub(crate) fn probe(&self, member: u64) -> Option<Vec<u8>> {
+        let is_due = self.ticks >= self.patient_until
+            && self.sent.values().any(|sent| sent.needs_probe(self.ticks));
+        is_due.then(|| [PROBE_TAG, member.to_be_bytes(), self.ticks.to_be_bytes()].concat())
+    }
+
+    /// Takes the leader's answer to a request for a read index. Returns whether that was a probe.
+    #[inline]
+    pub(crate) fn handle_answer(&mut self, context: &[u8], index: u64) -> bool {
+        let ([PROBE_TAG, _, tick], []) = context.as_chunks() else { return false };
+        self.answer.get_or_insert(Answer { tick: u64::from_be_bytes(*tick), index });
+        true
+    }
+
+    /// Whether [`Forwarded::doubt`] is due once the entries up to `index` are settled.
+    #[inline]
+    pub(crate) fn is_answered(&self, index: impl FnOnce() -> u64) -> bool {
+        self.answer.is_some_and(|answer| answer.index <= index())
+    }
+
+    /// Returns the ids of the proposals that the answered probe puts in doubt. `unsettled` is the rest of the log.
+    pub(crate) fn doubt(&mut self, unsettled: &[Entry]) -> Vec<u64> {
+        let Some(answer) = self.answer.take() else { return Vec::new() };
+        for id in unsettled.iter().filter_map(|entry| request_id(&entry.data)) {
+            self.sent.entry(id).and_modify(|sent| sent.is_probed = true);
+        }
+        let mut doubted = Vec::new();
+        for (id, sent) in self.sent.iter_mut().filter(|(_, sent)| sent.needs_probe(answer.tick)) {
+            sent.is_probed = true;
+            doubted.push(*id);
+        }
+        doubted
     }
 }
 

@@ -10,6 +10,7 @@
 //! Effects must be carried out in order: one may begin once those before it were handed over.
 //! Messages that must wait for a write are among the `responses` of its [`Persist`].
 
+pub mod admission;
 mod applying;
 mod backlog;
 pub mod boot;

@@ -128,9 +128,12 @@ pub enum Effect {
     ReadReady(Vec<u64>),
     /// These proposals did not enter the log, for this reason.
     Refused(Vec<u64>, api::Error),
-    /// These proposals went to a leader that has been replaced. They are not committed and never will be, so they may be
+    /// These proposals went to a leader that has been replaced, which may be this member. They are not committed and never will be, so they may be
     /// proposed again. Do that only while their clients wait: a client that has given up may have written something newer.
     Lost(Vec<u64>),
+    /// These proposals will most likely get no result: they seem not to have entered the leader's log, or a snapshot may contain
+    /// them. They must not be proposed again, unless [`Effect::Lost`] follows.
+    InDoubt(Vec<u64>),
     /// The leader or the term has changed.
     LeaderChanged {
         /// The current term.

@@ -103,13 +103,17 @@ impl Replica {
     /// next other event.
     #[must_use]
     pub fn awaits_applied(&self) -> bool {
-        let handed_over = self.applying.last_index().unwrap_or(self.applied);
         self.reads.are_confirmed()
-            || handed_over < self.committed
+            || self.handed_over() < self.committed
             || !self.held.is_empty()
             || !self.held_changes.is_empty()
             || self.leadership.leader.is_none()
             || self.is_stopping
+    }
+
+    /// The last index that apply has been given as an entry, or has reported.
+    fn handed_over(&self) -> u64 {
+        self.applying.last_index().unwrap_or(self.applied)
     }
 
     /// The ids of voters and learners in raft's current configuration, each in ascending order.
@@ -156,6 +160,7 @@ impl Replica {
             Event::Tick => {
                 self.handle_tick(out);
                 out.extend(self.reads.tick().map(Effect::ReadDelayed));
+                self.probe_overdue(out);
                 self.try_to_lead();
                 self.tick_placement(out);
             }
@@ -234,7 +239,12 @@ impl Replica {
         while self.node.has_ready() {
             let ready = self.node.ready();
             for state in ready.read_states {
-                self.reads.handle_confirmation(&state.request_ctx, state.index);
+                if !self.forwarded.handle_answer(&state.request_ctx, state.index) {
+                    self.reads.handle_confirmation(&state.request_ctx, state.index);
+                }
+            }
+            if ready.soft_state.is_some() {
+                self.follow_own_entries();
             }
             if let Some(hard_state) = ready.hard_state {
                 self.committed = hard_state.commit;
@@ -243,6 +253,9 @@ impl Replica {
                 self.route(message, out);
             }
             self.update_leadership(out);
+        }
+        if self.forwarded.is_answered(|| self.handed_over()) {
+            self.doubt_overdue(out);
         }
         if self.node.storage().has_evicted() {
             self.read_for_followers(out);
@@ -265,7 +278,12 @@ impl Replica {
             return;
         }
         let Some(context) = self.reads.issue() else { return };
-        let data = Bytes::copy_from_slice(&context);
+        self.ask_read_index(Bytes::copy_from_slice(&context), out);
+    }
+
+    /// Asks the leader for a read index with this context.
+    #[inline]
+    fn ask_read_index(&mut self, data: Bytes, out: &mut Vec<Effect>) {
         let status = self.node.basic_status();
         if [raft::NONE, status.id].contains(&status.soft_state.lead) {
             return self.node.read_index(data);

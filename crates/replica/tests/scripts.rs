@@ -168,7 +168,9 @@ impl Member {
             Effect::Refused(ids, error) => {
                 let _ = write!(text, "refused {ids:?}: {error}");
             }
-            Effect::Lost(ids) => panic!("no script forwards a request with an id: {ids:?}"),
+            Effect::Lost(ids) | Effect::InDoubt(ids) => {
+                panic!("no script forwards a request with an id: {ids:?}")
+            }
             Effect::LeaderChanged { term, leader, is_leader } => {
                 let _ = write!(text, "role term={term} leader={leader} is_leader={is_leader}");
             }

@@ -2,13 +2,11 @@
 
 pub(crate) mod users;
 
-use std::hash::BuildHasher as _;
-
 use api::service::{Kind, Rpc};
 use api::{Code, Status};
 use grpc::server::Head;
 use http2::StreamId;
-use rustc_hash::FxBuildHasher;
+pub(crate) use replica::admission::Flow;
 use tokio::time::Instant;
 
 use crate::Limits;
@@ -29,22 +27,6 @@ pub(crate) struct ConnectionKey {
 pub(crate) struct CallKey {
     pub(crate) connection: ConnectionKey,
     pub(crate) stream: StreamId,
-}
-
-/// Whose share of the member a call uses. The numbers are hashes; two clients with the same one would only share their turns.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Flow {
-    /// Stands for the user, or without one for the client's certificate and host.
-    pub(crate) client: u32,
-    /// Tells the connections of that client apart.
-    pub(crate) connection: u32,
-}
-
-impl Flow {
-    /// The number for the name of a client or of a connection.
-    pub(crate) fn number(name: &[u8]) -> u32 {
-        FxBuildHasher.hash_one(name) as u32
-    }
 }
 
 /// A call as a handler sees it.

@@ -67,8 +67,8 @@ impl Replica {
         {
             panic!("raft took a snapshot that the log is ahead of: {err}");
         }
-        if snapshot.is_some() {
-            self.forwarded.clear();
+        if snapshot.is_some() && !self.forwarded.is_empty() {
+            out.push(Effect::InDoubt(self.forwarded.clear()));
         }
         self.node.storage_mut().append(&message.entries);
         if let Some(backlog) = &mut self.backlog {

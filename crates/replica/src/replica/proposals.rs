@@ -164,6 +164,43 @@ impl Replica {
             }
         }
     }
+
+    /// Follows this member's own uncommitted proposals if it has just ceased to lead, before its successor can replace them.
+    #[cold]
+    pub(super) fn follow_own_entries(&mut self) {
+        if self.leadership.leader == Some(self.options.id) && !self.leads() {
+            self.forwarded.add_own(self.options.id, self.leadership.term, &self.unsettled());
+        }
+    }
+
+    /// Sends a probe after the proposals that are overdue; see [`crate::forwarded`].
+    pub(super) fn probe_overdue(&mut self, out: &mut Vec<Effect>) {
+        if ![raft::NONE, self.options.id].contains(&self.node.basic_status().soft_state.lead)
+            && let Some(context) = self.forwarded.probe(self.options.id)
+        {
+            self.ask_read_index(context.into(), out);
+        }
+    }
+
+    /// Reports the proposals that an answered probe puts in doubt.
+    #[cold]
+    pub(super) fn doubt_overdue(&mut self, out: &mut Vec<Effect>) {
+        let ids = self.forwarded.doubt(&self.unsettled());
+        if !ids.is_empty() {
+            out.push(Effect::InDoubt(ids));
+        }
+    }
+
+    /// The entries of the log that apply has not been given.
+    fn unsettled(&self) -> Vec<Entry> {
+        let log = self.node.storage();
+        let first = log.first_index().max(self.handed_over() + 1);
+        if first > log.last_index() {
+            return Vec::new();
+        }
+        let entries = log.entries(first, log.last_index() + 1, u64::MAX);
+        entries.expect("only applied entries leave the memory")
+    }
 }
 
 #[inline]

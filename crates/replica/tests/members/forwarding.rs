@@ -1,4 +1,4 @@
-//! Proposals that pass from a follower to a leader, when the leader changes.
+//! Proposals that pass from a follower to a leader, when the leader changes or a connection breaks.
 
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode;
@@ -116,5 +116,100 @@ fn a_proposal_with_a_term_enters_the_log_in_that_term_or_not_at_all() {
     assert_log_ends_at(&replica, 4);
     for event in [Event::Peer(from(2, MessageType::Heartbeat, 3)), offer(2), Event::Tick] {
         assert_eq!(forwarded(&step(&mut replica, event)), []);
+    }
+}
+
+/// Handles an event with its writes. Returns the ids that are reported as in doubt, and the request for a read index, if any.
+fn doubts_after(replica: &mut Replica, event: Event) -> (Vec<u64>, Option<Message>) {
+    let effects = step(replica, event);
+    let (mut doubted, mut probe) = (Vec::new(), None);
+    for effect in settle(replica, effects) {
+        match effect {
+            Effect::InDoubt(ids) => doubted.extend(ids),
+            Effect::Send(m) if m.msg_type == MessageType::ReadIndex => probe = Some(m),
+            Effect::Lost(ids) => panic!("{ids:?} may still be committed"),
+            _ => {}
+        }
+    }
+    (doubted, probe)
+}
+
+fn probe_after_tick(replica: &mut Replica) -> Option<Message> {
+    let (doubted, probe) = doubts_after(replica, Event::Tick);
+    assert_eq!(doubted, [0; 0], "time alone puts nothing in doubt");
+    probe
+}
+
+fn answer(probe: Message, index: u64) -> Event {
+    let entries = probe.entries;
+    Event::Peer(Message { index, entries, ..from(2, MessageType::ReadIndexResp, 2) })
+}
+
+/// The requests from index 2 on, which member 2 sends as the leader of term 2.
+fn appended(ids: &[u64], commit: u64) -> Event {
+    let entry = |(&id, index)| Entry { term: 2, index, data: request(id), ..Entry::default() };
+    let entries = ids.iter().zip(2..).map(entry).collect();
+    Event::Peer(Message { index: 1, log_term: 1, commit, entries, ..from(2, MessageType::App, 2) })
+}
+
+#[test]
+fn a_proposal_is_in_doubt_once_a_later_message_has_reached_the_leader_and_the_log_lacks_it() {
+    let mut follower = follower();
+    assert_eq!(probe_after_tick(&mut follower), None);
+    probe_after_tick(&mut follower).expect("a probe, which gets lost");
+    let probe = probe_after_tick(&mut follower).expect("another one");
+    step(&mut follower, propose(&[14]));
+    assert_eq!(doubts_after(&mut follower, answer(probe, 2)).0, [0; 0], "the follower is behind");
+    assert_eq!(doubts_after(&mut follower, appended(&[11, 12], 2)).0, [13]);
+    assert_eq!(lost_after(&mut follower, takeover(&[(2, 11), (3, 0)], 3)), [12, 13, 14]);
+}
+
+#[test]
+fn no_probe_is_sent_while_a_slow_leader_commits_overdue_proposals() {
+    let mut follower = follower();
+    probe_after_tick(&mut follower);
+    probe_after_tick(&mut follower);
+    for count in 1..=2 {
+        doubts_after(&mut follower, appended(&[11, 12][..count], 1 + count as u64));
+        assert_eq!(probe_after_tick(&mut follower), None);
+    }
+    let probe = probe_after_tick(&mut follower).expect("a probe");
+    assert_eq!(doubts_after(&mut follower, answer(probe, 3)).0, [13]);
+    assert_eq!(probe_after_tick(&mut follower), None, "one report is enough");
+}
+
+#[test]
+fn a_snapshot_puts_all_proposals_in_doubt() {
+    let conf_state = ConfState::from_voters(vec![1, 2, 3]);
+    let metadata = SnapshotMetadata { conf_state, index: 9, term: 3 };
+    let snapshot = Some(Box::new(Snapshot { metadata, ..Snapshot::default() }));
+    let event =
+        || Event::Peer(Message { snapshot: snapshot.clone(), ..from(3, MessageType::Snap, 3) });
+    assert_eq!(doubts_after(&mut follower(), event()).0, [11, 12, 13]);
+    assert_eq!(doubts_after(&mut leader_with_entries(), event()).0, [OWN + 1, OWN + 2]);
+}
+
+/// The ids of member 1 begin here.
+const OWN: u64 = 1 << 48;
+
+/// The leader of term 2 with three uncommitted requests, of which the last is another member's.
+fn leader_with_entries() -> Replica {
+    let mut replica = leader(7);
+    lost_after(&mut replica, propose(&[OWN + 1, OWN + 2, 2 << 48]));
+    replica
+}
+
+#[test]
+fn the_own_proposals_of_a_deposed_leader_are_lost_unless_its_successor_has_them() {
+    for ticks_alone in [0, 25] {
+        let mut replica = leader_with_entries();
+        for _ in 0..ticks_alone {
+            lost_after(&mut replica, Event::Tick);
+        }
+        let mut event = takeover(&[(2, 0), (2, OWN + 1), (3, 0)], 4);
+        if let Event::Peer(message) = &mut event {
+            message.term = 9;
+        }
+        assert_eq!(lost_after(&mut replica, event), [OWN + 2], "{ticks_alone}");
     }
 }

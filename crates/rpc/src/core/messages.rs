@@ -7,7 +7,7 @@ use super::EventLoop;
 use super::call_owner::{CallEvent, CallOwner as _};
 use super::connection::Connection;
 use crate::call::CallKey;
-use crate::core_state::{PendingCommand, ReadBatch};
+use crate::core_state::{PendingCommand, PendingProposal, ReadBatch};
 use crate::message::Frame;
 use crate::observe::{KeptMessage, ProposalFailure, Reply};
 use crate::service::{self, Next};
@@ -22,6 +22,7 @@ impl EventLoop {
             CoreMessage::Replies(replies) => self.on_replies(replies),
             CoreMessage::Refused(ids, error) => self.on_refused(&ids, error),
             CoreMessage::Lost(ids) => self.on_lost(&ids),
+            CoreMessage::InDoubt(ids) => self.on_doubt(&ids),
             CoreMessage::ReadReady { id, result } => self.on_read_index(id, result),
             CoreMessage::Watch(responses) => {
                 for responses in responses.chunk_by(|a, b| a.stream == b.stream) {
@@ -94,27 +95,43 @@ impl EventLoop {
     /// Ends the calls whose proposals did not enter the log.
     fn on_refused(&mut self, ids: &[u64], error: Error) {
         for id in ids {
-            let Some(proposal) = self.core.pending.proposals.take(*id) else {
-                self.core.observer.on_late_result(*id, Err(error), None);
-                continue;
-            };
-            proposal.report(ProposalFailure::Refused, &self.core.link, &mut self.core.observer);
-            let call = proposal.call;
-            service::cluster::on_failed(&self.core, &call, error);
-            self.complete(call.key, Err(error.into()), Some(KeptMessage::Entry(proposal.data)));
+            match self.core.pending.proposals.take(*id) {
+                Some(proposal) => self.refuse(proposal, error),
+                None => self.core.observer.on_late_result(*id, Err(error), None),
+            }
         }
     }
 
-    /// Proposes again what a former leader has lost, for the calls that still wait. A client that has given up may have
-    /// written something newer since.
+    fn refuse(&mut self, proposal: PendingProposal, error: Error) {
+        proposal.report(ProposalFailure::Refused, &self.core.link, &mut self.core.observer);
+        let call = proposal.call;
+        service::cluster::on_failed(&self.core, &call, error);
+        self.complete(call.key, Err(error.into()), Some(KeptMessage::Entry(proposal.data)));
+    }
+
+    /// Proposes again what a former leader has lost, for the calls that still wait.
     fn on_lost(&mut self, ids: &[u64]) {
+        let error = Error::ContextDeadlineExceeded;
         for &id in ids {
-            match self.core.pending.proposals.call_of(id) {
-                Some(call) if self.is_open(call.key) && !call.is_late(self.core.now) => {
-                    self.core.pending.proposals.repeat(id, &self.core.link);
-                }
-                _ => self.on_refused(&[id], Error::ContextDeadlineExceeded),
+            let Some(call) = self.core.pending.proposals.call_of(id) else {
+                self.core.observer.on_late_result(id, Err(error), None);
+                continue;
+            };
+            let is_open = self.is_open(call);
+            let core = &mut self.core;
+            if let Some(ended) = core.pending.proposals.on_lost(id, is_open, &core.link, core.now) {
+                self.refuse(ended, error);
             }
+        }
+    }
+
+    /// Lets other writes take the place of proposals that will most likely get no reply.
+    fn on_doubt(&mut self, ids: &[u64]) {
+        for &id in ids {
+            let Some(call) = self.core.pending.proposals.call_of(id) else { continue };
+            let is_open = self.is_open(call);
+            let core = &mut self.core;
+            core.pending.proposals.on_doubt(id, is_open, &core.link, &mut core.observer);
         }
     }
 

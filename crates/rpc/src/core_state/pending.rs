@@ -2,11 +2,8 @@
 //!
 //! Each part collects the requests of a turn, hands them over at its end, and finds the waiting call by the id of an answer.
 
-mod admission;
 mod commands;
-mod fair_queue;
 mod leader;
-mod leaderless;
 mod proposals;
 mod reads;
 mod watches;
@@ -68,11 +65,8 @@ impl Pending {
     /// Sends the turn's requests to the other threads. Proposals, reads and watch requests each go as one batch.
     #[inline]
     pub(super) fn hand_over(&mut self, link: &Link, now: Instant, observer: &mut Observer) {
-        if self.proposals.waits_for_leader() && link.state.has_leader() {
-            self.proposals.release_leaderless(link, now, observer, &mut self.failures);
-        }
-        if self.proposals.has_queued() {
-            self.proposals.admit_queued(link, now);
+        if self.proposals.has_waiting() {
+            self.proposals.admit_waiting(link, now, observer, &mut self.failures);
         }
         if self.proposals.has_batch() {
             self.proposals.hand_over(link, observer, &mut self.failures);

@@ -14,6 +14,8 @@ pub enum CoreMessage {
     Refused(Vec<u64>, api::Error),
     /// Proposals that a former leader has lost. They have had no effect, and may be proposed again.
     Lost(Vec<u64>),
+    /// Proposals that will most likely get no reply, but may have an effect.
+    InDoubt(Vec<u64>),
     /// The result of a linearizable read index that this core has asked for.
     ReadReady {
         /// The id in [`replica::Event::Read`].

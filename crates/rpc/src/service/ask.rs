@@ -93,7 +93,7 @@ pub(super) fn propose_conf_change(
     change: raft::ConfChange,
     attachment: Attachment,
 ) -> Result<Next> {
-    core.pending.proposals.add_conf_change(call, change, attachment, &core.link, core.now)?;
+    core.pending.proposals.add_conf_change(call, change, attachment)?;
     core.observer.on_change_requested(call, &mut core.users);
     Ok(Next::Wait)
 }

@@ -350,6 +350,10 @@ impl<C: Clock> Consensus<C> {
                 let by_core = ids.into_iter().map(|id| (rpc::core_of(id), id));
                 deliver_all(&self.inboxes, by_core, CoreMessage::Lost);
             }
+            Effect::InDoubt(ids) => {
+                let by_core = ids.into_iter().map(|id| (rpc::core_of(id), id));
+                deliver_all(&self.inboxes, by_core, CoreMessage::InDoubt);
+            }
             Effect::LeaderChanged { term, leader, is_leader } => {
                 self.on_leader_changed(term, leader, is_leader);
                 self.tell_apply(apply::Input::LeaderChanged { term, leader }).await;

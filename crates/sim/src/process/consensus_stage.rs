@@ -83,7 +83,7 @@ impl Process {
                 self.inputs.push_back(Input::LeaderChanged { term, leader });
             }
             Effect::Fatal(err) => return Err(Death::Fatal(err.to_string())),
-            Effect::ReadDelayed(_) => {}
+            Effect::InDoubt(_) | Effect::ReadDelayed(_) => {}
             Effect::Log(lines) => lines.iter().for_each(|line| observer.on_transfer(&line.text)),
         }
         Ok(())

@@ -75,6 +75,11 @@ impl Observer {
                 proposals = ids.len(),
                 "the previous leader has lost proposals; sending again those whose clients still wait"
             ),
+            Effect::InDoubt(ids) => info!(
+                "local-member-id" = hex(self.state.member_id),
+                proposals = ids.len(),
+                "proposals have not come back from the leader; other writes no longer wait for them"
+            ),
             Effect::ReadDelayed(delay) => self.on_read_delayed(*delay),
             _ => {}
         }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashMap;
 
-use crate::call::Flow;
+use super::Flow;
 
 /// What waits in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +34,8 @@ pub(super) struct FairQueue {
     /// Invariant: each has a connection, and each connection an item.
     clients: FxHashMap<u32, Client>,
     tickets: u64,
+    /// The flows that have been paused.
+    paused: Vec<Flow>,
 }
 
 #[derive(Debug, Default)]
@@ -48,6 +50,8 @@ struct Connection {
     /// By the numbers of their tickets.
     items: BTreeMap<u64, Queued>,
     bytes: usize,
+    /// Whether it takes no turns.
+    is_paused: bool,
 }
 
 /// The order of the sides on one level. Its clock counts cost.
@@ -62,6 +66,7 @@ struct Turns {
 }
 
 impl FairQueue {
+    #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.clients.is_empty()
     }
@@ -75,6 +80,33 @@ impl FairQueue {
         client.bytes += item.bytes;
         self.reschedule(flow);
         Ticket { flow, number: self.tickets }
+    }
+
+    /// The item whose turn it is.
+    pub(super) fn first(&self) -> Option<Queued> {
+        Some(self.clients.get(&self.turns.first()?)?.first()?.2)
+    }
+
+    /// Gives the flow whose turn it is no turns until [`FairQueue::resume_all`].
+    pub(super) fn pause_first(&mut self) {
+        let Some(client) = self.turns.first() else { return };
+        let Some(connection) = self.clients[&client].turns.first() else { return };
+        self.set_paused(Flow { client, connection }, true);
+        self.paused.push(Flow { client, connection });
+    }
+
+    pub(super) fn resume_all(&mut self) {
+        for flow in std::mem::take(&mut self.paused) {
+            self.set_paused(flow, false);
+        }
+    }
+
+    fn set_paused(&mut self, flow: Flow, is_paused: bool) {
+        let client = self.clients.get_mut(&flow.client);
+        if let Some(connection) = client.and_then(|it| it.connections.get_mut(&flow.connection)) {
+            connection.is_paused = is_paused;
+            self.reschedule(flow);
+        }
     }
 
     /// Removes the item whose turn it is, if it `fits`.
@@ -112,14 +144,14 @@ impl FairQueue {
     /// Brings the turns up to date after the items of a flow have changed.
     fn reschedule(&mut self, flow: Flow) {
         let Some(client) = self.clients.get_mut(&flow.client) else { return };
-        let next = client.connections.get(&flow.connection).and_then(|it| it.items.values().next());
+        let Some(connection) = client.connections.get(&flow.connection) else { return };
+        let next = connection.items.values().next().filter(|_| !connection.is_paused);
         client.turns.schedule(flow.connection, next.map(|item| item.cost));
-        if next.is_none() {
+        if connection.items.is_empty() {
             client.connections.remove(&flow.connection);
         }
-        let next = client.first();
-        self.turns.schedule(flow.client, next.map(|(.., item)| item.cost));
-        if next.is_none() {
+        self.turns.schedule(flow.client, client.first().map(|(.., item)| item.cost));
+        if client.connections.is_empty() {
             self.clients.remove(&flow.client);
         }
     }

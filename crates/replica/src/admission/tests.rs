@@ -1,0 +1,238 @@
+use std::cell::Cell;
+use std::rc::Rc;
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+/// Three writes of this size fill the window.
+const LARGE: usize = 695_000;
+
+#[derive(Debug)]
+struct Put {
+    id: u64,
+    connection: u32,
+    data: Bytes,
+}
+
+#[derive(Debug)]
+struct Memory(Rc<Cell<usize>>, usize);
+
+impl Drop for Memory {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - self.1);
+    }
+}
+
+impl Call for Put {
+    type Key = u64;
+    type Time = Duration;
+    type Memory = Memory;
+
+    fn key(&self) -> u64 {
+        self.id
+    }
+
+    fn flow(&self) -> Flow {
+        Flow { client: 1, connection: self.connection }
+    }
+
+    fn deadline(&self) -> Option<Duration> {
+        None
+    }
+
+    fn data(&self) -> &Bytes {
+        &self.data
+    }
+
+    fn has_range(&self) -> bool {
+        false
+    }
+}
+
+#[derive(Default)]
+struct State {
+    is_leaderless: bool,
+    used: Rc<Cell<usize>>,
+}
+
+impl Member for State {
+    type Memory = Memory;
+
+    fn has_leader(&self) -> bool {
+        !self.is_leaderless
+    }
+
+    fn unapplied(&self) -> u64 {
+        0
+    }
+
+    fn unwritten_bytes(&self) -> u64 {
+        0
+    }
+
+    fn memory_max(&self) -> usize {
+        32 << 20
+    }
+
+    fn reserve(&self, bytes: usize, max: usize) -> Option<Memory> {
+        let used = Some(self.used.get() + bytes).filter(|used| *used <= max)?;
+        self.used.set(used);
+        Some(Memory(Rc::clone(&self.used), bytes))
+    }
+
+    fn request_timeout(&self) -> Duration {
+        20 * SECOND
+    }
+
+    fn turn_timeout(&self) -> Duration {
+        5 * SECOND
+    }
+}
+
+#[derive(Default)]
+struct Door {
+    admission: Admission<Put>,
+    state: State,
+    now: Duration,
+}
+
+impl Door {
+    fn try_put(&mut self, id: u64, connection: u32, bytes: usize) -> Result<(), Error> {
+        let call = Put { id, connection, data: vec![0; bytes].into() };
+        self.admission.add(id, call, "", false, &self.state, self.now)
+    }
+
+    /// Adds writes, and ends the turn.
+    fn put(&mut self, ids: impl Iterator<Item = u64>, connection: u32, bytes: usize) -> Vec<u64> {
+        ids.for_each(|id| self.try_put(id, connection, bytes).expect("memory"));
+        self.end_turn()
+    }
+
+    /// The ids that are handed over.
+    fn end_turn(&mut self) -> Vec<u64> {
+        let changes = self.admission.admit_waiting(&self.state, self.now);
+        let batch = self.admission.take_batch();
+        changes.iter().map(|it| it.change.id).chain(batch.iter().map(|it| it.id)).collect()
+    }
+
+    fn doubt(&mut self, ids: impl Iterator<Item = u64>) -> Vec<u64> {
+        ids.for_each(|id| assert!(self.admission.on_doubt(id, true).is_none()));
+        self.end_turn()
+    }
+
+    fn expire_at(&mut self, seconds: u32) -> Vec<(u64, Stage)> {
+        self.now = seconds * SECOND;
+        let ended = self.admission.expire(&self.state, self.now, |_| false);
+        ended.iter().map(|it| (it.id, it.stage)).collect()
+    }
+
+    fn assert_all_is_back(&self) {
+        assert!(self.admission.is_empty() && self.admission.is_unused(), "{:?}", self.admission);
+        assert_eq!(self.state.used.get(), 0);
+    }
+}
+
+#[test]
+fn writes_in_doubt_make_room_and_still_get_their_results() {
+    for connection in [1, 2] {
+        let mut door = Door::default();
+        assert_eq!(door.put(1..=3, 1, LARGE), [1, 2, 3]);
+        assert_eq!(door.put(4..=4, connection, 16_000), [0; 0]);
+        assert_eq!(door.doubt(1..=3), [4], "none is repeated");
+        assert_eq!(door.doubt(1..=3), [0; 0]);
+        assert!((1..=4).all(|id| door.admission.take(id).is_some()));
+        door.assert_all_is_back();
+    }
+}
+
+#[test]
+fn a_connection_with_much_in_doubt_holds_up_only_itself() {
+    let mut door = Door::default();
+    assert_eq!(door.put(1..=6, 1, LARGE), [1, 2, 3]);
+    assert_eq!(door.doubt(1..=3), [4, 5, 6]);
+    assert_eq!(door.doubt(4..=6), [0; 0]);
+    assert_eq!(door.put(7..=8, 1, 10), [0; 0]);
+    assert_eq!(door.put(9..=11, 2, LARGE), [9, 10, 11]);
+    assert_eq!(door.put(12..=12, 1, 10), [0; 0]);
+    for (id, admitted) in [(1, &[][..]), (2, &[]), (3, &[7, 8, 12])] {
+        door.admission.take(id);
+        assert_eq!(door.end_turn(), admitted);
+    }
+    assert_eq!(door.expire_at(20).len(), 9);
+    door.assert_all_is_back();
+}
+
+#[test]
+fn a_cancelled_write_counts_until_it_is_in_doubt() {
+    let mut door = Door::default();
+    assert_eq!(door.put(1..=5, 1, LARGE), [1, 2, 3]);
+    let stage = |ended: Option<Ended<Put>>| ended.map(|it| it.stage);
+    assert_eq!(stage(door.admission.withdraw(4)), Some(Stage::Unsent));
+    assert_eq!(stage(door.admission.withdraw(1)), None);
+    assert_eq!(door.end_turn(), [0; 0]);
+    assert_eq!(stage(door.admission.on_doubt(1, false)), Some(Stage::Sent));
+    assert_eq!(door.doubt(2..=3), [5]);
+    for id in [2, 3] {
+        assert_eq!(stage(door.admission.withdraw(id)), Some(Stage::Sent));
+    }
+    door.admission.take(5);
+    door.assert_all_is_back();
+}
+
+#[test]
+fn a_lost_write_is_repeated_only_while_its_client_waits() {
+    let mut door = Door::default();
+    door.put(1..=2, 1, LARGE);
+    assert!(door.admission.on_lost(1, false, door.now).is_some());
+    assert!(door.admission.on_lost(2, true, door.now).is_none());
+    assert_eq!(door.end_turn(), [2]);
+    assert_eq!(door.expire_at(20), [(2, Stage::Sent)]);
+    door.assert_all_is_back();
+}
+
+#[test]
+fn the_time_without_a_leader_does_not_count_as_waiting_for_a_turn() {
+    let mut door = Door::default();
+    door.put(1..=4, 1, LARGE);
+    door.state.is_leaderless = true;
+    assert_eq!(door.expire_at(10), []);
+    assert_eq!(door.end_turn(), [0; 0]);
+    assert!(door.admission.waits_for_leader());
+    door.state.is_leaderless = false;
+    assert_eq!(door.expire_at(14), []);
+    assert_eq!(door.expire_at(15), [(4, Stage::TurnMissed)]);
+}
+
+#[test]
+fn only_memory_limits_the_writes_that_wait_for_a_leader() {
+    let mut door = Door::default();
+    door.state.is_leaderless = true;
+    let count = (1..).take_while(|id| door.try_put(*id, 1, 0).is_ok()).count();
+    assert_eq!(count, door.state.memory_max() / CALL_BYTES);
+    assert_eq!(door.end_turn(), [0; 0]);
+    door.state.is_leaderless = false;
+    assert!(door.end_turn().into_iter().eq(1..=WINDOW / 512), "they go through the window");
+    door.state.is_leaderless = true;
+    let unsent = door.expire_at(20).into_iter().filter(|(_, stage)| *stage == Stage::Unsent);
+    assert_eq!(unsent.count(), count - WINDOW as usize / 512);
+    door.assert_all_is_back();
+}
+
+#[test]
+fn a_change_of_the_members_waits_for_a_leader_unless_it_is_a_promotion() {
+    let mut door = Door::default();
+    door.state.is_leaderless = true;
+    for id in 1..=3 {
+        let proposal =
+            ConfProposal { needs_ready_learner: id == 1, ..ConfProposal::promotion(9, id) };
+        let call = Put { id, connection: 1, data: Bytes::new() };
+        door.admission.add_change(proposal, call).expect("room");
+    }
+    assert_eq!(door.end_turn(), [1]);
+    assert_eq!(door.expire_at(100), [(1, Stage::Sent)]);
+    assert!(door.admission.withdraw(2).is_some());
+    door.state.is_leaderless = false;
+    assert_eq!(door.end_turn(), [3]);
+    assert_eq!(door.expire_at(120), [(3, Stage::Sent)]);
+    door.assert_all_is_back();
+}

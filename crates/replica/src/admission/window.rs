@@ -1,0 +1,189 @@
+//! Accounts for the writes in flight.
+//!
+//! A write costs its bytes. One that visits a range of keys also costs the time that such writes of its connection have taken in apply.
+
+use std::collections::hash_map::Entry;
+use std::ops::Add;
+use std::time::Duration;
+
+use rustc_hash::FxHashMap;
+
+use super::fair_queue::FairQueue;
+use super::{Flow, Member};
+use crate::UNAPPLIED_MAX;
+
+/// The window shrinks by one for this many bytes by which the database's file is behind. Small writes go on: the same fraction
+/// of the window always stays.
+const SHRINK_RATIO: u64 = 16;
+/// What a write costs besides its bytes.
+const BASE_COST: u64 = 512;
+/// What a microsecond in apply costs: about the bytes that a member stores in that time. So the window is worth 8 ms.
+const MICROSECOND_COST: u64 = 256;
+/// The time in apply that is assumed for the first range of a connection.
+const UNKNOWN_APPLY_TIME: Duration = Duration::from_millis(1);
+/// How long the time of a connection's last range is remembered.
+const APPLY_TIME_KEPT: Duration = Duration::from_secs(10);
+/// How many urgent writes may be in flight besides the window. Further ones wait like others.
+const URGENT_MAX: usize = 256;
+
+/// What a write has been given.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Grant {
+    /// Nothing: it waits, or is a change of the members.
+    None,
+    /// This much of the window.
+    Window(u32),
+    /// A place among the urgent writes.
+    Urgent,
+    /// It is in doubt, and counts with this much against its own connection.
+    Doubted(u32),
+}
+
+/// The window and the queue of one thread. `T` is a point in time.
+#[derive(Debug)]
+pub(super) struct Window<T> {
+    /// The part of the window that is in use.
+    in_flight: u64,
+    urgent: usize,
+    pub(super) queue: FairQueue,
+    /// The weight of each connection's writes in doubt. They may be waiting in an overloaded leader, so a connection with more
+    /// than a whole window of them gets no further turn. One broken connection to the leader loses at most that much.
+    doubted: FxHashMap<Flow, u64>,
+    /// How long the ranges of each connection take to apply, and when one was last applied.
+    apply_times: FxHashMap<Flow, (Duration, T)>,
+}
+
+impl<T> Default for Window<T> {
+    fn default() -> Self {
+        Self {
+            in_flight: 0,
+            urgent: 0,
+            queue: FairQueue::default(),
+            doubted: FxHashMap::default(),
+            apply_times: FxHashMap::default(),
+        }
+    }
+}
+
+impl<T: Copy + Ord + Add<Duration, Output = T>> Window<T> {
+    /// The cost of a write of this size.
+    #[inline]
+    pub(super) fn cost(&self, connection: Flow, bytes: usize, has_range: bool) -> u64 {
+        let time = match has_range {
+            true => self.apply_times.get(&connection).map_or(UNKNOWN_APPLY_TIME, |(time, _)| *time),
+            false => Duration::ZERO,
+        };
+        BASE_COST + bytes as u64 + time.as_micros() as u64 * MICROSECOND_COST
+    }
+
+    /// Lets a write go at once if there is a leader, and the write is urgent, or there is room and no other waits.
+    #[inline]
+    pub(super) fn admit(
+        &mut self,
+        connection: Flow,
+        cost: u64,
+        is_urgent: bool,
+        member: &impl Member,
+    ) -> Grant {
+        if !member.has_leader() {
+            return Grant::None;
+        }
+        if is_urgent && self.urgent < URGENT_MAX {
+            self.urgent += 1;
+            return Grant::Urgent;
+        }
+        let weight = weight(cost, member);
+        let fits = self.queue.is_empty()
+            && self.in_flight + weight <= size(member)
+            && (self.doubted.is_empty() || !self.has_too_much_in_doubt(connection, member));
+        if fits { self.occupy(weight) } else { Grant::None }
+    }
+
+    #[cold]
+    fn has_too_much_in_doubt(&self, connection: Flow, member: &impl Member) -> bool {
+        self.doubted.get(&connection).is_some_and(|weight| *weight > member.window())
+    }
+
+    #[inline]
+    fn occupy(&mut self, weight: u64) -> Grant {
+        self.in_flight += weight;
+        Grant::Window(weight as u32)
+    }
+
+    /// The id of the next queued write for which there is room. `connection_of` finds the connection of an id.
+    pub(super) fn dequeue(
+        &mut self,
+        member: &impl Member,
+        connection_of: impl Fn(u64) -> Flow,
+    ) -> Option<(u64, Grant)> {
+        while !self.doubted.is_empty()
+            && self.has_too_much_in_doubt(connection_of(self.queue.first()?.id), member)
+        {
+            self.queue.pause_first();
+        }
+        let fits = |cost| self.in_flight + weight(cost, member) <= size(member);
+        let item = self.queue.pop_if(|item| fits(item.cost))?;
+        Some((item.id, self.occupy(weight(item.cost, member))))
+    }
+
+    /// Takes back what a write of this connection was given.
+    #[inline]
+    pub(super) fn release(&mut self, grant: Grant, connection: Flow) {
+        match grant {
+            Grant::None => {}
+            Grant::Window(weight) => self.in_flight -= u64::from(weight),
+            Grant::Urgent => self.urgent -= 1,
+            Grant::Doubted(weight) => self.end_doubt(weight, connection),
+        }
+    }
+
+    /// Takes back what a write in flight was given, and counts it against its connection instead.
+    pub(super) fn doubt(&mut self, grant: Grant, connection: Flow) -> Grant {
+        self.release(grant, connection);
+        let weight = if let Grant::Window(weight) = grant { weight } else { BASE_COST as u32 };
+        *self.doubted.entry(connection).or_default() += u64::from(weight);
+        Grant::Doubted(weight)
+    }
+
+    #[cold]
+    fn end_doubt(&mut self, weight: u32, connection: Flow) {
+        if let Entry::Occupied(mut doubted) = self.doubted.entry(connection) {
+            *doubted.get_mut() -= u64::from(weight);
+            if *doubted.get() == 0 {
+                doubted.remove();
+            }
+        }
+        self.queue.resume_all();
+    }
+
+    /// Notes how long a write with a range took to apply. One quick write does not make up for slow ones.
+    pub(super) fn on_range_applied(&mut self, connection: Flow, took: Duration, now: T) {
+        let (time, at) = self.apply_times.entry(connection).or_insert((took, now));
+        (*time, *at) = ((*time * 3 + took) / 4, now);
+    }
+
+    /// Forgets the connections that have sent no range for a while.
+    pub(super) fn forget_old(&mut self, now: T) {
+        self.apply_times.retain(|_, (_, at)| now < *at + APPLY_TIME_KEPT);
+    }
+
+    pub(super) fn is_unused(&self) -> bool {
+        self.in_flight == 0 && self.urgent == 0 && self.queue.is_empty() && self.doubted.is_empty()
+    }
+}
+
+/// How much of the window a write takes. Two of the most costly writes leave room for small ones.
+#[inline]
+fn weight(cost: u64, member: &impl Member) -> u64 {
+    cost.min(member.window() * 3 / 8)
+}
+
+/// The present size of the window. It is closed while apply is far behind.
+#[inline]
+fn size(member: &impl Member) -> u64 {
+    if member.unapplied() > UNAPPLIED_MAX {
+        return 0;
+    }
+    let full = member.window();
+    full.saturating_sub(member.unwritten_bytes() / SHRINK_RATIO).max(full / SHRINK_RATIO)
+}
