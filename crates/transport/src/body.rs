@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::mpsc;
 
+use crate::renewals::RenewalsBody;
 use crate::stream_writer::StreamBody;
 
 /// A body that is sent.
@@ -19,6 +20,8 @@ pub(crate) enum OutBody {
     Parts(mpsc::Receiver<io::Result<Bytes>>),
     /// Messages for as long as the connection lives.
     Stream(Box<StreamBody>),
+    /// The first results of renewals, and those that are still to come.
+    Renewals(Option<Bytes>, RenewalsBody),
 }
 
 impl OutBody {
@@ -47,6 +50,11 @@ impl Body for OutBody {
             Self::Stream(stream) => {
                 stream.poll_part(cx).map(|part| part.map(|part| Ok(Frame::data(part))))
             }
+            Self::Renewals(first, rest) => {
+                let part =
+                    if first.is_some() { Poll::Ready(first.take()) } else { rest.poll_part(cx) };
+                part.map(|part| part.map(|part| Ok(Frame::data(part))))
+            }
         }
     }
 
@@ -59,7 +67,7 @@ impl Body for OutBody {
             Self::Full(bytes) => {
                 SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
             }
-            Self::Parts(_) | Self::Stream(_) => SizeHint::default(),
+            Self::Parts(_) | Self::Stream(_) | Self::Renewals(..) => SizeHint::default(),
         }
     }
 }

@@ -207,16 +207,25 @@ impl Call {
         let mut connection =
             ClientConnection::open(&self.url, self.tls.as_ref(), self.timeout, self.timeout)
                 .await?;
+        let response = connection.send(self.request()?).await?;
+        self.read_answer(response).await
+    }
+
+    pub(crate) fn request(&self) -> io::Result<Request<OutBody>> {
         let mut request = Request::new(OutBody::empty());
-        *request.method_mut() = self.method;
+        *request.method_mut() = self.method.clone();
         *request.uri_mut() = self.path.parse().map_err(io::Error::other)?;
-        request.headers_mut().extend(self.headers);
-        if let Some((content_type, content)) = self.content {
+        request.headers_mut().extend(self.headers.iter().cloned());
+        if let Some((content_type, content)) = &self.content {
             request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-            *request.body_mut() = OutBody::full(content);
+            *request.body_mut() = OutBody::full(content.clone());
         }
-        let (head, mut body) = connection.send(request).await?.into_parts();
-        // [`Call::send`] limits the time of the whole exchange.
+        Ok(request)
+    }
+
+    pub(crate) async fn read_answer(&self, response: Response<Incoming>) -> io::Result<Answer> {
+        let (head, mut body) = response.into_parts();
+        // The caller limits the time of the whole exchange.
         let timeouts =
             ReadTimeouts { silence: self.timeout, min_throughput: MinThroughput::default() };
         let body = read_body(&mut body, self.answer_bytes_max, timeouts)

@@ -19,9 +19,10 @@ use crate::event::Caller;
 use crate::io::{Connection, Timed};
 use crate::response::{Page, TEXT, content, error, redirect, with_cluster_id, wrong_method};
 use crate::shared::Shared;
-use crate::{pages, probe, raft_pages, snapshot};
+use crate::{pages, probe, raft_pages, renewals, snapshot};
 
-/// How long a connection may be idle, or take to send a request's head.
+/// How long a connection may be idle, or take to send a request's head, unless the read timeout is longer. Members probe each
+/// other a second before the read timeout, over connections that they keep.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves one connection until it ends or the transport stops. While it brings a snapshot, it is served on the thread
@@ -68,7 +69,7 @@ async fn serve_requests(
     });
     let serving = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEADER_TIMEOUT)
+        .header_read_timeout(HEADER_TIMEOUT.max(shared.config.read_timeout))
         .serve_connection(io, service);
     tokio::pin!(serving);
     let result = tokio::select! {
@@ -130,6 +131,9 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, caller: &Calle
         PeerPage::History => pages::history(shared, method).await,
         PeerPage::DefragTurn => pages::defrag_turn(shared, method),
         PeerPage::DowngradeEnabled => pages::downgrade_enabled(shared, method).await,
+        PeerPage::LeaseRenew if head.headers.contains_key(renewals::MANY) => {
+            pages::lease_renew_many(shared, method, &mut body).await
+        }
         PeerPage::LeaseRenew => pages::lease_renew(shared, method, &mut body).await,
         PeerPage::LeaseTimeToLive => pages::lease_time_to_live(shared, method, &mut body).await,
     }

@@ -18,6 +18,8 @@
 //! two members. A member that accepts no connections can still receive on the streams that it opens, and send through
 //! the pipeline.
 //!
+//! Other requests to members are [`Call`]s. [`Connections`] keeps connections for them, and renews leases in batches.
+//!
 //! Snapshots travel on a second thread, `snapshots`. [`codec`] does no I/O.
 
 mod accept;
@@ -26,6 +28,7 @@ mod client;
 pub mod codec;
 mod config;
 mod connect;
+mod connections;
 mod event;
 mod handler;
 mod headers;
@@ -39,6 +42,7 @@ mod peer;
 mod pipeline;
 mod probe;
 mod raft_pages;
+mod renewals;
 mod response;
 mod secure;
 mod shared;
@@ -54,6 +58,7 @@ use cluster::hex;
 pub use accept::Socket;
 pub use client::{Answer, Call};
 pub use config::{Config, DEFAULT_IO_TIMEOUT};
+pub use connections::Connections;
 pub use event::{
     Caller, Event, HashKv, LeaseRefusal, LeaseTtl, MAX_LEARNERS_HEADER, Owner, Refusal, Request,
     Versions,
@@ -65,6 +70,7 @@ pub use io::Connection;
 pub use metrics::{Collectors, Metrics};
 pub use outsider::{Declined, decline, decline_request};
 pub use pipeline::PIPELINE_MESSAGES_MAX;
+pub use renewals::{LeasesPerRequest, RENEWALS_PER_REQUEST_MAX, Renewed};
 pub use secure::{Tls, TlsError, TlsFiles, TlsVersion};
 pub use snapshot::{OutSnapshot, SnapshotDb, human_size};
 pub use stream_writer::STREAM_MESSAGES_MAX;

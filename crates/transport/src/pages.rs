@@ -18,12 +18,13 @@ use crate::event::{Caller, HashKv, LeaseRefusal, MAX_LEARNERS_HEADER, Request};
 use crate::headers::{self, CLUSTER_ID_MISMATCH};
 use crate::hex;
 use crate::incoming::{BodyError, read_body};
+use crate::renewals::{self, LeaseIds, RENEWALS_PER_REQUEST_MAX};
 use crate::response::{
     Early, Page, TEXT, content, early, error, json, with_cluster_id, wrong_method,
 };
 use crate::shared::Shared;
 
-/// The longest body to read. Requests about leases and hashes have a few bytes.
+/// The longest body to read. Requests about leases and hashes have a few kilobytes at most.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
 
@@ -288,6 +289,20 @@ pub(crate) async fn lease_renew(
             content(PROTOBUF, Bytes::from(answer.encode_to_vec()))
         }
         Ok(Err(refusal)) => lease_refused(refusal, StatusCode::BAD_REQUEST),
+        Err(page) => *page,
+    }
+}
+
+pub(crate) async fn lease_renew_many(
+    shared: &Shared,
+    method: &Method,
+    body: &mut Incoming,
+) -> Page {
+    match lease_request(shared, method, body).await {
+        Ok(LeaseIds { ids }) if ids.len() > RENEWALS_PER_REQUEST_MAX => {
+            error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
+        }
+        Ok(LeaseIds { ids }) => renewals::serve(&*shared.owner, ids).await,
         Err(page) => *page,
     }
 }

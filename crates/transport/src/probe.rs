@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Method;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
@@ -12,6 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use tracing::warn;
 
 use crate::client::Call;
+use crate::connections::Connections;
 use crate::hex;
 use crate::shared::Shared;
 use crate::url::PeerUrl;
@@ -72,11 +72,12 @@ async fn probe(shared: Arc<Shared>, urls: Vec<PeerUrl>, health: Arc<Mutex<Health
     let period = shared.config.read_timeout.saturating_sub(second).max(second);
     let mut ticks = interval_at(Instant::now() + period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let connections = Connections::new(shared.config.tls.as_ref());
     let mut at = 0;
     loop {
         ticks.tick().await;
         let begun = Instant::now();
-        match ask(&shared, &urls[at]).await {
+        match ask(&connections, &urls[at], shared.config.read_timeout).await {
             Ok(theirs) => health.lock().record(begun.elapsed(), theirs, Timestamp::now()),
             Err(err) => {
                 health.lock().record_failure(err.to_string());
@@ -86,14 +87,8 @@ async fn probe(shared: Arc<Shared>, urls: Vec<PeerUrl>, health: Arc<Mutex<Health
     }
 }
 
-async fn ask(shared: &Shared, url: &PeerUrl) -> io::Result<Timestamp> {
-    let call = Call {
-        method: Method::GET,
-        timeout: shared.config.read_timeout,
-        tls: shared.config.tls.clone(),
-        ..Call::get(url.clone(), PATH, shared.config.dial_timeout)
-    };
-    let answer = call.send().await?;
+async fn ask(connections: &Connections, url: &PeerUrl, timeout: Duration) -> io::Result<Timestamp> {
+    let answer = connections.send(Call::get(url.clone(), PATH, timeout)).await?;
     if answer.status != 200 {
         let status = answer.status;
         return Err(io::Error::other(format!(

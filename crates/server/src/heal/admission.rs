@@ -84,7 +84,7 @@ pub(super) fn admit(
             drop(permit);
         });
     })?;
-    let survey = Survey { tls: tls.clone(), timeout: short_wait(config) };
+    let survey = Survey::new(tls, short_wait(config));
     let work = move || {
         runtime.block_on(async {
             // If there are other members, they dial this one ten times a second.
@@ -106,7 +106,7 @@ pub(super) fn admit(
 fn precheck(tls: &Tls, files: &Files<OsDisk>) -> Result<bool, StartError> {
     let failed = |err| disk_error(files, &err);
     let check = Precheck::new(files).map_err(failed)?;
-    let survey = Survey { tls: tls.clone(), timeout: PRECHECK_TIMEOUT };
+    let survey = Survey::new(tls, PRECHECK_TIMEOUT);
     let urls = check.urls();
     let runtime = new_runtime()?;
     let testimonies = on_own_thread(move || runtime.block_on(survey.testimonies(urls)));

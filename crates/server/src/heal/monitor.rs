@@ -85,7 +85,7 @@ pub(crate) fn start(
         auditor: Auditor {
             requests: Arc::clone(requests),
             record: Arc::clone(record),
-            survey: Survey { tls: requests.tls.clone(), timeout: super::short_wait(config) },
+            survey: Survey::new(&requests.tls, super::short_wait(config)),
         },
         audits_before_serving: config.feature_gates.initial_corrupt_check && !record.is_dry_run,
         incarnation: shared.extra.join().then(|| shared.extra.join_incarnation()),

@@ -8,7 +8,7 @@ use cluster::{Cluster, Member, PeerRelease, hex};
 use mvcc::KvHash;
 use replica::heal::{Answer, PeerHash, Round, Testimony, Witness};
 use tokio::task::JoinSet;
-use transport::{Call, PeerUrl, Tls};
+use transport::{Call, Connections, PeerUrl, Tls};
 
 use crate::monitors::corruption::hashes::{self, Refusal};
 use crate::peers::version_page;
@@ -45,12 +45,17 @@ pub(super) struct Replies {
 /// Makes requests to other members.
 #[derive(Clone)]
 pub(super) struct Survey {
-    pub(super) tls: Tls,
+    tls: Tls,
+    connections: Connections,
     /// The time limit for a request.
     pub(super) timeout: Duration,
 }
 
 impl Survey {
+    pub(super) fn new(tls: &Tls, timeout: Duration) -> Self {
+        Self { tls: tls.clone(), connections: Connections::new(Some(tls)), timeout }
+    }
+
     /// Asks all URLs for the members at the same time. With a revision and the size of a database, it hears them as witnesses.
     pub(super) async fn ask_all(
         &self,
@@ -216,21 +221,16 @@ impl Survey {
         cluster_id: u64,
         message: &raft::Message,
     ) -> Result<(), String> {
-        let page = self.send(url, |url| Call::raft(url, cluster_id, message, self.timeout)).await?;
-        expect_status(&page, 204)
+        let url = PeerUrl::parse(url).map_err(|err| err.to_string())?;
+        // A proposal must not be sent twice, so it gets a connection of its own.
+        let call = Call::raft(url, cluster_id, message, self.timeout).with_tls(Some(&self.tls));
+        expect_status(&call.send().await.map_err(|err| err.to_string())?, 204)
     }
 
     async fn get(&self, url: &str, path: &str) -> Result<transport::Answer, String> {
-        self.send(url, |url| Call::get(url, path, self.timeout)).await
-    }
-
-    async fn send(
-        &self,
-        url: &str,
-        call: impl FnOnce(PeerUrl) -> Call,
-    ) -> Result<transport::Answer, String> {
         let url = PeerUrl::parse(url).map_err(|err| err.to_string())?;
-        call(url).with_tls(Some(&self.tls)).send().await.map_err(|err| err.to_string())
+        let call = Call::get(url, path, self.timeout);
+        self.connections.send(call).await.map_err(|err| err.to_string())
     }
 }
 

@@ -14,7 +14,7 @@ use platform::{Clock, OsClock};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
-use transport::{Call, PeerUrl, Tls};
+use transport::{Call, Connections, PeerUrl};
 
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
@@ -31,6 +31,7 @@ pub(crate) struct TurnTaker {
     turns: Mutex<DefragTurns>,
     state: watch::Receiver<DefragState>,
     requests: Arc<PeerRequests>,
+    connections: Connections,
     clock: OsClock,
 }
 
@@ -41,6 +42,7 @@ impl TurnTaker {
             turns: Mutex::new(DefragTurns::new(shared.state.member_id, seed)),
             state: shared.defrag_state.subscribe(),
             requests: Arc::clone(requests),
+            connections: Connections::new(Some(&requests.tls)),
             clock: shared.clock,
         })
     }
@@ -95,19 +97,19 @@ impl TurnTaker {
         let mut asking = JoinSet::new();
         for member in cluster.members().filter(|member| member.id != cluster.local_id()) {
             let member = member.clone();
-            let tls = self.requests.tls.clone();
-            asking.spawn(async move { (member.id, ask(&member, &tls).await) });
+            let connections = self.connections.clone();
+            asking.spawn(async move { (member.id, ask(&member, &connections).await) });
         }
         asking.join_all().await.into_iter().collect()
     }
 }
 
 /// Asks a member at each of its URLs, until one has its report.
-async fn ask(member: &Member, tls: &Tls) -> TurnAnswer {
+async fn ask(member: &Member, connections: &Connections) -> TurnAnswer {
     let mut result = TurnAnswer::Absent;
     for url in member.peer_urls.iter().filter_map(|url| PeerUrl::parse(url).ok()) {
-        let call = Call::get(url, PeerPage::DefragTurn.path(), ANSWER_TIMEOUT).with_tls(Some(tls));
-        match (Call { answer_bytes_max: REPORT_BYTES_MAX, ..call }).send().await {
+        let call = Call::get(url, PeerPage::DefragTurn.path(), ANSWER_TIMEOUT);
+        match connections.send(Call { answer_bytes_max: REPORT_BYTES_MAX, ..call }).await {
             Ok(page) if page.status == 200 => {
                 let text = String::from_utf8_lossy(&page.body);
                 if let Some(report) = TurnReport::parse(&text, member.id) {

@@ -12,6 +12,7 @@ use prometheus::IntGauge;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
+use transport::Connections;
 
 use crate::peers::requests::PeerRequests;
 use crate::peers::version_page;
@@ -83,9 +84,10 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
 async fn ask(members: Vec<Member>, requests: &PeerRequests) -> BTreeMap<u64, PeerRelease> {
     let mut asking = JoinSet::new();
     for member in members {
-        let tls = requests.tls.clone();
+        // A release is asked for once after each start of a member, so no connection is kept.
+        let connections = Connections::new(Some(&requests.tls));
         asking.spawn(async move {
-            let page = version_page::fetch(&member, &tls, false).await.ok()?;
+            let page = version_page::fetch(&member, &connections, false).await.ok()?;
             Some((member.id, version_page::release(&page)?))
         });
     }

@@ -1,46 +1,201 @@
 //! Sends requests to the leader over its peer port: those of the front door, and promotions that other members ask of
 //! this one.
+//!
+//! Questions about leases wait in a [`Backlog`], and travel over kept connections. A promotion is not idempotent, so it gets a
+//! connection of its own, which the peer cannot have closed before.
+
+mod attempt;
+mod backlog;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::Error;
-use api::etcdserverpb as pb;
-use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
-use bytes::Bytes;
 use http::header::{AUTHORIZATION, HeaderValue};
-use prost::Message as _;
 use rpc::{AskLeader, CoreMessage, Inbox, LeaderAnswer, LeaderRequest, Token};
-use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::debug;
-use transport::{Call, LeaseRefusal, PeerUrl, Refusal, Tls};
+use transport::{Call, Connections, PeerUrl, Refusal};
 
+use self::attempt::{Attempt, Progress};
+use self::backlog::Backlog;
 use super::requests::PeerRequests;
 use crate::shared::inboxes::deliver;
 
-/// The pause before the leader is asked again, or determined again.
+/// The pause before the leader is asked again after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// While questions are open, the leader and their deadlines are checked at this interval.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// The most promotions of this member's clients that are under way.
+const PROMOTIONS_MAX: usize = 4;
 
-/// The content type of requests about leases.
-const PROTOBUF: &str = "application/protobuf";
-
-/// Takes requests until the front door has ended. Each is handled by a task of its own.
+/// Takes questions until the front door has ended.
 pub(crate) async fn run(
     mut questions: mpsc::Receiver<AskLeader>,
     requests: Arc<PeerRequests>,
     inboxes: Arc<[Arc<Inbox>]>,
 ) {
-    while let Some(question) = questions.recv().await {
-        let requests = Arc::clone(&requests);
-        let inboxes = Arc::clone(&inboxes);
+    // It holds at most one message for each question that is under way, and one for each attempt.
+    let (progress_sender, mut progress) = mpsc::unbounded_channel();
+    let mut asker = Asker::new(requests, inboxes, progress_sender);
+    let mut timer = std::pin::pin!(sleep(Duration::ZERO));
+    loop {
+        let now = Instant::now();
+        asker.advance(now);
+        let is_gathering = asker.backlog.is_gathering(now);
+        let is_busy = is_gathering || !asker.backlog.is_empty();
+        let due = asker.next_due(now);
+        // Moving the timer can cost a system call, so one that ends earlier stays as it is.
+        if is_busy && (due < timer.deadline() || timer.is_elapsed()) {
+            timer.as_mut().reset(due);
+        }
+        let mut first_progress = None;
+        tokio::select! {
+            biased;
+            received = progress.recv() => first_progress = received,
+            () = &mut timer, if is_busy => {}
+            question = questions.recv(), if !is_gathering && !asker.backlog.is_full() => {
+                let Some(question) = question else { return };
+                asker.add(question);
+            }
+        }
+        while !asker.backlog.is_full()
+            && let Ok(question) = questions.try_recv()
+        {
+            asker.add(question);
+        }
+        let more_progress = std::iter::from_fn(|| progress.try_recv().ok());
+        first_progress.into_iter().chain(more_progress).for_each(|it| asker.on_progress(it));
+    }
+}
+
+/// Carries the questions of the front door to the leader, and the answers back.
+struct Asker {
+    requests: Arc<PeerRequests>,
+    inboxes: Arc<[Arc<Inbox>]>,
+    backlog: Backlog,
+    check_at: Instant,
+    /// The member that the attempts ask; 0 if there is no leader.
+    leader: u64,
+    /// Counts the failures that have made the attempts change to the leader's next URL.
+    url_index: usize,
+    connections: Connections,
+    attempts: JoinSet<()>,
+    progress: mpsc::UnboundedSender<Progress>,
+    promotions: Arc<Semaphore>,
+}
+
+impl Asker {
+    fn new(
+        requests: Arc<PeerRequests>,
+        inboxes: Arc<[Arc<Inbox>]>,
+        progress: mpsc::UnboundedSender<Progress>,
+    ) -> Self {
+        let now = Instant::now();
+        Self {
+            connections: Connections::new(Some(&requests.tls)),
+            requests,
+            inboxes,
+            backlog: Backlog::new(now),
+            check_at: now,
+            leader: 0,
+            url_index: 0,
+            attempts: JoinSet::new(),
+            progress,
+            promotions: Arc::new(Semaphore::new(PROMOTIONS_MAX)),
+        }
+    }
+
+    fn add(&mut self, question: AskLeader) {
+        match question.request {
+            LeaderRequest::Promote(id) => self.spawn_promotion(id, question),
+            _ => self.backlog.add(question),
+        }
+    }
+
+    fn next_due(&self, now: Instant) -> Instant {
+        self.backlog.next_resume(now).map_or(self.check_at, |time| time.min(self.check_at))
+    }
+
+    /// Follows a change of the leader, ends the questions that are too late, and begins the attempts that are due.
+    fn advance(&mut self, now: Instant) {
+        let leader = self.requests.state.leader.load(Ordering::Relaxed);
+        if leader != self.leader {
+            self.leader = leader;
+            self.url_index = 0;
+            self.attempts.abort_all();
+            self.connections = Connections::new(Some(&self.requests.tls));
+            self.backlog.restart(now);
+        }
+        if now >= self.check_at {
+            self.check_at = now + CHECK_INTERVAL;
+            for token in self.backlog.expire(now) {
+                answer(&self.inboxes, token, Err(too_late(&self.requests)));
+            }
+        }
+        while self.attempts.try_join_next().is_some() {}
+        while leader != 0
+            && let Some((id, asked)) = self.backlog.begin(now)
+        {
+            let attempt = Attempt {
+                id,
+                asked,
+                leader,
+                url_index: self.url_index,
+                connections: self.connections.clone(),
+                requests: Arc::clone(&self.requests),
+                progress: self.progress.clone(),
+            };
+            self.attempts.spawn(attempt.run());
+        }
+    }
+
+    fn on_progress(&mut self, progress: Progress) {
+        match progress {
+            Progress::Answer { attempt, position, answer: result } => {
+                if let Some(token) = self.backlog.on_answer(attempt, position) {
+                    answer(&self.inboxes, token, Ok(result));
+                }
+            }
+            Progress::End { attempt, url_index, learned } => {
+                let has_failed = self.backlog.on_end(attempt, learned, Instant::now());
+                if has_failed && url_index == self.url_index {
+                    self.url_index += 1;
+                }
+            }
+        }
+    }
+
+    fn spawn_promotion(&self, id: u64, question: AskLeader) {
+        let requests = Arc::clone(&self.requests);
+        let inboxes = Arc::clone(&self.inboxes);
+        let promotions = Arc::clone(&self.promotions);
         tokio::spawn(async move {
             let user = question.user.as_ref().map(auth::Token::as_str);
-            let result = ask(question.request, user, question.deadline, &requests).await;
-            let token = question.token;
-            deliver(&inboxes, Token(token).core(), CoreMessage::Leader { token, result });
+            let result = match timeout_at(question.deadline, promotions.acquire()).await {
+                Ok(_permit) => {
+                    Box::pin(ask_to_promote(id, user, question.deadline, &requests)).await
+                }
+                Err(_) => Err(too_late(&requests)),
+            };
+            answer(&inboxes, question.token, result.map(LeaderAnswer::Members));
         });
+    }
+}
+
+fn answer(inboxes: &[Arc<Inbox>], token: u64, result: Result<LeaderAnswer, Error>) {
+    deliver(inboxes, Token(token).core(), CoreMessage::Leader { token, result });
+}
+
+/// The error of a question whose deadline has passed.
+fn too_late(requests: &PeerRequests) -> Error {
+    if requests.state.leader.load(Ordering::Relaxed) == 0 {
+        Error::NoLeader
+    } else {
+        Error::Timeout
     }
 }
 
@@ -52,12 +207,8 @@ pub(crate) async fn promote(
     requests: &PeerRequests,
 ) -> Result<String, Error> {
     requests.state.check_admin(token.as_deref())?;
-    let deadline = Instant::now() + timeout;
-    match ask(LeaderRequest::Promote(id), token.as_deref(), deadline, requests).await {
-        Ok(LeaderAnswer::Members(members)) => Ok(cluster::members_to_json(members.iter())),
-        Ok(_) => Err(Error::Stopped),
-        Err(error) => Err(error),
-    }
+    let members = ask_to_promote(id, token.as_deref(), Instant::now() + timeout, requests).await?;
+    Ok(cluster::members_to_json(members.iter()))
 }
 
 /// The answer on the peer port to a promotion that has failed.
@@ -73,81 +224,70 @@ pub(crate) fn promote_refusal(error: Error) -> Refusal {
     Refusal { status, text: error.internal_message().to_owned() }
 }
 
+/// The members after a promotion, or why it was refused.
+type Promoted = Result<Vec<cluster::Member>, Error>;
+
 /// Asks the current leader until there is a conclusive answer or the deadline has passed.
-async fn ask(
-    request: LeaderRequest,
+async fn ask_to_promote(
+    id: u64,
     user: Option<&str>,
     deadline: Instant,
     requests: &PeerRequests,
-) -> Result<LeaderAnswer, Error> {
-    loop {
+) -> Promoted {
+    while Instant::now() < deadline {
         let leader = requests.state.leader.load(Ordering::Relaxed);
-        let now = Instant::now();
-        if now >= deadline {
-            return Err(if leader == 0 { Error::NoLeader } else { Error::Timeout });
-        }
-        let asking = async {
-            if leader == requests.state.member_id {
-                ask_here(request, requests).await
-            } else {
-                let cluster = requests.state.cluster();
-                let urls = cluster.member(leader).map_or(&[][..], |member| &member.peer_urls);
-                let timeout = deadline - now;
-                ask_there(request, user, urls, timeout, &requests.tls).await
+        let result = if leader == requests.state.member_id {
+            timeout_at(deadline, promote_here(id, requests)).await.ok().flatten()
+        } else {
+            tokio::select! {
+                biased;
+                result = promote_there(id, user, leader, deadline, requests) => result,
+                () = until_replaced(leader, requests) => continue,
             }
         };
-        match tokio::time::timeout_at(deadline, asking).await {
-            Ok(Some(result)) => return result,
-            Ok(None) => tokio::time::sleep(RETRY_INTERVAL).await,
-            Err(_) => {}
+        match result {
+            Some(result) => return result,
+            None => sleep_until(deadline.min(Instant::now() + RETRY_INTERVAL)).await,
         }
+    }
+    Err(too_late(requests))
+}
+
+/// Waits until another member than `leader` is known to lead.
+async fn until_replaced(leader: u64, requests: &PeerRequests) {
+    while [0, leader].contains(&requests.state.leader.load(Ordering::Relaxed)) {
+        sleep(CHECK_INTERVAL).await;
     }
 }
 
-/// Handles the request here, because this member has become the leader. Returns `None` if that is not possible now.
-async fn ask_here(
-    request: LeaderRequest,
-    requests: &PeerRequests,
-) -> Option<Result<LeaderAnswer, Error>> {
-    match request {
-        LeaderRequest::LeaseRenew(id) => match requests.renew(id).await {
-            Ok(ttl) => Some(Ok(LeaderAnswer::Renewed(Some(ttl)))),
-            Err(LeaseRefusal::NotFound) => Some(Ok(LeaderAnswer::Renewed(None))),
-            Err(_) => None,
-        },
-        LeaderRequest::LeaseTimeToLive { id, keys } => {
-            match requests.time_to_live(id, keys).await {
-                Ok(lease) => Some(Ok(LeaderAnswer::LeaseTtl(Some(lease)))),
-                Err(LeaseRefusal::NotFound) => Some(Ok(LeaderAnswer::LeaseTtl(None))),
-                Err(_) => None,
-            }
-        }
-        LeaderRequest::Promote(id) => match requests.promote(id).await {
-            Ok(cluster) => Some(Ok(LeaderAnswer::Members(cluster.members().cloned().collect()))),
-            Err(Error::NotLeader | Error::NoLeader) => None,
-            Err(error) => Some(Err(error)),
-        },
+/// Promotes here, because this member has become the leader. Returns `None` if that is not possible now.
+async fn promote_here(id: u64, requests: &PeerRequests) -> Option<Promoted> {
+    match requests.promote(id).await {
+        Err(Error::NotLeader | Error::NoLeader) => None,
+        result => Some(result.map(|cluster| cluster.members().cloned().collect())),
     }
 }
 
 /// Asks the leader at each of its URLs. Returns `None` if there is no conclusive answer.
-async fn ask_there(
-    request: LeaderRequest,
+async fn promote_there(
+    id: u64,
     user: Option<&str>,
-    urls: &[String],
-    timeout: Duration,
-    tls: &Tls,
-) -> Option<Result<LeaderAnswer, Error>> {
-    let urls = PeerUrl::parse_all(urls).ok()?;
+    leader: u64,
+    deadline: Instant,
+    requests: &PeerRequests,
+) -> Option<Promoted> {
+    let urls = PeerUrl::parse_all(&requests.state.cluster().member(leader)?.peer_urls).ok()?;
     for url in urls {
-        let mut call = call(request, url.clone(), timeout).with_tls(Some(tls));
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let mut call = Call::get(url.clone(), &format!("/members/promote/{id}"), timeout);
+        call.method = http::Method::POST;
         if let Some(Ok(mut token)) = user.map(HeaderValue::from_str) {
             token.set_sensitive(true);
             call.headers.push((AUTHORIZATION, token));
         }
-        match call.send().await {
+        match call.with_tls(Some(&requests.tls)).send().await {
             Ok(answer) => {
-                if let Some(result) = read(request, answer.status, &answer.body) {
+                if let Some(result) = read_promoted(answer.status, &answer.body) {
                     return Some(result);
                 }
             }
@@ -157,51 +297,11 @@ async fn ask_there(
     None
 }
 
-fn call(request: LeaderRequest, url: PeerUrl, timeout: Duration) -> Call {
-    let (path, content) = match request {
-        LeaderRequest::LeaseRenew(id) => {
-            let request = pb::LeaseKeepAliveRequest { id };
-            ("/leases".to_owned(), Some((PROTOBUF, Bytes::from(request.encode_to_vec()))))
-        }
-        LeaderRequest::LeaseTimeToLive { id, keys } => {
-            let request = LeaseInternalRequest {
-                lease_time_to_live_request: Some(pb::LeaseTimeToLiveRequest { id, keys }),
-            };
-            ("/leases/internal".to_owned(), Some((PROTOBUF, Bytes::from(request.encode_to_vec()))))
-        }
-        LeaderRequest::Promote(id) => (format!("/members/promote/{id}"), None),
-    };
-    Call {
-        method: http::Method::POST,
-        content,
-        // The answer may have all keys of a lease.
-        answer_bytes_max: 512 << 20,
-        ..Call::get(url, &path, timeout)
-    }
-}
-
-fn read(request: LeaderRequest, status: u16, body: &[u8]) -> Option<Result<LeaderAnswer, Error>> {
-    match (request, status) {
-        (LeaderRequest::LeaseRenew(_), 404) => Some(Ok(LeaderAnswer::Renewed(None))),
-        (LeaderRequest::LeaseRenew(id), 200) => {
-            let answer = pb::LeaseKeepAliveResponse::decode(body).ok()?;
-            (answer.id == id).then_some(Ok(LeaderAnswer::Renewed(Some(answer.ttl))))
-        }
-        (LeaderRequest::LeaseTimeToLive { .. }, 404) => Some(Ok(LeaderAnswer::LeaseTtl(None))),
-        (LeaderRequest::LeaseTimeToLive { id, .. }, 200) => {
-            let answer = LeaseInternalResponse::decode(body).ok()?.lease_time_to_live_response?;
-            let lease = apply::LeaseTtl {
-                ttl: answer.ttl,
-                granted_ttl: answer.granted_ttl,
-                keys: answer.keys,
-            };
-            (answer.id == id).then_some(Ok(LeaderAnswer::LeaseTtl(Some(lease))))
-        }
-        (LeaderRequest::Promote(_), 200) => {
-            Some(Ok(LeaderAnswer::Members(cluster::members_from_json(body).ok()?)))
-        }
-        (LeaderRequest::Promote(_), 404) => Some(Err(Error::MemberNotFound)),
-        (LeaderRequest::Promote(_), 412) => {
+fn read_promoted(status: u16, body: &[u8]) -> Option<Promoted> {
+    match status {
+        200 => cluster::members_from_json(body).ok().map(Ok),
+        404 => Some(Err(Error::MemberNotFound)),
+        412 => {
             let text = String::from_utf8_lossy(body);
             // Both errors have this status.
             [Error::LearnerNotReady, Error::MemberNotLearner]

@@ -4,17 +4,21 @@ use std::time::Duration;
 
 use cluster::{Member, PeerRelease, Version};
 use tracing::warn;
-use transport::{Answer, Call, MAX_LEARNERS_HEADER, PeerUrl, Tls};
+use transport::{Answer, Call, Connections, MAX_LEARNERS_HEADER, PeerUrl};
 
 /// How long a member may take to return its version.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Gets the page from the first URL of a member that answers. The others are logged if `warns` is set.
-pub(crate) async fn fetch(member: &Member, tls: &Tls, warns: bool) -> Result<Answer, String> {
+pub(crate) async fn fetch(
+    member: &Member,
+    connections: &Connections,
+    warns: bool,
+) -> Result<Answer, String> {
     let mut error = "it has no peer URL".to_owned();
     for url in PeerUrl::parse_all(&member.peer_urls).map_err(|err| err.to_string())? {
         let address = format!("{url}/version");
-        match Call::get(url, "/version", ANSWER_TIMEOUT).with_tls(Some(tls)).send().await {
+        match connections.send(Call::get(url, "/version", ANSWER_TIMEOUT)).await {
             Ok(answer) => return Ok(answer),
             Err(err) => error = err.to_string(),
         }

@@ -13,9 +13,12 @@ const TOO_FEW_FDS: usize = 150;
 const OWN_FDS: usize = 80;
 /// The descriptors of the runtime of each front-door thread.
 const THREAD_FDS: usize = 4;
-/// The most connections from other members, which need about a dozen each. Without this limit, connections to the peer
-/// port could keep the log from opening its next segment.
-const PEER_CONNECTIONS_MAX: usize = 100;
+/// The connections from other members, which need about a dozen each, unless descriptors are very scarce. Without a limit,
+/// connections to the peer port could keep the log from opening its next segment.
+const PEER_CONNECTIONS_USUAL: usize = 100;
+/// The most connections from other members if descriptors are plentiful. A follower that runs etcd keeps one for each stream
+/// whose renewals it forwards at the same time, and these must not keep raft's connections waiting.
+const PEER_CONNECTIONS_MAX: usize = 4096;
 /// The connections that are reserved for the metrics port, so that probes are answered when clients have used up their own
 /// limit.
 const METRICS_CONNECTIONS_MIN: usize = 20;
@@ -73,7 +76,8 @@ impl ConnectionLimits {
             )));
         }
         let connections = limit - own;
-        let peers_max = PEER_CONNECTIONS_MAX.min(connections / 3);
+        let peers_max = (connections / 16).clamp(PEER_CONNECTIONS_USUAL, PEER_CONNECTIONS_MAX);
+        let peers_max = peers_max.min(connections / 3);
         let metrics_max = connections - peers_max;
         let max = metrics_max - METRICS_CONNECTIONS_MIN;
         let permit = Arc::new(ConnectionPermit::default());
@@ -107,6 +111,14 @@ mod tests {
                 assert!(limit - with_metrics - peers >= OWN_FDS + THREAD_FDS * threads);
             }
         }
+    }
+
+    #[test]
+    fn the_peer_port_gets_more_only_of_plentiful_descriptors() {
+        let peers = |limit| divide(limit, 1).expect("enough")[2];
+        assert_eq!(peers(1024), PEER_CONNECTIONS_USUAL);
+        assert!(peers(20_000) > 1000);
+        assert_eq!(peers(usize::MAX), PEER_CONNECTIONS_MAX);
     }
 
     #[test]

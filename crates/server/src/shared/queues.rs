@@ -22,8 +22,9 @@ pub(crate) const SCANS_MAX: usize = 256;
 /// front door keeps its requests.
 pub(crate) const WATCH_INPUTS_MAX: usize = 1024;
 
-/// Requests to the leader. When it is full, the front door answers "too many requests".
-pub(crate) const LEADER_QUESTIONS_MAX: usize = 4096;
+/// Questions for the leader. As many again wait in the task that asks it. When both are full, the front door answers "too many
+/// requests". There is room for a renewal of each lease of a large cluster; memory is taken only for questions that wait.
+pub(crate) const LEADER_QUESTIONS_MAX: usize = 1 << 17;
 
 /// The most appends that share one sync.
 pub(crate) const DISK_BATCH_MAX: usize = 256;

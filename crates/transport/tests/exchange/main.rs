@@ -1,5 +1,6 @@
 //! Tests of transports that are connected over the loopback address.
 
+mod connections;
 mod node;
 mod requests;
 mod resume;

@@ -10,9 +10,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use platform::{Disk, File, MemDisk, Open};
 use raft::{Message, MessageType, Snapshot, SnapshotMetadata, SnapshotStatus};
 use testkit::Port;
+use tokio::sync::oneshot;
 use transport::{
     Config, DEFAULT_IO_TIMEOUT, Event, HashKv, LeaseRefusal, LeaseTtl, Metrics, MinThroughput,
     OutSnapshot, Owner, Refusal, Request, Socket, Transport, Versions,
@@ -22,11 +24,14 @@ use wal::snap::Snapshotter;
 pub(crate) const CLUSTER: u64 = 0xc1;
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 pub(crate) const SNAP: &str = "/member/snap";
+/// The lease whose renewals the test answers itself.
+pub(crate) const SLOW_LEASE: i64 = 3;
 
 /// Passes events to the test, and answers requests as a member would.
 pub(crate) struct Recorder {
     events: Sender<Event>,
     pub(crate) is_full: AtomicBool,
+    pub(crate) slow_renewals: Mutex<Vec<oneshot::Sender<Result<i64, LeaseRefusal>>>>,
 }
 
 impl Owner for Recorder {
@@ -62,6 +67,7 @@ impl Owner for Recorder {
             // Never answered, as by a server that stops.
             Request::DowngradeEnabled { .. } => {}
             Request::LeaseRenew { id: 1, reply } => drop(reply.send(Ok(60))),
+            Request::LeaseRenew { id: SLOW_LEASE, reply } => self.slow_renewals.lock().push(reply),
             Request::LeaseRenew { reply, .. } => drop(reply.send(Err(LeaseRefusal::NotFound))),
             Request::LeaseTimeToLive { reply, keys: true, .. } => {
                 let ttl = LeaseTtl { ttl: 3, granted_ttl: 60, keys: vec![b"k".to_vec()] };
@@ -108,7 +114,11 @@ impl Node {
         let address = port.address();
         let listener = TcpListener::bind(&address).expect("a reserved port");
         let (sender, events) = channel();
-        let owner = Arc::new(Recorder { events: sender, is_full: AtomicBool::new(false) });
+        let owner = Arc::new(Recorder {
+            events: sender,
+            is_full: AtomicBool::new(false),
+            slow_renewals: Mutex::default(),
+        });
         let disk = MemDisk::new();
         disk.create_dir_all(Path::new(SNAP), 0o700).expect("a folder");
         let config = Config {

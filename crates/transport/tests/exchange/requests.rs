@@ -48,6 +48,8 @@ const CASES: &[Case] = &[
     ("GET /leases", "", "", &["HTTP/1.1 405 ", "Method Not Allowed\n"]),
     ("POST /leases", "", "\x08\x01", &["HTTP/1.1 200 ", "content-type: application/protobuf\r\n", "\r\n\r\n\x10\x01\x18\x3c"]),
     ("POST /leases", "", "\x08\x02", &["HTTP/1.1 404 ", "\r\n\r\nlease not found\n"]),
+    // Without the header for many leases, the last one counts.
+    ("POST /leases", "", "\x08\x02\x08\x01", &["HTTP/1.1 200 ", "\r\n\r\n\x10\x01\x18\x3c"]),
     ("POST /leases", "", "\x0f", &["HTTP/1.1 400 ", "\r\n\r\nerror unmarshalling request\n"]),
     ("POST /leases/internal", "", "\x0a\x04\x08\x01\x10\x01", &["HTTP/1.1 200 ", "\r\n\r\n\x0a\x0b\x0a\0\x10\x01\x18\x03\x20\x3c\x2a\x01k"]),
     ("POST /leases/internal", "", "\x0a\x02\x08\x01", &["HTTP/1.1 500 ", "\r\n\r\nnot a primary lessor\n"]),

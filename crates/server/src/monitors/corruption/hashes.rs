@@ -100,6 +100,7 @@ pub(crate) async fn fetch(
         content: Some(("application/json", Bytes::from(content))),
         ..Call::get(url, PAGE, timeout).with_tls(Some(tls))
     };
+    // A hash takes long and is rare. Over a kept connection, the silence would make the member compute it twice.
     let answer = call.send().await.map_err(|err| failed(&err))?;
     if answer.status == 200 {
         return HashKv::from_json(&answer.body).map_err(|err| failed(&err));

@@ -1,0 +1,198 @@
+//! Renews many leases with one request to `/leases`. DIFF(etcd): etcd sends a request for each lease.
+//!
+//! The body is etcd's `LeaseKeepAliveRequest` once for each lease, and the header [`MANY`] says so. In protobuf the last value
+//! of a field counts, so a member that does not know the header renews the last lease, and answers as usual. A member that
+//! knows it repeats it, and sends a record for each lease as soon as it has the result, so a slow renewal delays no other.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use api::etcdserverpb::LeaseKeepAliveResponse;
+use api::page::PeerPage;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use http::{HeaderName, HeaderValue, Method, Response};
+use hyper::body::Incoming;
+use prost::Message as _;
+use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
+
+use crate::body::OutBody;
+use crate::client::{Answer, Call, within};
+use crate::connections::Connections;
+use crate::event::{LeaseRefusal, Owner, Request};
+use crate::incoming::next_part;
+use crate::response::Page;
+use crate::url::PeerUrl;
+
+/// The most leases in one request.
+pub const RENEWALS_PER_REQUEST_MAX: usize = 1024;
+
+/// The header of a request for many leases, and of its answer.
+pub(crate) const MANY: HeaderName = HeaderName::from_static("x-quorate-renewals");
+const MANY_VALUE: HeaderValue = HeaderValue::from_static("1");
+
+/// A record has the position of the lease in the request in two bytes, and the new time to live in eight, both big-endian.
+const RECORD_BYTES: usize = 10;
+/// In place of a time to live: the lease does not exist.
+const NOT_FOUND: i64 = -1;
+/// In place of a time to live: the member can't renew the lease now.
+const REFUSED: i64 = -2;
+
+/// The body of a request.
+#[derive(prost::Message)]
+pub(crate) struct LeaseIds {
+    #[prost(int64, repeated, packed = "false", tag = "1")]
+    pub(crate) ids: Vec<i64>,
+}
+
+/// The leader's conclusive answer to a renewal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Renewed {
+    /// The position of the lease in the request.
+    pub position: usize,
+    /// The new time to live in seconds; `None` if the lease does not exist.
+    pub ttl: Option<i64>,
+}
+
+/// How many leases a member renews with one request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeasesPerRequest {
+    /// Only the last one, as etcd does.
+    One,
+    /// All of them.
+    Many,
+}
+
+impl Connections {
+    /// Has the leader at `url` renew up to [`RENEWALS_PER_REQUEST_MAX`] leases. `on_answers` gets the answers as they arrive.
+    /// A lease that has none in the end may or may not be renewed.
+    ///
+    /// # Errors
+    /// If the member can't be reached, refuses the request as a whole, or has not finished within `timeout`.
+    pub async fn renew(
+        &self,
+        url: PeerUrl,
+        ids: &[i64],
+        timeout: Duration,
+        mut on_answers: impl FnMut(Vec<Renewed>),
+    ) -> io::Result<LeasesPerRequest> {
+        let content = LeaseIds { ids: ids.to_vec() }.encode_to_vec();
+        let call = Call {
+            method: Method::POST,
+            headers: vec![(MANY, MANY_VALUE)],
+            content: Some(("application/protobuf", content.into())),
+            ..Call::get(url, PeerPage::LeaseRenew.path(), timeout)
+        };
+        within(timeout, async {
+            let (in_use, response) = self.begin(&call).await?;
+            if response.status() == 200 && response.headers().contains_key(MANY) {
+                read_records(response.into_body(), ids.len(), on_answers).await?;
+                in_use.keep();
+                return Ok(LeasesPerRequest::Many);
+            }
+            let answer = call.read_answer(response).await?;
+            in_use.keep();
+            on_answers(vec![read_single(&answer, ids)?]);
+            Ok(LeasesPerRequest::One)
+        })
+        .await
+    }
+}
+
+/// Reads etcd's answer, which is about the last of `ids`.
+fn read_single(answer: &Answer, ids: &[i64]) -> io::Result<Renewed> {
+    let position = ids.len().saturating_sub(1);
+    match answer.status {
+        404 => Ok(Renewed { position, ttl: None }),
+        200 => {
+            let response = LeaseKeepAliveResponse::decode(&*answer.body)?;
+            if ids.last() != Some(&response.id) {
+                return Err(io::Error::other("the answer is about another lease"));
+            }
+            Ok(Renewed { position, ttl: Some(response.ttl) })
+        }
+        status => Err(io::Error::other(format!("status {status}"))),
+    }
+}
+
+/// Reads the records of an answer about `count` leases.
+async fn read_records(
+    mut body: Incoming,
+    count: usize,
+    mut on_answers: impl FnMut(Vec<Renewed>),
+) -> io::Result<()> {
+    let mut unread = BytesMut::new();
+    let mut bytes_left = count * RECORD_BYTES;
+    while let Some(part) = next_part(&mut body).await? {
+        let too_long = || io::Error::other("more answers than leases");
+        bytes_left = bytes_left.checked_sub(part.len()).ok_or_else(too_long)?;
+        unread.extend_from_slice(&part);
+        let mut answers = Vec::with_capacity(unread.len() / RECORD_BYTES);
+        while unread.len() >= RECORD_BYTES {
+            let position = usize::from(unread.get_u16());
+            if position >= count {
+                return Err(io::Error::other("the answer is about another lease"));
+            }
+            match unread.get_i64() {
+                NOT_FOUND => answers.push(Renewed { position, ttl: None }),
+                ttl @ 0.. => answers.push(Renewed { position, ttl: Some(ttl) }),
+                _ => {}
+            }
+        }
+        if !answers.is_empty() {
+            on_answers(answers);
+        }
+    }
+    Ok(())
+}
+
+/// The renewals of a request that the owner has not answered yet, with their positions.
+#[derive(Debug)]
+pub(crate) struct RenewalsBody(Vec<(u16, oneshot::Receiver<Result<i64, LeaseRefusal>>)>);
+
+impl RenewalsBody {
+    /// The records of all renewals that have ended since the last call; `None` after the last.
+    pub(crate) fn poll_part(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        if self.0.is_empty() {
+            return Poll::Ready(None);
+        }
+        let mut records = BytesMut::new();
+        self.0.retain_mut(|(position, reply)| {
+            // Polling uses up the task's budget, which would cut the answer into many small parts.
+            let result = match reply.try_recv() {
+                Err(TryRecvError::Empty) => match Pin::new(reply).poll(cx) {
+                    Poll::Ready(result) => result.ok(),
+                    Poll::Pending => return true,
+                },
+                result => result.ok(),
+            };
+            records.put_u16(*position);
+            records.put_i64(match result {
+                Some(Ok(ttl)) => ttl,
+                Some(Err(LeaseRefusal::NotFound)) => NOT_FOUND,
+                _ => REFUSED,
+            });
+            false
+        });
+        if records.is_empty() { Poll::Pending } else { Poll::Ready(Some(records.freeze())) }
+    }
+}
+
+/// Has the owner renew the leases, and returns the answer as soon as it has a record.
+pub(crate) async fn serve(owner: &dyn Owner, ids: Vec<i64>) -> Page {
+    let begin = |(id, position)| {
+        let (reply, receiver) = oneshot::channel();
+        owner.request(Request::LeaseRenew { id, reply });
+        (position, receiver)
+    };
+    let mut rest = RenewalsBody(ids.into_iter().zip(0..=u16::MAX).map(begin).collect());
+    let first = std::future::poll_fn(|cx| rest.poll_part(cx)).await;
+    let body =
+        if rest.0.is_empty() { OutBody::Full(first) } else { OutBody::Renewals(first, rest) };
+    let mut page = Response::new(body);
+    page.headers_mut().insert(MANY, MANY_VALUE);
+    page
+}
