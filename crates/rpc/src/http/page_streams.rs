@@ -31,6 +31,8 @@ use crate::transport::Remote;
 
 /// With more unsent bytes of a response than this, its task produces no more of it.
 const UNSENT_MAX: usize = 64 << 10;
+/// The largest piece of a response that goes to the connection at once.
+const PIECE_BYTES_MAX: usize = 256 << 10;
 /// Parts of an answer that may be on their way to the core.
 const PARTS_MAX: usize = 2;
 /// The part of a head that does not count as an incomplete request. The limit on calls bounds it.
@@ -299,7 +301,8 @@ async fn respond(
     claim: &Claim,
 ) {
     let unconverted_bytes = answer.body().unconverted_bytes();
-    let (mut head, mut body) = answer.map(|body| ResponseBody::new(body, claim)).into_parts();
+    let answer = answer.map(|body| ResponseBody::in_pieces(body, PIECE_BYTES_MAX, claim));
+    let (mut head, mut body) = answer.into_parts();
     let len = body.size_hint().exact();
     if let Some(len) = len {
         head.headers.insert(CONTENT_LENGTH, len.into());

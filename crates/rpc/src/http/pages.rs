@@ -115,12 +115,14 @@ impl Pages {
                 request.extensions_mut().insert(is_secure);
                 async move {
                     let page = shared.answer(request, port).await;
-                    Ok::<_, Infallible>(page.map(|body| ResponseBody::new(body, &buffers.output)))
+                    Ok::<_, Infallible>(page.map(|body| ResponseBody::whole(body, &buffers.output)))
                 }
             });
             let served = http1::Builder::new()
                 .timer(TokioTimer::new())
                 .title_case_headers(true)
+                // Otherwise hyper copies each message, and keeps that memory as long as the connection lasts.
+                .writev(true)
                 .header_read_timeout(header_timeout)
                 .max_buf_size(HEAD_BYTES_MAX)
                 .max_headers(FIELDS_MAX)

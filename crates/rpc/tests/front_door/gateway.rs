@@ -117,6 +117,29 @@ fn a_watch_ends_with_its_client() {
 }
 
 #[test]
+fn each_message_of_a_stream_is_one_chunk() {
+    let member = Member::start();
+    let socket = member.connect();
+    let request = post("/v3/watch", "", r#"{"create_request":{"key":"Zm9v"}}"#);
+    (&socket).write_all(request.as_bytes()).expect("open");
+    let mut watch = lines(&socket);
+    assert!(watch.next().expect("a line").contains(r#""created":true"#));
+    let values = [1, 400_000, 1, 1, 70_000, 400_000].map(|length| "dnZ2".repeat(length));
+    for value in &values {
+        ask(&member, "/v3/kv/put", &format!(r#"{{"key":"Zm9v","value":"{value}"}}"#));
+    }
+    let mut seen = Vec::new();
+    while seen.len() < values.len() {
+        // The end of a chunk would end the line.
+        let message: serde_json::Value =
+            serde_json::from_str(&watch.next().expect("a line")).expect("a whole message");
+        let events = message["result"]["events"].as_array().expect("events");
+        seen.extend(events.iter().map(|event| event["kv"]["value"].clone()));
+    }
+    assert!(seen == values);
+}
+
+#[test]
 fn a_lock_is_given_up_with_its_client() {
     let member = Member::start();
     for id in [1, 2] {

@@ -14,10 +14,6 @@ use crate::http::gateway::{Body, Source, Turns};
 use crate::http::page_streams::Pieces;
 use crate::task::claim::Claim;
 
-/// The largest piece of a response that is passed on at once. hyper copies each piece, and keeps the memory for that as
-/// long as the connection lasts.
-const PIECE_BYTES_MAX: usize = 256 << 10;
-
 /// What a client sends after the head. It counts as an incomplete request until it is released or this is dropped.
 #[derive(Debug)]
 pub(crate) struct RequestBody {
@@ -98,16 +94,24 @@ pub(crate) struct ResponseBody {
     body: Body,
     /// What `body` has produced, and was not passed on yet.
     rest: Bytes,
+    /// The largest piece that is passed on at once.
+    piece_bytes_max: usize,
     /// The memory that `body` holds for what it will produce.
     held_bytes: usize,
     claim: Claim,
 }
 
 impl ResponseBody {
-    pub(crate) fn new(body: Body, claim: &Claim) -> Self {
+    /// A body that is passed on as it is produced. Over HTTP/1.1, each message of a stream is then one chunk, which clients of
+    /// etcd rely on.
+    pub(super) fn whole(body: Body, claim: &Claim) -> Self {
+        Self::in_pieces(body, usize::MAX, claim)
+    }
+
+    pub(crate) fn in_pieces(body: Body, piece_bytes_max: usize, claim: &Claim) -> Self {
         let held_bytes = body.unconverted_bytes();
         claim.add(held_bytes);
-        Self { body, rest: Bytes::new(), held_bytes, claim: claim.clone() }
+        Self { body, rest: Bytes::new(), piece_bytes_max, held_bytes, claim: claim.clone() }
     }
 }
 
@@ -126,7 +130,7 @@ impl HttpBody for ResponseBody {
             self.rest = frame.into_data().unwrap_or_default();
             self.claim.add(self.rest.len());
         }
-        let len = self.rest.len().min(PIECE_BYTES_MAX);
+        let len = self.rest.len().min(self.piece_bytes_max);
         Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(len)))))
     }
 
