@@ -9,19 +9,28 @@
 //! behind too, but wait because their stream has too many unacknowledged responses. No event is
 //! kept in memory for a watcher that is not synced.
 //!
+//! Each stream has an *allowance* of unacknowledged responses. Beyond it, the stream borrows from a
+//! *reserve* that all streams share, and its watchers stall only when it can borrow no more. The
+//! front door keeps the responses in an [`Outbox`], which also decides when they are acknowledged.
+//!
 //! The hub's revision is that of the last batch from apply. Watchers catch up to this revision and
-//! not to the store's, which may be newer, so the revisions of a stream's responses never go back.
+//! not to the store's, which may be newer. The header of a response with events names the revision
+//! up to which its watcher has received everything.
 
 mod catch_up;
 mod delivery;
 mod group;
 mod hub;
 mod interval;
+mod outbox;
+mod permissions;
 mod progress;
+mod reserve;
 mod stream;
 mod sync_state;
 mod watcher;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -29,6 +38,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use hub::Hub;
+pub use outbox::{Commands, Outbox, Unsent};
 
 use crate::Event;
 
@@ -47,14 +57,18 @@ pub struct Options {
     pub progress_notify_interval: Duration,
     /// Seed for the random delay of up to 10 % that is added to each stream's interval.
     pub seed: u64,
-    /// The number of unacknowledged responses at which a stream gets no more events, so that its
-    /// watchers fall behind.
+    /// The number of unacknowledged responses at which a stream has used up its allowance.
     pub outstanding_max: usize,
     /// Raises that limit to this many responses for each watcher of the stream, if that is more, since one change may concern
     /// all of them.
     pub outstanding_per_watcher: usize,
-    /// The number of unacknowledged bytes of events at which a stream gets no more events.
+    /// The number of unacknowledged bytes of events at which a stream has used up its allowance.
     pub outstanding_bytes_max: usize,
+    /// The memory that all streams together may borrow beyond their allowances; none by default.
+    pub reserve_bytes: usize,
+    /// The most bytes of events in a response with several revisions, unless its watcher allows
+    /// fragments.
+    pub response_bytes_max: usize,
 }
 
 impl Default for Options {
@@ -65,6 +79,9 @@ impl Default for Options {
             outstanding_max: 1024,
             outstanding_per_watcher: 4,
             outstanding_bytes_max: 1 << 20,
+            reserve_bytes: 0,
+            // Well below gRPC's default limit of 4 MiB, and below 1 MiB also as JSON.
+            response_bytes_max: 512 << 10,
         }
     }
 }
@@ -93,6 +110,8 @@ pub struct Create {
     pub prev_kv: bool,
     /// Whether the front door may split large responses; copied into each response with events.
     pub fragment: bool,
+    /// The user, if authentication is on. The watcher ends when this user may no longer read its keys.
+    pub user: Option<Arc<str>>,
 }
 
 /// A command from the front door to the hub.
@@ -165,6 +184,8 @@ pub enum Kind {
         /// The `compact_revision` of the message.
         compact_revision: i64,
     },
+    /// `canceled`: the watcher's user may no longer read its keys.
+    Denied(api::Error),
     /// No events: everything up to the header's revision has been sent.
     Progress,
     /// Events; never empty.
@@ -226,4 +247,12 @@ pub struct Stats {
     pub slow_watchers: usize,
     /// The number of events in unacknowledged responses.
     pub pending_events: usize,
+}
+
+/// Gives back the memory of a queue that was long while its client paused.
+fn shrink<T>(queue: &mut VecDeque<T>) {
+    const KEPT: usize = 256;
+    if queue.capacity() > 4 * queue.len().max(KEPT) {
+        queue.shrink_to(2 * queue.len());
+    }
 }

@@ -254,7 +254,7 @@ impl World {
                 watcher.heard = Some(heard.max(compact_revision - 1));
                 watcher.stream = None;
             }
-            Kind::Canceled | Kind::Refused(_) => {
+            Kind::Canceled | Kind::Refused(_) | Kind::Denied(_) => {
                 self.observer.violation(format!("w{number} is canceled for no reason"));
             }
         }

@@ -8,7 +8,8 @@ const RANKS: &[&[&str]] = &[
     &["api", "cobra", "dial", "http2", "raft", "settings", "x509"],
     &["bolt", "env", "grpc", "http2-fuzz", "jwt", "raft-node", "tls", "wal"],
     &["backend"],
-    &["auth", "mvcc", "lease", "cluster"],
+    &["auth"],
+    &["mvcc", "lease", "cluster"],
     &["apply", "daemon"],
     &["replica"],
     &["client", "metrics", "sim", "transport"],
@@ -145,7 +146,7 @@ mod tests {
         assert_eq!(findings("mvcc", "backend.workspace = true\nbytes = \"1\"\n"), "");
         assert_eq!(
             findings("mvcc", "lease.workspace = true\n"),
-            "Cargo.toml:6: mvcc (rank 4) must not depend on lease (rank 4)\n"
+            "Cargo.toml:6: mvcc (rank 5) must not depend on lease (rank 5)\n"
         );
         assert_eq!(
             findings("bolt", "[target.'cfg(unix)'.dependencies.rpc]\npath = \"x\"\n"),

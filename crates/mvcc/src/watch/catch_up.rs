@@ -23,10 +23,10 @@ const WATCHERS_MAX: usize = 512;
 const REVISIONS_MAX: usize = 1000;
 /// The number of rows read in one pass. A revision that was begun is always finished.
 const ROWS_MAX: usize = 16 * 1024;
-/// The number of bytes of events collected in one pass; a revision that was begun is always
-/// finished. etcd has no such limit. This one is far above what a client notices, and low enough
-/// that a hostile client cannot exhaust memory.
-const BYTES_MAX: usize = 16 << 20;
+/// The number of bytes of events collected in one pass if all of its watchers allow fragments.
+const FRAGMENTED_BYTES_MAX: usize = 16 << 20;
+/// The most bytes that the encoding of an event adds to its rows.
+const EVENT_BYTES: usize = 20;
 
 /// One pass over the rows of some revisions.
 struct Pass<'a> {
@@ -44,7 +44,11 @@ struct Pass<'a> {
     main: i64,
     rows: usize,
     revisions: usize,
+    /// The encoded size of `events`, and its limit. Only a single revision may exceed that.
     bytes: usize,
+    bytes_max: usize,
+    /// The number of events before `main`.
+    earlier_events: usize,
     /// Whether a watcher gets an event of `main`.
     hit: bool,
 }
@@ -57,6 +61,9 @@ impl Hub {
     /// If the backend fails or is damaged; the caller stops the process.
     pub fn sync(&mut self, now: Duration, out: &mut Vec<Response>) -> Result<(), Error> {
         self.tick(now, out);
+        if self.needs_users() {
+            return Ok(());
+        }
         let reader = self.reader.clone();
         let _guard = reader.shared.enter();
         let compact = reader.compact_revision();
@@ -154,7 +161,9 @@ impl Hub {
                 let slice = slices.entry(own).or_insert_with_key(|own| {
                     Arc::new(own.iter().map(|number| events[*number].clone()).collect())
                 });
-                self.respond_events(watcher, self.revision, Arc::clone(slice), out);
+                // DIFF(etcd): etcd names its current revision even if more events follow. Clients that
+                // resume after the header's revision would lose those.
+                self.respond_events(watcher, end - 1, Arc::clone(slice), out);
             }
             if end > self.revision {
                 self.join_synced(watcher);
@@ -171,6 +180,12 @@ impl<'a> Pass<'a> {
         for (place, watcher) in chosen.iter().enumerate() {
             group.add(&hub.watchers[*watcher].keys, place);
         }
+        // DIFF(etcd): etcd puts up to 1,000 revisions of any size into a response, which clients with
+        // gRPC's default limit cannot receive.
+        let bytes_max = match chosen.iter().all(|watcher| hub.watchers[*watcher].fragment) {
+            true => FRAGMENTED_BYTES_MAX,
+            false => hub.options.response_bytes_max,
+        };
         Self {
             hub,
             view,
@@ -184,6 +199,8 @@ impl<'a> Pass<'a> {
             rows: 0,
             revisions: 0,
             bytes: 0,
+            bytes_max,
+            earlier_events: 0,
             hit: false,
         }
     }
@@ -205,18 +222,22 @@ impl<'a> Pass<'a> {
         looked.map(|()| end)
     }
 
-    /// Handles a row. If a limit was reached, the row is left out and its revision is returned.
+    /// Handles a row. If a limit was reached, the row's revision is left out and returned.
     fn look(&mut self, key: &[u8], value: &[u8]) -> Result<Option<i64>, Error> {
         let (rev, tombstone) = parse(key)?;
         if rev.main != self.main {
             self.revisions += usize::from(self.hit);
-            let full =
-                self.rows >= ROWS_MAX || self.bytes >= BYTES_MAX || self.revisions >= REVISIONS_MAX;
+            // Stop early if one more revision of the average size would have to be read twice.
+            let expected = self.bytes + self.bytes / self.revisions.max(1);
+            let full = self.rows >= ROWS_MAX
+                || expected > self.bytes_max
+                || self.revisions >= REVISIONS_MAX;
             if full {
                 return Ok(Some(rev.main));
             }
             self.main = rev.main;
             self.hit = false;
+            self.earlier_events = self.events.len();
         }
         self.rows += 1;
         if tombstone && rev.main == self.compact && known_bug!("19179") {
@@ -240,10 +261,22 @@ impl<'a> Pass<'a> {
         if wanted {
             self.hit = true;
             let event = self.event(rev, kind, &kv, value, wants_prev)?;
-            self.bytes += event.kv.len() + event.prev_kv.as_ref().map_or(0, Bytes::len);
+            let prev_bytes = event.prev_kv.as_ref().map_or(0, Bytes::len);
+            self.bytes += EVENT_BYTES + event.kv.len() + prev_bytes;
             self.events.push(event);
+            if self.bytes > self.bytes_max && self.earlier_events > 0 {
+                self.drop_last_revision();
+                return Ok(Some(rev.main));
+            }
         }
         Ok(None)
+    }
+
+    fn drop_last_revision(&mut self) {
+        self.events.truncate(self.earlier_events);
+        for own in &mut self.own {
+            own.truncate(own.partition_point(|number| *number < self.earlier_events));
+        }
     }
 
     fn event(

@@ -77,7 +77,7 @@ impl Hub {
         }
         let dropped = events.iter().filter(|event| watcher.drops(event.kind)).count();
         if dropped < events.len() {
-            let is_full = self.streams[watcher.stream].is_full(&self.options, 0);
+            let is_full = self.streams[watcher.stream].is_full(&self.options, &self.reserve, 0);
             if is_full || (watcher.prev_kv && !batch.with_prev) {
                 watcher.min_revision = batch.revision + i64::from(known_bug!("17529"));
                 self.leave_synced(key);
@@ -123,15 +123,12 @@ impl Hub {
     ) {
         let stream = &mut self.streams[stream];
         let response = Response { stream: stream.id, watch_id, revision, kind };
-        let events =
-            if let Kind::Events { events, .. } = &response.kind { events.len() } else { 0 };
-        self.pending_events += events;
-        stream.unacknowledged.add(events, response.bytes());
+        self.pending_events += stream.count(&response, &self.options, &mut self.reserve);
         out.push(response);
     }
 
     /// Whether a stream gets no more events, assuming `more` responses in addition to the unacknowledged ones.
     pub(super) fn is_full(&self, stream: StreamKey, more: usize) -> bool {
-        self.streams[stream].is_full(&self.options, more)
+        self.streams[stream].is_full(&self.options, &self.reserve, more)
     }
 }

@@ -8,6 +8,7 @@ use slab::Slab;
 use super::group::{Group, Keys};
 use super::interval::End;
 use super::progress::Progress;
+use super::reserve::Reserve;
 use super::stream::{Stream, StreamKey};
 use super::watcher::{ProgressNotice, SyncState, Watcher, WatcherKey};
 use super::{Command, Create, Kind, NO_WATCHER, Options, Refusal};
@@ -19,6 +20,8 @@ use crate::Reader;
 pub struct Hub {
     pub(super) options: Options,
     pub(super) reader: Reader,
+    pub(super) users: auth::Reader,
+    pub(super) reserve: Reserve,
     want_prev: WantPrev,
     /// All events up to this revision have been sent, except to watchers that are behind.
     pub(super) revision: i64,
@@ -48,8 +51,10 @@ impl Hub {
     pub fn new(options: Options, reader: Reader) -> Self {
         let revision = reader.current_revision();
         Self {
+            reserve: Reserve::new(options.reserve_bytes),
             options,
             reader,
+            users: auth::Reader::default(),
             want_prev: WantPrev::default(),
             revision,
             watchers: Slab::new(),
@@ -83,6 +88,12 @@ impl Hub {
         }
     }
 
+    /// The bytes that streams have borrowed from the reserve.
+    #[must_use]
+    pub fn borrowed_bytes(&self) -> usize {
+        self.reserve.bytes()
+    }
+
     /// The first keys of some watchers, from the position `from` on, and the position of the next ones if there are more.
     /// The first position is 0. Keys are cut after `key_bytes_max` bytes.
     #[must_use]
@@ -114,7 +125,9 @@ impl Hub {
         match self.check_create(stream, &create) {
             Ok((watch_id, keys)) => {
                 self.respond(stream, watch_id, current, Kind::Created, out);
-                self.add_watcher(stream, watch_id, keys, current, &create);
+                let watcher = self.add_watcher(stream, watch_id, keys, current, create);
+                // The permission may have changed since the front door has checked it.
+                self.end_unless_permitted(watcher, out);
             }
             Err(refusal) => self.respond(stream, NO_WATCHER, current, Kind::Refused(refusal), out),
         }
@@ -157,8 +170,8 @@ impl Hub {
         watch_id: i64,
         keys: Keys,
         current: i64,
-        create: &Create,
-    ) {
+        create: Create,
+    ) -> WatcherKey {
         // Without a start revision, a watcher starts after the store's revision, not after the hub's, which may be older: the
         // client gets the store's revision with the `created` response.
         let min_revision = match create.start_revision {
@@ -170,6 +183,7 @@ impl Hub {
             stream,
             watch_id,
             keys,
+            user: create.user,
             start_revision: create.start_revision,
             min_revision,
             no_put: create.no_put,
@@ -191,6 +205,7 @@ impl Hub {
         } else {
             self.fall_behind(watcher);
         }
+        watcher
     }
 
     fn cancel(&mut self, stream: StreamId, watch_id: i64, out: &mut Vec<Response>) {
@@ -212,11 +227,11 @@ impl Hub {
             self.remove_watcher(watcher);
         }
         let mut stream = self.streams.remove(key);
-        self.pending_events -= stream.unacknowledged.remove(u32::MAX);
+        self.pending_events -= stream.acknowledge(u32::MAX, &mut self.reserve);
         self.progress.remove_stream(key, stream.progress_deadline);
     }
 
-    fn remove_watcher(&mut self, key: WatcherKey) {
+    pub(super) fn remove_watcher(&mut self, key: WatcherKey) {
         let watcher = &self.watchers[key];
         match watcher.state {
             SyncState::Synced(_) => self.leave_synced(key),
@@ -237,10 +252,10 @@ impl Hub {
             return;
         };
         let stream = &mut self.streams[stream];
-        self.pending_events -= stream.unacknowledged.remove(responses);
+        self.pending_events -= stream.acknowledge(responses, &mut self.reserve);
         // The watchers resume only when the stream has drained, not after each acknowledgement. Otherwise the watchers of a
         // slow stream would switch between stalled and behind all the time.
-        if stream.is_drained(&self.options) && !known_bug!("17566") {
+        if stream.is_drained(&self.options, &self.reserve) && !known_bug!("17566") {
             for watcher in std::mem::take(&mut stream.stalled) {
                 self.stalled -= 1;
                 self.fall_behind(watcher);

@@ -15,6 +15,11 @@ use super::{Hub, Kind, NO_WATCHER, Options, Response, StreamId};
 /// The minimum interval of progress notices; more frequent ones would be too much load.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
+/// The longest time between two checks of the hub's timers.
+const WAIT_MAX: Duration = Duration::from_millis(100);
+/// Progress notices that are due within this time share one wake-up.
+const WAIT_MIN: Duration = Duration::from_millis(5);
+
 /// The streams that wait for progress responses.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
@@ -54,7 +59,7 @@ impl Progress {
 }
 
 impl Hub {
-    /// Sends the progress notices that are due. Call it at [`Hub::next_tick`] or more often.
+    /// Sends the progress notices that are due. [`Hub::sync`] does this, too.
     pub fn tick(&mut self, now: Duration, out: &mut Vec<Response>) {
         for stream in std::mem::take(&mut self.progress.new_streams) {
             self.set_deadline(stream, now + self.streams[stream].progress_interval);
@@ -75,14 +80,18 @@ impl Hub {
         self.progress.deadlines.insert((deadline, stream));
     }
 
-    /// When [`Hub::tick`] must be called next; zero means at once.
+    /// How long the caller may wait for input before it calls [`Hub::sync`]. A fixed time would delay notices by up to a whole
+    /// interval.
     #[must_use]
-    pub fn next_tick(&self) -> Option<Duration> {
-        if self.progress.new_streams.is_empty() {
-            self.progress.deadlines.first().map(|(deadline, _)| *deadline)
-        } else {
-            Some(Duration::ZERO)
+    pub fn idle_time(&self, now: Duration) -> Duration {
+        if self.has_work() {
+            return Duration::ZERO;
         }
+        if !self.progress.new_streams.is_empty() {
+            return WAIT_MIN;
+        }
+        let next = self.progress.deadlines.first();
+        next.map_or(WAIT_MAX, |(due, _)| due.saturating_sub(now).clamp(WAIT_MIN, WAIT_MAX))
     }
 
     /// Sends the notices of a stream that are due at a tick.

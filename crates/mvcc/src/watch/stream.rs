@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use super::reserve::{Loans, Reserve};
 use super::watcher::WatcherKey;
-use super::{Options, StreamId};
+use super::{Kind, Options, Response, StreamId};
 
 /// The key of a stream in [`Hub::streams`](super::Hub). It is used again after the stream was closed.
 pub(super) type StreamKey = usize;
@@ -15,7 +16,7 @@ pub(super) struct Stream {
     /// The watchers by their `watch_id`.
     pub(super) watchers: BTreeMap<i64, WatcherKey>,
     next_watch_id: i64,
-    pub(super) unacknowledged: Unacknowledged,
+    unacknowledged: Unacknowledged,
     pub(super) stalled: BTreeSet<WatcherKey>,
     /// The number of unanswered progress requests.
     pub(super) progress_requests: u32,
@@ -28,11 +29,14 @@ pub(super) struct Stream {
 
 /// The responses to a stream that the front door has not acknowledged.
 #[derive(Debug, Default)]
-pub(super) struct Unacknowledged {
+struct Unacknowledged {
     /// The number of events of each response, and their size in bytes, oldest first.
     sizes: VecDeque<(usize, usize)>,
     /// Invariant: the sum of the sizes in bytes.
     bytes: usize,
+    /// The number of the oldest one; responses are numbered from 0.
+    first: u64,
+    loans: Loans,
 }
 
 impl Stream {
@@ -64,31 +68,58 @@ impl Stream {
         options.outstanding_max.max(options.outstanding_per_watcher * self.watchers.len())
     }
 
-    /// Whether the stream gets no more events, assuming `more` responses in addition to the unacknowledged ones.
-    pub(super) fn is_full(&self, options: &Options, more: usize) -> bool {
-        self.unacknowledged.sizes.len() + more >= self.responses_max(options)
-            || self.unacknowledged.bytes >= options.outstanding_bytes_max
+    fn has_allowance(&self, options: &Options, more: usize) -> bool {
+        self.unacknowledged.sizes.len() + more < self.responses_max(options)
+            && self.unacknowledged.bytes < options.outstanding_bytes_max
     }
 
-    /// Whether enough was acknowledged for stalled watchers to resume.
-    pub(super) fn is_drained(&self, options: &Options) -> bool {
+    /// Whether the stream gets no more events, assuming `more` responses in addition to the unacknowledged ones.
+    pub(super) fn is_full(&self, options: &Options, reserve: &Reserve, more: usize) -> bool {
+        !self.has_allowance(options, more)
+            && !reserve.has_room(&self.unacknowledged.loans, self.watchers.len(), 1)
+    }
+
+    /// Whether enough was acknowledged for stalled watchers to resume: half of the allowance, or of what it may borrow.
+    pub(super) fn is_drained(&self, options: &Options, reserve: &Reserve) -> bool {
         self.unacknowledged.sizes.len() <= self.responses_max(options) / 2
             && self.unacknowledged.bytes <= options.outstanding_bytes_max / 2
+            || reserve.has_room(&self.unacknowledged.loans, self.watchers.len(), 2)
     }
-}
 
-impl Unacknowledged {
-    pub(super) fn add(&mut self, events: usize, bytes: usize) {
-        self.sizes.push_back((events, bytes));
-        self.bytes += bytes;
+    /// Counts a new response. Returns the number of its events.
+    pub(super) fn count(
+        &mut self,
+        response: &Response,
+        options: &Options,
+        reserve: &mut Reserve,
+    ) -> usize {
+        let events =
+            if let Kind::Events { events, .. } = &response.kind { events.len() } else { 0 };
+        // Other responses are sent even to a full stream, so they could take all of the reserve.
+        let borrows = matches!(response.kind, Kind::Events { .. } | Kind::Progress)
+            && !self.has_allowance(options, 0);
+        let Unacknowledged { sizes, bytes, first, loans } = &mut self.unacknowledged;
+        if borrows {
+            reserve.lend(loans, *first + sizes.len() as u64, response);
+        }
+        let size = response.bytes();
+        sizes.push_back((events, size));
+        *bytes += size;
+        events
     }
 
     /// Removes the oldest `responses` responses. Returns the number of their events.
-    pub(super) fn remove(&mut self, responses: u32) -> usize {
-        let count = self.sizes.len().min(responses as usize);
-        let sum = |sum: (usize, usize), size: (usize, usize)| (sum.0 + size.0, sum.1 + size.1);
-        let (events, bytes) = self.sizes.drain(..count).fold((0, 0), sum);
-        self.bytes -= bytes;
-        events
+    pub(super) fn acknowledge(&mut self, responses: u32, reserve: &mut Reserve) -> usize {
+        let Unacknowledged { sizes, bytes, first, loans } = &mut self.unacknowledged;
+        let count = sizes.len().min(responses as usize);
+        let mut all_events = 0;
+        for (events, size) in sizes.drain(..count) {
+            all_events += events;
+            *bytes -= size;
+        }
+        super::shrink(sizes);
+        *first += count as u64;
+        reserve.take_back(loans, *first);
+        all_events
     }
 }

@@ -52,7 +52,7 @@ impl Hub {
     /// Whether there are watchers that are behind and could catch up now.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        !self.behind.is_empty() && !self.reader.is_retired()
+        !self.behind.is_empty() && !self.reader.is_retired() && !self.needs_users()
     }
 
     pub(super) fn join_synced(&mut self, key: WatcherKey) {

@@ -1,5 +1,7 @@
 //! The state of one watcher.
 
+use std::sync::Arc;
+
 use super::group::Keys;
 use super::stream::StreamKey;
 use crate::EventKind;
@@ -13,6 +15,7 @@ pub(super) struct Watcher {
     /// The id that the client knows, unique on the stream.
     pub(super) watch_id: i64,
     pub(super) keys: Keys,
+    pub(super) user: Option<Arc<str>>,
     pub(super) start_revision: i64,
     /// The first revision that was not sent to it.
     pub(super) min_revision: i64,

@@ -9,3 +9,4 @@ mod script;
 mod store;
 mod until;
 mod watch;
+mod watch_limits;

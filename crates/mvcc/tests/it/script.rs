@@ -234,6 +234,7 @@ impl World {
                 no_delete: words.get("nodelete").is_some(),
                 prev_kv: words.get("prev").is_some(),
                 fragment: words.get("fragment").is_some(),
+                user: None,
             }),
             "cancel" => Command::Cancel { stream, watch_id },
             "progress" => Command::Progress { stream },
@@ -283,6 +284,7 @@ impl World {
                 Kind::Compacted { compact_revision } => {
                     writeln!(said, "canceled, compacted at {compact_revision}")
                 }
+                Kind::Denied(error) => writeln!(said, "canceled: {error}"),
                 Kind::Progress => writeln!(said, "progress"),
                 Kind::Events { events, prev_kv, fragment } => {
                     let fragment = if fragment { ", may be split" } else { "" };
@@ -385,5 +387,6 @@ fn hub_options() -> Options {
         outstanding_max: 8,
         outstanding_per_watcher: 0,
         outstanding_bytes_max: 256,
+        ..Options::default()
     }
 }

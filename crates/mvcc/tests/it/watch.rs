@@ -221,6 +221,7 @@ impl World {
             no_delete,
             prev_kv,
             fragment: false,
+            user: None,
         };
         let before = self.out.len();
         self.hub.command(Command::Create(create), &mut self.out);
@@ -292,11 +293,16 @@ impl World {
                     assert!(response.revision >= 1);
                     continue;
                 }
+                Kind::Denied(_) => panic!("there are no users"),
                 Kind::Refused(_) | Kind::Canceled => {
                     assert!(response.revision >= 1);
                     continue;
                 }
                 Kind::Compacted { .. } => assert_eq!(response.revision, 0),
+                Kind::Progress | Kind::Events { .. } if self.options.reserve_bytes > 0 => {
+                    // The last response may exceed the reserve.
+                    assert!(self.hub.borrowed_bytes() < self.options.reserve_bytes + 3000);
+                }
                 Kind::Progress | Kind::Events { .. } => {
                     let created = self.created.get(&response.stream).copied().unwrap_or(0);
                     let share = self.options.outstanding_per_watcher * created;
@@ -328,6 +334,7 @@ impl World {
                     heard.events.push(show_event(event, false));
                 }
                 heard.revision = last;
+                check_complete(&self.model, heard, response.revision);
                 self.events_heard += events.len();
             }
             Kind::Progress if response.watch_id == -1 => {
@@ -367,6 +374,10 @@ impl World {
             self.run(&Step::Sync);
         }
         assert_eq!(self.hub.stats().slow_watchers, 0);
+        for stream in 1..=STREAMS {
+            self.run(&Step::Ack(stream, u32::MAX));
+        }
+        assert!(self.outstanding.values().flatten().count() > 0 || self.hub.borrowed_bytes() == 0);
         for heard in self.watchers.values().filter(|heard| !heard.compacted) {
             check_complete(&self.model, heard, self.model.current);
         }
@@ -418,6 +429,7 @@ fn each_watcher_hears_of_its_events(
     outstanding_max: usize,
     outstanding_per_watcher: usize,
     outstanding_bytes_max: usize,
+    reserve_bytes: usize,
 ) {
     let events_heard = Cell::new(0);
     let mut runner = TestRunner::new(ProptestConfig::with_cases(200));
@@ -428,6 +440,8 @@ fn each_watcher_hears_of_its_events(
             outstanding_max,
             outstanding_per_watcher,
             outstanding_bytes_max,
+            reserve_bytes,
+            response_bytes_max: 200,
         });
         for step in &steps {
             world.run(step);
@@ -445,15 +459,20 @@ fn each_watcher_hears_of_its_events(
 
 #[test]
 fn with_few_responses_on_their_way() {
-    each_watcher_hears_of_its_events(6, 0, 1 << 20);
+    each_watcher_hears_of_its_events(6, 0, 1 << 20, 0);
 }
 
 #[test]
 fn with_few_responses_for_each_watcher_on_their_way() {
-    each_watcher_hears_of_its_events(1, 2, 1 << 20);
+    each_watcher_hears_of_its_events(1, 2, 1 << 20, 0);
 }
 
 #[test]
 fn with_few_bytes_on_their_way() {
-    each_watcher_hears_of_its_events(1000, 0, 60);
+    each_watcher_hears_of_its_events(1000, 0, 60, 0);
+}
+
+#[test]
+fn with_a_small_reserve() {
+    each_watcher_hears_of_its_events(2, 0, 60, 4000);
 }

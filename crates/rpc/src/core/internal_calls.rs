@@ -5,7 +5,7 @@ use api::service::Rpc;
 use api::{Code, Error, Status};
 use bytes::Bytes;
 use grpc::server::Head;
-use mvcc::watch::Response;
+use mvcc::watch::{Response, Unsent};
 use rustc_hash::FxHashMap;
 use tokio::sync::{mpsc, oneshot};
 
@@ -72,6 +72,12 @@ impl InternalCall {
         }
     }
 
+    /// The state of a watch stream, and what its task has not taken.
+    fn watch(&mut self) -> Option<(&mut watch::WatchStream, Unsent)> {
+        let CallState::Stream(CallStream::Watch(watch)) = &mut self.state else { return None };
+        Some((watch, Unsent { stream: self.untaken, connection: 0 }))
+    }
+
     /// What the observer needs to end the call.
     fn end(&mut self) -> EndedCall<'_> {
         EndedCall {
@@ -88,7 +94,7 @@ impl InternalCall {
         core.pending.proposals.withdraw(self.info.key, &core.link, &mut core.observer);
         core.users.release(self.info.credentials);
         if let CallState::Stream(CallStream::Watch(watch)) = &self.state {
-            core.pending.watches.close(watch.hub_stream);
+            core.pending.watches.close(watch.outbox.stream());
         }
     }
 }
@@ -228,26 +234,22 @@ impl InternalCalls {
         call.release(core);
     }
 
-    fn watch(&mut self, key: CallKey) -> Option<&mut watch::WatchStream> {
-        match &mut self.calls.get_mut(&key)?.state {
-            CallState::Stream(CallStream::Watch(watch)) => Some(watch),
-            _ => None,
-        }
+    fn watch(&mut self, key: CallKey) -> Option<(&mut watch::WatchStream, Unsent)> {
+        self.calls.get_mut(&key)?.watch()
     }
 
     /// Encodes the responses of the watch hub that have waited, as far as the task has room. Until then all watchers
     /// share their events, so a client that does not read costs little memory.
     fn send_waiting_events(&mut self, key: CallKey, core: &mut CoreState) {
-        while self.takes_responses(key)
-            && let Some(response) = self.watch(key).and_then(|watch| watch.waiting.pop_front())
+        while let Some((watch, unsent)) = self.watch(key)
+            && let Some(response) = watch.outbox.pop(unsent)
         {
             self.send_event(key, &response, core);
         }
     }
 
     fn send_event(&mut self, key: CallKey, response: &Response, core: &mut CoreState) {
-        let Some(watch) = self.watch(key) else { return };
-        watch.count(response);
+        let Some((watch, _)) = self.watch(key) else { return };
         if !std::mem::replace(&mut watch.is_listed, true) {
             self.unacked.push(key);
         }
@@ -261,14 +263,10 @@ impl InternalCalls {
     pub(crate) fn acknowledge(&mut self, core: &mut CoreState) {
         let calls = &mut self.calls;
         self.unacked.retain(|key| {
-            let Some(call) = calls.get_mut(key) else { return false };
-            let CallState::Stream(CallStream::Watch(watch)) = &mut call.state else { return false };
-            if call.untaken > UNTAKEN_MAX {
-                return true;
-            }
-            watch.acknowledge(core);
-            watch.is_listed = false;
-            false
+            let watch = calls.get_mut(key).and_then(InternalCall::watch);
+            let Some((watch, unsent)) = watch else { return false };
+            watch.is_listed = !watch.outbox.acknowledge(unsent, &mut core.pending.watches.commands);
+            watch.is_listed
         });
     }
 
@@ -388,12 +386,9 @@ impl CallOwner for InternalCalls {
 
     fn on_watch_responses(&mut self, key: CallKey, responses: &[Response], core: &mut CoreState) {
         for response in responses {
-            let has_room = self.takes_responses(key);
-            let Some(watch) = self.watch(key) else { return };
-            if has_room && watch.waiting.is_empty() {
+            let Some((watch, unsent)) = self.watch(key) else { return };
+            if watch.outbox.offer(response, unsent) {
                 self.send_event(key, response, core);
-            } else {
-                watch.waiting.push_back(response.clone());
             }
         }
     }

@@ -119,7 +119,9 @@ impl Traces {
                     None
                 }
                 Kind::Refused(_) => operations.pop_front(),
-                Kind::Canceled | Kind::Compacted { .. } => watchers.remove(watch_id),
+                Kind::Canceled | Kind::Compacted { .. } | Kind::Denied(_) => {
+                    watchers.remove(watch_id)
+                }
                 Kind::Progress | Kind::Events { .. } => None,
             };
             self.export(ended);

@@ -95,7 +95,7 @@ impl CallStream {
         request: &[u8],
     ) -> Option<Result<Next, Status>> {
         match self {
-            Self::Watch(watch) => Some(watch::request(core, call, watch.hub_stream, request)),
+            Self::Watch(watch) => Some(watch::request(core, call, watch.outbox.stream(), request)),
             Self::LeaseKeepAlive(keep_alive) => Some(keep_alive.request(core, call, request)),
             Self::Reflection(reflection) => Some(reflection.request(core, request)),
             #[cfg(feature = "interop")]

@@ -1,6 +1,6 @@
 //! `etcdserverpb.Watch`: passes requests to the watch hub, and encodes its responses.
 
-use std::collections::VecDeque;
+use std::sync::Arc;
 
 use api::error::transport;
 use api::etcdserverpb as pb;
@@ -10,7 +10,7 @@ use api::response::{EventRef, WatchResponseRef};
 use api::service::Rpc;
 use api::wire::Encode as _;
 use api::{Error, Status};
-use mvcc::watch::{Command, Create, Kind, Response};
+use mvcc::watch::{Command, Create, Kind, Outbox, Response};
 use mvcc::{Event, EventKind};
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
@@ -21,46 +21,20 @@ use crate::call::users::UnknownUser;
 use crate::core_state::{CoreState, ReadOp};
 use crate::observe::operation;
 
+/// Fragments stay below this size even if larger requests are allowed, because gRPC's clients receive 4 MiB by default.
+const FRAGMENT_BYTES_MAX: usize = 2 << 20;
+
 /// The state of a watch stream.
 #[derive(Debug)]
 pub(crate) struct WatchStream {
-    /// The stream's id at the watch hub.
-    pub(crate) hub_stream: u64,
-    /// The number of responses that were encoded but not acknowledged to the hub yet.
-    pub(crate) unacked: u32,
-    /// The bytes of their events.
-    unacked_bytes: usize,
-    /// Responses that wait until the client has read earlier ones. The hub limits their number. They are not encoded
-    /// yet, because that would take more memory: watchers share the events in them.
-    pub(crate) waiting: VecDeque<Response>,
+    pub(crate) outbox: Outbox,
     /// Whether the stream is on its owner's list of watch streams to look after.
     pub(crate) is_listed: bool,
 }
 
 impl WatchStream {
     pub(crate) fn new(hub_stream: u64) -> Self {
-        Self {
-            hub_stream,
-            unacked: 0,
-            unacked_bytes: 0,
-            waiting: VecDeque::new(),
-            is_listed: false,
-        }
-    }
-
-    /// Counts a response that is being sent.
-    pub(crate) fn count(&mut self, response: &Response) {
-        self.unacked += 1;
-        self.unacked_bytes += response.bytes();
-    }
-
-    /// Acknowledges to the hub all responses that were sent.
-    pub(crate) fn acknowledge(&mut self, core: &mut CoreState) {
-        let responses = std::mem::take(&mut self.unacked);
-        if responses > 0 {
-            let bytes = std::mem::take(&mut self.unacked_bytes);
-            core.pending.watches.acknowledge(self.hub_stream, responses, bytes);
-        }
+        Self { outbox: Outbox::new(hub_stream), is_listed: false }
     }
 }
 
@@ -92,8 +66,10 @@ pub(crate) fn request_again(
                 return refuse(core, error);
             }
             core.observer.begin_request(call, || operation::watch(&create));
+            let user = core.users.identify(call.credentials).ok().filter(|user| !user.is_nobody());
+            let user = user.map(|user| Arc::clone(&user.name));
             let has = |filter: FilterType| create.filters.contains(&filter.into());
-            core.pending.watches.send(Command::Create(Create {
+            core.pending.watches.commands.push(Command::Create(Create {
                 stream,
                 watch_id: create.watch_id,
                 no_put: has(FilterType::Noput),
@@ -104,13 +80,17 @@ pub(crate) fn request_again(
                 progress_notify: create.progress_notify,
                 prev_kv: create.prev_kv,
                 fragment: create.fragment,
+                user,
             }));
         }
         Some(RequestUnion::CancelRequest(cancel)) => {
-            core.pending.watches.send(Command::Cancel { stream, watch_id: cancel.watch_id });
+            core.pending
+                .watches
+                .commands
+                .push(Command::Cancel { stream, watch_id: cancel.watch_id });
         }
         Some(RequestUnion::ProgressRequest(_)) => {
-            core.pending.watches.send(Command::Progress { stream })
+            core.pending.watches.commands.push(Command::Progress { stream })
         }
         None => {}
     }
@@ -173,9 +153,14 @@ pub(crate) fn respond(
             message.canceled = true;
             message.compact_revision = *compact_revision;
         }
+        Kind::Denied(error) => {
+            message.canceled = true;
+            reason = Status::from(*error).to_string();
+            message.cancel_reason = &reason;
+        }
         Kind::Progress => {}
         Kind::Events { events, prev_kv, fragment } => {
-            let max = core.link.limits.max_receive_bytes();
+            let max = core.link.limits.max_receive_bytes().min(FRAGMENT_BYTES_MAX);
             if !*fragment || events.len() < 2 {
                 let message =
                     Message { events: event_refs(events, *prev_kv), ..message_head(&message) };

@@ -119,6 +119,7 @@ pub(crate) fn apply(
         watch: mvcc::watch::Options {
             progress_notify_interval: config.watch_progress_notify_interval,
             seed: clock.unix_time().as_nanos() as u64,
+            reserve_bytes: watch_reserve_bytes(resources),
             ..mvcc::watch::Options::default()
         },
     }
@@ -163,6 +164,12 @@ pub(crate) fn front_door(config: &Config, extra: &ExtraSettings, resources: Reso
         ..Limits::default()
     };
     fit_into_memory(limits, resources)
+}
+
+/// The memory for the events of watchers that pause.
+fn watch_reserve_bytes(resources: Resources) -> usize {
+    const BYTES_MAX: usize = 512 << 20;
+    memory_part(resources, 16).map_or(BYTES_MAX, |bytes| bytes.min(BYTES_MAX))
 }
 
 /// The memory for the responses of large ranges. A single one may take half of the limit; etcd holds each response twice.

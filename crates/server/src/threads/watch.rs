@@ -9,7 +9,7 @@ use std::time::Duration;
 use metrics::Metrics;
 use mvcc::watch::{Hub, Kind, Response};
 use platform::Clock;
-use rpc::{CoreMessage, Inbox, Token, WatchInput};
+use rpc::{CoreMessage, Inbox, State, Token, WatchInput};
 
 use crate::StartError;
 use crate::heal::DamageExit;
@@ -19,11 +19,6 @@ use crate::shared::failpoint::reach;
 use crate::shared::inboxes::deliver_all;
 use crate::shared::queues::WATCH_INPUTS_MAX;
 use crate::shared::spawn::start_thread;
-
-/// The longest time between two checks of the hub's timers.
-const TICK: Duration = Duration::from_millis(100);
-/// Progress notices that are due within this time share one wake-up.
-const WAIT_MIN: Duration = Duration::from_millis(5);
 
 /// How many inputs the hub takes before its responses are passed on.
 const BATCH_MAX: usize = 64;
@@ -39,6 +34,7 @@ pub(crate) fn start(
         on_damage: DamageExit::new(shared.config),
         clock: shared.clock,
         inputs,
+        state: Arc::clone(&shared.state),
         is_watched: Arc::clone(&shared.is_watched),
         inboxes: Arc::clone(&shared.inboxes),
         metrics: Arc::clone(&shared.metrics),
@@ -51,6 +47,7 @@ struct WatchThread<C> {
     on_damage: DamageExit,
     clock: C,
     inputs: Receiver<WatchInput>,
+    state: Arc<State>,
     is_watched: Arc<AtomicBool>,
     inboxes: Arc<[Arc<Inbox>]>,
     metrics: Arc<Metrics>,
@@ -59,12 +56,9 @@ struct WatchThread<C> {
 impl<C: Clock> WatchThread<C> {
     fn run(mut self) {
         let mut responses = Vec::new();
+        self.pass_users(&mut responses);
         loop {
-            let wait = match self.hub.has_work() {
-                true => Duration::ZERO,
-                false => idle_wait(self.hub.next_tick(), self.clock.monotonic()),
-            };
-            match self.inputs.recv_timeout(wait) {
+            match self.inputs.recv_timeout(self.hub.idle_time(self.clock.monotonic())) {
                 Ok(input) => self.handle(input, &mut responses),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -72,6 +66,9 @@ impl<C: Clock> WatchThread<C> {
             for _ in 1..BATCH_MAX {
                 let Ok(input) = self.inputs.try_recv() else { break };
                 self.handle(input, &mut responses);
+            }
+            if self.hub.needs_users() {
+                self.pass_users(&mut responses);
             }
             let now = self.clock.monotonic();
             #[cfg(feature = "failpoints")]
@@ -81,7 +78,6 @@ impl<C: Clock> WatchThread<C> {
             if let Err(err) = self.hub.sync(now, &mut responses) {
                 self.on_damage.exit("failed to read the store for watchers", &err);
             }
-            self.hub.tick(now, &mut responses);
             if !responses.is_empty() {
                 let sent = Sent::count(&responses);
                 self.deliver(&mut responses);
@@ -91,7 +87,16 @@ impl<C: Clock> WatchThread<C> {
         }
     }
 
+    fn pass_users(&mut self, responses: &mut Vec<Response>) {
+        let users = self.state.auth.read().clone();
+        self.hub.set_users(&users, responses);
+    }
+
     fn handle(&mut self, input: WatchInput, responses: &mut Vec<Response>) {
+        // Apply publishes a change of users before it sends later events.
+        if self.hub.needs_users() {
+            self.pass_users(responses);
+        }
         match input {
             WatchInput::Events(batches) => {
                 for batch in batches {
@@ -205,26 +210,5 @@ impl Sent {
             }
         }
         sent
-    }
-}
-
-/// How long the thread waits for input if the hub has no work. A fixed time would delay notices by up to a whole interval.
-fn idle_wait(next_notice: Option<Duration>, now: Duration) -> Duration {
-    next_notice.map_or(TICK, |due| due.saturating_sub(now).clamp(WAIT_MIN, TICK))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_thread_wakes_for_the_next_progress_notice() {
-        let wait = |due: Option<u64>| {
-            idle_wait(due.map(Duration::from_millis), Duration::from_millis(1000)).as_millis()
-        };
-        assert_eq!(
-            [None, Some(9000), Some(1030), Some(1001), Some(0)].map(wait),
-            [100, 100, 30, 5, 5]
-        );
     }
 }

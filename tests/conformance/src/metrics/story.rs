@@ -315,7 +315,7 @@ impl Story {
     async fn slow_watcher(&self, one: usize) -> Result<(), String> {
         let channel = self.channel(one).await?;
         let stream = self.watched(&channel).await?;
-        self.puts(one, 400, 50_000).await?;
+        self.puts(one, 700, 50_000).await?;
         self.eventually("slow watcher", async || {
             let slow = self.watch.value(self.port(one), "etcd_debugging_mvcc_slow_watcher_total");
             slow.filter(|slow| *slow > 0.0)

@@ -31,7 +31,7 @@ use crate::transport::Remote;
 use call::Call;
 
 /// A stream with more unsent bytes than this gets no new responses, or its further requests are held back.
-const UNSENT_MAX: usize = 64 << 10;
+const UNSENT_MAX: usize = mvcc::watch::Unsent::STREAM_MAX;
 
 /// The largest header list of a request in bytes, as in grpc-go.
 const HEADER_LIST_MAX: u32 = 16 << 20;

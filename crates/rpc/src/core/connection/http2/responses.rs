@@ -228,7 +228,7 @@ impl Http2 {
         core.users.release(call.info.credentials);
         match &call.state {
             CallState::Stream(CallStream::Watch(watch)) => {
-                core.pending.watches.close(watch.hub_stream)
+                core.pending.watches.close(watch.outbox.stream())
             }
             CallState::Waiting | CallState::Work(_) => {
                 self.unqueue_job(stream);

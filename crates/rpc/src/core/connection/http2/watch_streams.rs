@@ -1,18 +1,12 @@
 //! Watch streams: sends the events of the watch hub as fast as the client reads them, and acknowledges them to the hub.
 
-use std::borrow::Borrow;
-
 use http2::{Account, StreamId};
-use mvcc::watch::Response;
+use mvcc::watch::{Kind, Response, Unsent};
 
-use super::{Http2, UNSENT_MAX};
+use super::Http2;
 use crate::core::call_owner::CallOwner as _;
 use crate::core_state::CoreState;
 use crate::service::{CallState, CallStream, watch};
-
-/// With more unsent bytes than this on all watch streams of a connection, they get no events. The watch hub then gets no
-/// acknowledgements and stops sending, too. Other responses do not count, or a large range would stop the events.
-const UNSENT_TOTAL_MAX: usize = 4 << 20;
 
 /// Watch responses of a stream are gathered up to this many bytes and sent together. With one more response they
 /// usually still fit into one DATA frame.
@@ -27,33 +21,24 @@ impl Http2 {
         core: &mut CoreState,
     ) {
         self.mark_watch_ready(stream);
-        self.send_waiting_events(stream, core);
-        let mut rest = responses.iter();
-        if self.watch(stream).is_some_and(|watch| watch.waiting.is_empty()) {
-            self.send_events(stream, core, |_| rest.next());
-        }
-        if let Some(watch) = self.watch(stream) {
-            watch.waiting.extend(rest.cloned());
-        }
+        self.send_events(stream, responses, core);
     }
 
     /// Sends waiting responses on watch streams whose client keeps up, and acknowledges to the watch hub what was sent.
     pub(super) fn continue_watch_streams(&mut self, core: &mut CoreState) {
-        if self.has_too_many_events() {
+        let connection = self.engine.unsent_up_to(Account::Events);
+        if (Unsent { stream: 0, connection }).is_connection_full() {
             return;
         }
         for stream in std::mem::take(&mut self.ready_watch_streams) {
-            self.send_waiting_events(stream, core);
-            let is_full = self.has_too_many_events();
-            let unsent = self.engine.unsent(stream);
+            self.send_events(stream, &[], core);
+            let unsent = self.unsent_events(stream);
             let Some(watch) = self.watch(stream) else { continue };
-            if is_full {
+            watch.outbox.acknowledge(unsent, &mut core.pending.watches.commands);
+            // The engine reports when a stream has room again, but not when the connection has.
+            watch.is_listed = unsent.is_connection_full();
+            if watch.is_listed {
                 self.ready_watch_streams.push(stream);
-                continue;
-            }
-            watch.is_listed = false;
-            if unsent <= UNSENT_MAX {
-                watch.acknowledge(core);
             }
         }
     }
@@ -74,37 +59,28 @@ impl Http2 {
         true
     }
 
-    fn has_room_for_events(&self, stream: StreamId) -> bool {
-        self.engine.unsent(stream) <= UNSENT_MAX && !self.has_too_many_events()
+    fn unsent_events(&self, stream: StreamId) -> Unsent {
+        let connection = self.engine.unsent_up_to(Account::Events);
+        Unsent { stream: self.engine.unsent(stream), connection }
     }
 
-    fn has_too_many_events(&self) -> bool {
-        self.engine.unsent_up_to(Account::Events) > UNSENT_TOTAL_MAX
-    }
-
-    /// Sends the responses that wait on a watch stream, as far as there is room.
-    fn send_waiting_events(&mut self, stream: StreamId, core: &mut CoreState) {
-        self.send_events(stream, core, |http2| http2.watch(stream)?.waiting.pop_front());
-    }
-
-    /// Encodes responses of the watch hub and sends them in groups, as long as there is room.
-    fn send_events<R: Borrow<Response>>(
-        &mut self,
-        stream: StreamId,
-        core: &mut CoreState,
-        mut next: impl FnMut(&mut Self) -> Option<R>,
-    ) {
+    /// Encodes the waiting responses and then the new ones, and sends them in groups, as far as the outbox lets them go.
+    fn send_events(&mut self, stream: StreamId, new: &[Response], core: &mut CoreState) {
         core.frame.clear();
-        while (core.frame.len() > 0 || self.has_room_for_events(stream))
-            && let Some(response) = next(self)
-        {
-            let response = response.borrow();
-            if let Some(watch) = self.watch(stream) {
-                watch.count(response);
-            }
+        let mut new = new.iter();
+        let mut unsent = self.unsent_events(stream);
+        while let Some(watch) = self.watch(stream) {
+            let waiting = watch.outbox.pop(unsent);
+            let offered = || new.find(|response| watch.outbox.offer(response, unsent));
+            let Some(response) = waiting.as_ref().or_else(offered) else { break };
             if let Err(status) = watch::respond(core, response, |core| self.gather(stream, core)) {
                 self.send_gathered(stream, core);
                 return self.finish(stream, status, core);
+            }
+            // The frame is empty after it was sent. Fragments may have been sent before those that it holds.
+            if core.frame.len() == 0 || matches!(response.kind, Kind::Events { fragment: true, .. })
+            {
+                unsent = self.unsent_events(stream);
             }
         }
         self.send_gathered(stream, core);

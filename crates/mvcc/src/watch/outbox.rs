@@ -1,0 +1,239 @@
+//! The front door's side of the hub: when a response goes to its connection, when it counts as sent, and when the hub learns
+//! of that.
+
+use std::collections::VecDeque;
+
+use super::{Command, Response, StreamId};
+
+/// With this many commands waiting for room in the hub's queue, the front door takes no more requests of watch streams.
+const WATCH_BACKLOG_MAX: usize = 10_000;
+
+/// Acknowledgements wake the hub only once they are for this many responses, or this many bytes of events. The hub lets a stream
+/// have eight times as much on its way.
+const HELD_RESPONSES_MAX: usize = 128;
+const HELD_BYTES_MAX: usize = 128 << 10;
+
+/// With more unsent bytes than this on all watch streams of a connection, they get no responses. Other calls do not count, or a
+/// large range would stop the events.
+const UNSENT_TOTAL_MAX: usize = 4 << 20;
+
+/// The bytes of encoded responses that a client has not taken.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Unsent {
+    /// Those of one stream.
+    pub stream: usize,
+    /// Those of all watch streams of its connection.
+    pub connection: usize,
+}
+
+impl Unsent {
+    /// A stream with more unsent bytes than this gets no responses.
+    pub const STREAM_MAX: usize = 64 << 10;
+
+    /// Whether no watch stream of the connection gets responses.
+    #[must_use]
+    #[inline]
+    pub fn is_connection_full(self) -> bool {
+        self.connection > UNSENT_TOTAL_MAX
+    }
+
+    #[inline]
+    fn has_room(self) -> bool {
+        self.stream <= Self::STREAM_MAX && !self.is_connection_full()
+    }
+}
+
+/// The responses of one stream between the hub and the connection.
+#[derive(Debug)]
+pub struct Outbox {
+    stream: StreamId,
+    /// Responses that wait until the client has read earlier ones. The hub limits their number. They are not encoded yet,
+    /// because that would take more memory: watchers share the events in them.
+    waiting: VecDeque<Response>,
+    /// The responses that went to the connection and are not acknowledged yet, and the bytes of their events.
+    sent: u32,
+    sent_bytes: usize,
+}
+
+impl Outbox {
+    /// Creates the empty outbox of a stream.
+    #[must_use]
+    pub fn new(stream: StreamId) -> Self {
+        Self { stream, waiting: VecDeque::new(), sent: 0, sent_bytes: 0 }
+    }
+
+    /// The stream's id at the hub.
+    #[must_use]
+    #[inline]
+    pub fn stream(&self) -> StreamId {
+        self.stream
+    }
+
+    /// Takes a response of the hub. Returns true if the caller must send it now; otherwise a copy waits for [`Outbox::pop`].
+    #[must_use]
+    #[inline]
+    pub fn offer(&mut self, response: &Response, unsent: Unsent) -> bool {
+        let is_due = self.waiting.is_empty() && unsent.has_room();
+        if is_due {
+            self.count(response);
+        } else {
+            self.waiting.push_back(response.clone());
+        }
+        is_due
+    }
+
+    /// The oldest waiting response if there is room for it. The caller must send it.
+    #[must_use]
+    #[inline]
+    pub fn pop(&mut self, unsent: Unsent) -> Option<Response> {
+        if !unsent.has_room() {
+            return None;
+        }
+        let response = self.waiting.pop_front()?;
+        super::shrink(&mut self.waiting);
+        self.count(&response);
+        Some(response)
+    }
+
+    #[inline]
+    fn count(&mut self, response: &Response) {
+        self.sent += 1;
+        self.sent_bytes += response.bytes();
+    }
+
+    /// Acknowledges the responses that were sent. Returns false, and does nothing, while the client does not keep up.
+    #[inline]
+    pub fn acknowledge(&mut self, unsent: Unsent, commands: &mut Commands) -> bool {
+        if unsent.has_room() && self.sent > 0 {
+            let responses = std::mem::take(&mut self.sent);
+            commands.acknowledge(self.stream, responses, std::mem::take(&mut self.sent_bytes));
+        }
+        unsent.has_room()
+    }
+}
+
+/// The commands of a thread of the front door that the hub has not got yet. They go there in batches.
+#[derive(Debug, Default)]
+pub struct Commands {
+    unsent: Vec<Command>,
+    /// If false, `unsent` has only acknowledgements that can wait for the next tick.
+    is_due: bool,
+    /// What these acknowledgements are for.
+    held_responses: usize,
+    held_bytes: usize,
+}
+
+impl Commands {
+    /// Adds a command, which makes the batch due.
+    pub fn push(&mut self, command: Command) {
+        self.unsent.push(command);
+        self.is_due = true;
+    }
+
+    fn acknowledge(&mut self, stream: StreamId, responses: u32, bytes: usize) {
+        self.unsent.push(Command::Ack { stream, responses });
+        self.held_responses += responses as usize;
+        self.held_bytes += bytes;
+        self.is_due |=
+            self.held_responses >= HELD_RESPONSES_MAX || self.held_bytes >= HELD_BYTES_MAX;
+    }
+
+    /// Makes the acknowledgements due that have waited. Call it regularly unless [`Commands::is_empty`].
+    #[inline]
+    pub fn tick(&mut self) {
+        self.is_due = !self.is_empty();
+    }
+
+    /// Whether [`Commands::hand_over`] must be called at the end of this turn.
+    #[must_use]
+    #[inline]
+    pub fn is_due(&self) -> bool {
+        self.is_due
+    }
+
+    /// Whether the hub has got all commands.
+    #[must_use]
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.unsent.is_empty()
+    }
+
+    /// Whether the hub keeps up, so that more requests may be read.
+    #[must_use]
+    #[inline]
+    pub fn has_room(&self) -> bool {
+        self.unsent.len() < WATCH_BACKLOG_MAX
+    }
+
+    /// Gives the batch to `send`, which returns it if the hub's queue is full. It then stays due.
+    pub fn hand_over(&mut self, send: impl FnOnce(Vec<Command>) -> Option<Vec<Command>>) {
+        let unsent = send(std::mem::take(self).unsent).unwrap_or_default();
+        self.is_due = !unsent.is_empty();
+        self.unsent = unsent;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::watch::Kind;
+
+    const ROOM: Unsent = Unsent { stream: Unsent::STREAM_MAX, connection: UNSENT_TOTAL_MAX };
+
+    fn progress(revision: i64) -> Response {
+        Response { stream: 1, watch_id: 0, revision, kind: Kind::Progress }
+    }
+
+    fn acknowledged(commands: &mut Commands) -> u32 {
+        let mut sum = 0;
+        commands.hand_over(|batch| {
+            for command in batch {
+                let Command::Ack { responses, .. } = command else { continue };
+                sum += responses;
+            }
+            None
+        });
+        sum
+    }
+
+    #[test]
+    fn responses_wait_in_order_and_unacknowledged_while_there_is_no_room() {
+        let full_stream = Unsent { stream: ROOM.stream + 1, ..ROOM };
+        let full_connection = Unsent { connection: ROOM.connection + 1, ..ROOM };
+        for full in [full_stream, full_connection] {
+            let mut outbox = Outbox::new(1);
+            let mut commands = Commands::default();
+            assert!(outbox.offer(&progress(1), ROOM));
+            assert!(!outbox.offer(&progress(2), full));
+            assert!(!outbox.offer(&progress(3), ROOM));
+            assert!(outbox.pop(full).is_none());
+            assert!(!outbox.acknowledge(full, &mut commands));
+            assert!(commands.is_empty());
+            let revisions = std::iter::from_fn(|| Some(outbox.pop(ROOM)?.revision));
+            assert_eq!(revisions.collect::<Vec<_>>(), [2, 3]);
+            assert!(outbox.acknowledge(ROOM, &mut commands));
+            assert_eq!(acknowledged(&mut commands), 3);
+        }
+    }
+
+    #[test]
+    fn acknowledgements_wait_for_a_tick_a_command_or_many_more() {
+        let causes: [fn(&mut Commands); 4] = [
+            Commands::tick,
+            |commands| commands.push(Command::Progress { stream: 1 }),
+            |commands| commands.acknowledge(2, HELD_RESPONSES_MAX as u32, 0),
+            |commands| commands.acknowledge(2, 1, HELD_BYTES_MAX),
+        ];
+        for cause in causes {
+            let mut commands = Commands::default();
+            commands.acknowledge(1, 1, 100);
+            assert!(!commands.is_due());
+            cause(&mut commands);
+            assert!(commands.is_due());
+            commands.hand_over(Some);
+            assert!(commands.is_due(), "the queue was full");
+            assert!(acknowledged(&mut commands) > 0);
+            assert!(!commands.is_due() && commands.is_empty());
+        }
+    }
+}

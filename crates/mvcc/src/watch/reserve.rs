@@ -1,0 +1,120 @@
+//! The reserve: memory that all streams share for responses beyond their own allowance.
+//!
+//! Events that are only in the store are lost to a compaction. etcd keeps 130 responses of any size for a client that pauses,
+//! after the 4 MiB that the kernel takes, so such a client survives a compaction there. The reserve lends at least as much.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{Kind, Response};
+use crate::Event;
+
+/// The weight of the responses for which a stream may borrow. Each of its watchers adds [`RESPONSE_WEIGHT_MAX`], since one change
+/// may concern all of them.
+const STREAM_WEIGHT_MAX: usize = 16 << 20;
+/// A response weighs as much as its size, but at most this.
+const RESPONSE_WEIGHT_MAX: usize = 64 << 10;
+/// The memory of a response in the queues of the hub and of the front door, which grow by doubling.
+const RESPONSE_BYTES: usize = 192;
+/// The memory of a slice of events and of an event, besides the rows.
+const SLICE_BYTES: usize = 160;
+const EVENT_BYTES: usize = size_of::<Event>() + 64;
+/// A stream may hold this many times what is free. So a stream that never reads again leaves room for others.
+const SHARE_FACTOR: usize = 3;
+
+#[derive(Debug)]
+pub(super) struct Reserve {
+    bytes_max: usize,
+    bytes: usize,
+    /// The events that loans refer to, by their address. They count once, however many streams wait for them.
+    slices: BTreeMap<usize, Slice>,
+}
+
+#[derive(Debug)]
+struct Slice {
+    events: Arc<Vec<Event>>,
+    loans: usize,
+}
+
+/// What one stream has borrowed.
+#[derive(Debug, Default)]
+pub(super) struct Loans {
+    /// Oldest first.
+    list: VecDeque<Loan>,
+    /// Invariant: the sums of the loans' fields.
+    weight: usize,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Loan {
+    /// The number of the response on its stream.
+    response: u64,
+    /// The key in [`Reserve::slices`]; 0 without events.
+    slice: usize,
+    weight: usize,
+    /// How much it has added to the reserve.
+    bytes: usize,
+}
+
+impl Reserve {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, bytes: 0, slices: BTreeMap::new() }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether a stream with these loans and so many watchers could still borrow if it had `factor` times as much.
+    pub(super) fn has_room(&self, loans: &Loans, watchers: usize, factor: usize) -> bool {
+        let free = self.bytes_max.saturating_sub(self.bytes);
+        let of_watchers = watchers.saturating_mul(RESPONSE_WEIGHT_MAX);
+        loans.bytes.saturating_mul(factor) < free.saturating_mul(SHARE_FACTOR)
+            && loans.weight.saturating_mul(factor) < STREAM_WEIGHT_MAX.saturating_add(of_watchers)
+    }
+
+    /// Lends the memory of a response, which has this number on its stream.
+    pub(super) fn lend(&mut self, loans: &mut Loans, number: u64, response: &Response) {
+        let mut slice = 0;
+        let mut bytes = RESPONSE_BYTES;
+        if let Kind::Events { events, .. } = &response.kind {
+            slice = Arc::as_ptr(events).addr();
+            let new = || {
+                bytes += memory_of(events);
+                Slice { events: Arc::clone(events), loans: 0 }
+            };
+            self.slices.entry(slice).or_insert_with(new).loans += 1;
+        }
+        let weight = (RESPONSE_BYTES + response.bytes()).min(RESPONSE_WEIGHT_MAX);
+        self.bytes += bytes;
+        loans.bytes += bytes;
+        loans.weight += weight;
+        loans.list.push_back(Loan { response: number, slice, weight, bytes });
+    }
+
+    /// Takes back the loans for the responses with numbers below `end`.
+    pub(super) fn take_back(&mut self, loans: &mut Loans, end: u64) {
+        let count = loans.list.partition_point(|loan| loan.response < end);
+        for loan in loans.list.drain(..count) {
+            loans.bytes -= loan.bytes;
+            loans.weight -= loan.weight;
+            self.bytes -= RESPONSE_BYTES;
+            if let Entry::Occupied(mut slice) = self.slices.entry(loan.slice) {
+                slice.get_mut().loans -= 1;
+                if slice.get().loans == 0 {
+                    self.bytes -= memory_of(&slice.remove().events);
+                }
+            }
+        }
+        super::shrink(&mut loans.list);
+    }
+}
+
+fn memory_of(events: &[Event]) -> usize {
+    let rows = |event: &Event| event.kv.len() + event.prev_kv.as_ref().map_or(0, Bytes::len);
+    SLICE_BYTES + events.iter().map(|event| EVENT_BYTES + rows(event)).sum::<usize>()
+}

@@ -1,0 +1,282 @@
+//! What clients notice of the hub's limits: the size of responses, pauses, and changes of permissions.
+
+use std::time::Duration;
+
+use api::authpb::{Permission, permission};
+use api::etcdserverpb as pb;
+use api::internal::OpRef;
+use api::key_value::KeyValueRef;
+use mvcc::watch::{Command, Create, Hub, Kind, Options, Response};
+use platform::MemDisk;
+use prost::Message as _;
+
+use crate::harness::Member;
+
+const MIB: usize = 1 << 20;
+
+struct World {
+    member: Member,
+    users: auth::Store,
+    hub: Hub,
+    out: Vec<Response>,
+}
+
+impl World {
+    fn new(reserve_bytes: usize) -> Self {
+        let mut member = Member::open(MemDisk::new());
+        let users = auth::Store::restore(&mut member.backend).expect("no users");
+        let options = Options { reserve_bytes, ..Options::default() };
+        let mut hub = Hub::new(options, member.store.reader());
+        hub.set_users(users.reader(), &mut Vec::new());
+        Self { member, users, hub, out: Vec::new() }
+    }
+
+    /// Writes one revision with values of these sizes.
+    fn put(&mut self, prefix: &str, sizes: &[usize]) {
+        let mut txn = self.member.store.begin(&mut self.member.backend, true);
+        for (number, size) in sizes.iter().enumerate() {
+            let key = format!("{prefix}{number}");
+            txn.put(key.as_bytes(), &vec![0; *size], 0, false).expect("a put");
+        }
+        let batch = txn.finish().expect("events");
+        self.hub.notify(&batch, &mut self.out);
+    }
+
+    fn watch(&mut self, create: Create) {
+        self.hub.command(Command::Create(create), &mut self.out);
+    }
+
+    fn compact(&mut self) {
+        let revision = self.member.store.revision();
+        self.member.store.compact(&mut self.member.backend, revision).expect("a compaction");
+    }
+
+    /// Lets all clients read until nothing more comes.
+    fn read_all(&mut self) -> Vec<Response> {
+        let mut read = Vec::new();
+        while !self.out.is_empty() || self.hub.has_work() {
+            for response in std::mem::take(&mut self.out) {
+                let stream = response.stream;
+                self.hub.command(Command::Ack { stream, responses: 1 }, &mut self.out);
+                read.push(response);
+            }
+            self.hub.sync(Duration::ZERO, &mut self.out).expect("a sound store");
+        }
+        assert_eq!(self.hub.borrowed_bytes(), 0);
+        read
+    }
+
+    fn change_users(&mut self, op: OpRef<'_>) {
+        let backend = &mut self.member.backend;
+        let answer = self.users.apply(op, (1, 1), backend, &mut Vec::new(), &mut Vec::new());
+        answer.expect("a request").expect("a change");
+    }
+
+    fn pass_users(&mut self) {
+        self.hub.set_users(self.users.reader(), &mut self.out);
+    }
+
+    /// Adds a user with a role of the same name, which may read the keys from `a` up to `c`.
+    fn add_user(&mut self, name: &str) {
+        let options = Some(api::authpb::UserAddOptions { no_password: true });
+        let user = pb::AuthUserAddRequest { name: name.into(), options, ..Default::default() };
+        self.change_users(OpRef::AuthUserAdd(&user.encode_to_vec()));
+        let role = pb::AuthRoleAddRequest { name: name.into() };
+        self.change_users(OpRef::AuthRoleAdd(&role.encode_to_vec()));
+        let grant = pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() };
+        self.change_users(OpRef::AuthUserGrantRole(&grant.encode_to_vec()));
+        let perm_type = permission::Type::Read.into();
+        let perm = Some(Permission { perm_type, key: "a".into(), range_end: "c".into() });
+        let grant = pb::AuthRoleGrantPermissionRequest { name: name.into(), perm };
+        self.change_users(OpRef::AuthRoleGrantPermission(&grant.encode_to_vec()));
+    }
+
+    fn with_users() -> Self {
+        let mut world = Self::new(0);
+        for name in ["root", "ann", "bob"] {
+            world.add_user(name);
+        }
+        world.change_users(OpRef::AuthEnable(&[]));
+        world.pass_users();
+        world
+    }
+}
+
+fn of_prefix(stream: u64, prefix: &str) -> Create {
+    let key = prefix.to_owned().into();
+    Create { stream, key, range_end: format!("{prefix}~").into(), ..Create::default() }
+}
+
+fn of_user(stream: u64, user: &str) -> Create {
+    Create { user: Some(user.into()), ..of_prefix(stream, "a") }
+}
+
+fn revisions(response: &Response) -> Vec<i64> {
+    let Kind::Events { events, .. } = &response.kind else { return Vec::new() };
+    events.iter().map(|event| KeyValueRef::decode(&event.kv).expect("a row").mod_revision).collect()
+}
+
+fn revisions_of(responses: &[Response], stream: u64) -> Vec<i64> {
+    responses.iter().filter(|response| response.stream == stream).flat_map(revisions).collect()
+}
+
+fn is_denied(responses: &[Response], stream: u64) -> bool {
+    let last = responses.iter().rfind(|response| response.stream == stream);
+    last.is_some_and(|last| matches!(last.kind, Kind::Denied(api::Error::PermissionDenied)))
+}
+
+#[test]
+fn responses_are_cut_between_revisions_and_name_how_far_they_reach() {
+    let small: &[usize] = &[100_000];
+    let history = [small, &[10], &[300_000; 3], small, small, &[450_000], small, &[10, 10]];
+    for (prev_kv, is_live) in [(false, false), (true, false), (false, true), (true, true)] {
+        let mut world = World::new(0);
+        let create = Create { prev_kv, start_revision: 2, ..of_prefix(1, "k") };
+        if is_live {
+            world.watch(create.clone());
+        }
+        let mut expected = Vec::new();
+        for sizes in history.repeat(3) {
+            world.put("k", sizes);
+            expected.extend(sizes.iter().map(|_| world.member.store.revision()));
+        }
+        if !is_live {
+            world.watch(create);
+        }
+        let responses = world.read_all();
+        assert_eq!(revisions_of(&responses, 1), expected);
+        let mut reached = 1;
+        for response in &responses[1..] {
+            let revisions = revisions(response);
+            assert!(revisions[0] > reached, "a revision is in one response");
+            reached = response.revision;
+            assert_eq!(revisions.last(), Some(&reached));
+            let is_small = response.bytes() <= Options::default().response_bytes_max;
+            assert!(is_small || revisions[0] == reached, "{revisions:?}");
+        }
+    }
+}
+
+/// etcd keeps 130 responses, after 4 MiB in the kernel.
+#[test]
+fn a_paused_watcher_survives_the_compaction_that_it_survives_in_etcd() {
+    for is_live in [true, false] {
+        let mut world = World::new(512 * MIB);
+        let create = Create { start_revision: 2, ..of_prefix(1, "k") };
+        if is_live {
+            world.watch(create.clone());
+        }
+        (0..4000).for_each(|_| world.put("k", &[1000]));
+        (0..130).for_each(|_| world.put("k", &[100_000]));
+        if !is_live {
+            world.watch(create);
+        }
+        while world.hub.has_work() {
+            world.hub.sync(Duration::ZERO, &mut world.out).expect("a sound store");
+        }
+        world.compact();
+        assert_eq!(revisions_of(&world.read_all(), 1), (2..=4131).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn paused_streams_share_their_events_and_fall_behind_when_the_reserve_is_used_up() {
+    const STREAMS: u64 = 1000;
+    let mut world = World::new(8 * MIB);
+    (0..STREAMS).for_each(|stream| world.watch(of_prefix(stream, "k")));
+    (0..10).for_each(|_| world.put("k", &[300_000]));
+    assert_eq!(world.hub.stats().slow_watchers, 0);
+    (0..30).for_each(|_| world.put("k", &[300_000]));
+    assert_eq!(world.hub.stats().slow_watchers as u64, STREAMS);
+    assert!(world.hub.borrowed_bytes() < 8 * MIB + 400_000);
+    for stream in 1..STREAMS {
+        world.hub.command(Command::Close { stream }, &mut world.out);
+    }
+    assert_eq!(revisions_of(&world.read_all(), 0), (2..=41).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_stream_that_never_reads_leaves_some_of_the_reserve_to_others() {
+    let mut world = World::new(8 * MIB);
+    world.watch(of_prefix(1, "a"));
+    world.watch(of_prefix(2, "b"));
+    (0..100).for_each(|_| world.put("a", &[100_000]));
+    (0..20).for_each(|_| world.put("b", &[100_000]));
+    world.compact();
+    let responses = world.read_all();
+    assert_eq!(revisions_of(&responses, 2), (102..=121).collect::<Vec<_>>());
+    let last = responses.iter().rfind(|response| response.stream == 1).expect("a response");
+    assert!(matches!(last.kind, Kind::Compacted { .. }));
+}
+
+#[test]
+fn a_watcher_ends_however_its_user_loses_the_permission() {
+    let name = || "ann".to_owned();
+    let user = pb::AuthUserDeleteRequest { name: name() }.encode_to_vec();
+    let role = pb::AuthRoleDeleteRequest { role: name() }.encode_to_vec();
+    let of_user_role = pb::AuthUserRevokeRoleRequest { name: name(), role: name() }.encode_to_vec();
+    let permission = pb::AuthRoleRevokePermissionRequest {
+        role: name(),
+        key: "a".into(),
+        range_end: "c".into(),
+    }
+    .encode_to_vec();
+    for change in [
+        OpRef::AuthUserDelete(&user),
+        OpRef::AuthRoleDelete(&role),
+        OpRef::AuthUserRevokeRole(&of_user_role),
+        OpRef::AuthRoleRevokePermission(&permission),
+    ] {
+        let mut world = World::with_users();
+        world.watch(of_user(1, "ann"));
+        world.watch(of_user(2, "bob"));
+        world.watch(of_prefix(3, "a"));
+        world.put("a", &[1]);
+        world.change_users(change);
+        world.pass_users();
+        world.put("a", &[1]);
+        // The front door has checked this request before the change.
+        world.watch(Create { start_revision: 2, ..of_user(4, "ann") });
+        let responses = world.read_all();
+        let seen = [1, 2, 3, 4].map(|stream| revisions_of(&responses, stream));
+        assert_eq!(seen, [vec![2], vec![2, 3], vec![2, 3], vec![]]);
+        let denied = [1, 2, 3, 4].map(|stream| is_denied(&responses, stream));
+        assert_eq!(denied, [true, false, false, true]);
+        assert_eq!(world.hub.stats().watchers, 2);
+    }
+}
+
+#[test]
+fn no_watcher_catches_up_before_the_hub_knows_a_change_of_users() {
+    let mut world = World::with_users();
+    let user = pb::AuthUserDeleteRequest { name: "ann".into() };
+    world.change_users(OpRef::AuthUserDelete(&user.encode_to_vec()));
+    world.put("a", &[1]);
+    world.watch(Create { start_revision: 2, ..of_user(1, "ann") });
+    world.watch(Create { start_revision: 2, ..of_user(2, "bob") });
+    world.hub.sync(Duration::ZERO, &mut world.out).expect("a sound store");
+    assert!(world.hub.needs_users());
+    world.pass_users();
+    let responses = world.read_all();
+    assert!(revisions_of(&responses, 1).is_empty() && is_denied(&responses, 1));
+    assert_eq!(revisions_of(&responses, 2), [2]);
+}
+
+#[test]
+fn the_hub_wakes_for_the_next_progress_notice() {
+    let member = Member::open(MemDisk::new());
+    let progress_notify_interval = Duration::from_millis(130);
+    let options = Options { progress_notify_interval, ..Options::default() };
+    let mut hub = Hub::new(options, member.store.reader());
+    let mut out = Vec::new();
+    hub.command(Command::Create(Create { progress_notify: true, ..of_prefix(1, "k") }), &mut out);
+    let mut now = Duration::ZERO;
+    let mut wait = Duration::ZERO;
+    while out.len() < 2 {
+        wait = hub.idle_time(now);
+        assert!((5..=100).contains(&wait.as_millis()), "{wait:?}");
+        now += wait;
+        hub.sync(now, &mut out).expect("a sound store");
+    }
+    assert!(wait < Duration::from_millis(100), "the last wait ends with the interval");
+}
