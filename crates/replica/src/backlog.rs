@@ -90,6 +90,11 @@ impl Backlog {
         self.held -= size_of::<Entry>() + bytes;
     }
 
+    /// Whether any memory counts as held back.
+    pub(crate) fn is_holding(&self) -> bool {
+        self.held > 0
+    }
+
     pub(crate) fn tick(&mut self) {
         self.ticks_until_warning = self.ticks_until_warning.saturating_sub(1);
     }

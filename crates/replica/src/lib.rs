@@ -16,6 +16,7 @@ mod backlog;
 pub mod boot;
 mod forwarded;
 pub mod heal;
+pub mod lazy;
 mod log_cache;
 mod log_writer;
 mod message;

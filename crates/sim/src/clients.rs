@@ -1,5 +1,6 @@
 //! Simulated clients, which make one call after the other and give up those that take too long.
 
+mod bulk;
 mod judge;
 mod request;
 
@@ -10,12 +11,14 @@ use apply::{Answer, Outcome};
 use auth::Access;
 use bytes::Bytes;
 use mvcc::RangeArgs;
-use replica::{Event, Proposal};
+use replica::Event;
 
+use self::bulk::BULK_CLIENT;
 use self::judge::note_unknown;
 pub use self::request::KINDS;
 use self::request::Op;
 use crate::check::linear::{Call, Did, Value};
+use crate::front_door::Write;
 use crate::plan::{MS, Plan, SECOND};
 use crate::process::Output;
 use crate::rng::Rng;
@@ -36,8 +39,6 @@ struct PendingCall {
     /// The user that makes the call; empty for none.
     caller: &'static str,
     op: Op,
-    /// The entry of a change, which the front door keeps in case a leader loses it.
-    entry: Option<Bytes>,
 }
 
 /// A lease, as the clients know it.
@@ -81,6 +82,10 @@ pub struct Clients {
     pub idle_until: u64,
     /// How many values were drawn with the limit for large ones.
     pub large: u64,
+    /// The writes whose clients were told that they have no effect.
+    without_effect: Vec<u64>,
+    /// See [`World::check_service_after_loss`].
+    is_modest_served: bool,
     large_values: u64,
     keys: u64,
     value_bytes: u64,
@@ -114,6 +119,8 @@ impl Clients {
             is_working: true,
             idle_until: 0,
             large: 0,
+            without_effect: Vec::new(),
+            is_modest_served: false,
             large_values: plan.large_values,
             keys: plan.keys,
             value_bytes: plan.value_bytes,
@@ -134,6 +141,12 @@ impl Clients {
             note_unknown(&mut histories, pending);
         }
         histories
+    }
+
+    /// Whether the client of this call still waits for its answer.
+    #[must_use]
+    pub fn is_waiting_for(&self, id: u64) -> bool {
+        self.pending.contains_key(&id)
     }
 
     fn number(&mut self) -> u64 {
@@ -227,8 +240,7 @@ impl World {
         let life = self.sites[site].life;
         let think = self.clients.rng.below(2 * self.clients.think + 1);
         let (begin, asked) = (self.now, op.clone());
-        let pending =
-            PendingCall { client, site, life, begin, floor, think, caller, op: asked, entry: None };
+        let pending = PendingCall { client, site, life, begin, floor, think, caller, op: asked };
         self.clients.made.push(turn);
         self.trace.say(self.now, || {
             format!("c{client} {caller} asks m{site}: {op:?} ({id:x}, call {turn})")
@@ -245,10 +257,13 @@ impl World {
         let process = self.sites[site].process.as_ref();
         let identity = process.map(|process| users::identity(process, caller)).unwrap_or_default();
         let data = self.proposal(id, &identity, op);
-        self.clients.pending.entry(id).and_modify(|pending| pending.entry.clone_from(&data));
         let Some(process) = &mut self.sites[site].process else { return };
         match (op, data) {
-            (_, Some(data)) => process.send(Event::Propose(vec![Proposal { id, data }])),
+            (_, Some(data)) => {
+                let client = self.clients.pending[&id].client;
+                let has_range = matches!(op, Op::Revoke(_) | Op::PutAndLook(..));
+                self.admit(site, Write { id, client, data, has_range }, &identity.name);
+            }
             (Op::SerializableGet(_), None) => {
                 let life = self.sites[site].life;
                 let ready = Box::new(Output::ReadReady(id));
@@ -264,14 +279,16 @@ impl World {
     pub fn handle_output(&mut self, site: usize, output: Output) {
         match output {
             Output::Reply(reply) if self.has_mistakes() => self.note_reply(site, &reply),
-            Output::Reply(reply) => self.handle_reply(site, reply.id, reply.result),
-            Output::Refused(id, _) => {
-                if let Some(pending) = self.take(site, id) {
-                    self.clients.failed += 1;
-                    self.next_turn(&pending);
-                }
+            Output::Reply(reply) => {
+                self.on_result(site, reply.id, Some(reply.took));
+                self.handle_reply(site, reply.id, reply.result);
             }
-            Output::Lost(id) => self.repeat(site, id),
+            Output::Refused(id, _) => {
+                self.on_result(site, id, None);
+                self.fail(site, id);
+            }
+            Output::Lost(id) => self.on_lost(site, id),
+            Output::InDoubt(id) => self.on_doubt(site, id),
             Output::ReadReady(id) => {
                 self.note_round_read(site, id);
                 self.read(site, id);
@@ -282,13 +299,21 @@ impl World {
         }
     }
 
-    /// Proposes again what a leader has lost, if its client still waits.
-    fn repeat(&mut self, site: usize, id: u64) {
-        let entry = self.clients.pending.get(&id).and_then(|pending| pending.entry.clone());
-        if let (Some(data), Some(process)) = (entry, &mut self.sites[site].process) {
-            process.send(Event::Propose(vec![Proposal { id, data }]));
-            self.count_fault("repeated proposal");
-            self.schedule(site);
+    /// Ends a write that has had no effect, and never will.
+    pub(crate) fn fail(&mut self, site: usize, id: u64) {
+        self.clients.without_effect.push(id);
+        if let Some(pending) = self.take(site, id) {
+            self.trace.say(self.now, || format!("c{} is refused {id:x}", pending.client));
+            self.clients.failed += 1;
+            self.next_turn(&pending);
+        }
+    }
+
+    /// Checks that no write is committed whose client was told otherwise.
+    pub(crate) fn check_refusals(&mut self) {
+        let refused = &self.clients.without_effect;
+        if let Some(id) = refused.iter().find(|id| self.observer.is_committed(**id)) {
+            self.observer.violation(format!("request {id:x} was refused, but is committed"));
         }
     }
 
@@ -302,6 +327,9 @@ impl World {
     }
 
     fn next_turn(&mut self, pending: &PendingCall) {
+        if pending.client >= BULK_CLIENT {
+            return;
+        }
         self.clients.busy.remove(&pending.client);
         self.after(pending.think, Action::Client(pending.client));
     }
@@ -309,6 +337,7 @@ impl World {
     /// Gives up a call that got no answer in time.
     pub fn handle_timeout(&mut self, id: u64) {
         let Some(pending) = self.clients.pending.remove(&id) else { return };
+        self.withdraw(pending.site, id);
         note_unknown(&mut self.clients.histories, &pending);
         if let Op::KeepAlive(_) | Op::Get(_) | Op::SerializableGet(_) | Op::All = pending.op {
             self.clients.failed += 1;
@@ -332,6 +361,11 @@ impl World {
             // A request that exceeds the quota is applied, although its answer is an error. Later
             // ones are not.
             Err(api::Error::NoSpace) if self.was_done(&pending) => {
+                note_unknown(&mut self.clients.histories, &pending);
+                self.clients.unknown += 1;
+            }
+            // A snapshot has replaced the store before the transaction's long range was read.
+            Err(api::Error::Timeout) => {
                 note_unknown(&mut self.clients.histories, &pending);
                 self.clients.unknown += 1;
             }

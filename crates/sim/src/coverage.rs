@@ -12,11 +12,16 @@ use crate::{healing, mistakes};
 pub const SEEDS_MANY: u64 = 300;
 
 /// Events other than faults that are counted, and must happen.
-const OTHERS: [&str; 20] = [
+const OTHERS: [&str; 25] = [
     "starved process",
     "slow leader",
     "outranked leader",
     "repeated proposal",
+    "proposal in doubt",
+    "write without a turn",
+    "served after a loss",
+    "leader taken for gone",
+    "deferred scan",
     "lost message",
     "doubled message",
     "blocked message",

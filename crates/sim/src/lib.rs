@@ -22,6 +22,7 @@ pub mod clients;
 pub mod corruption;
 pub mod coverage;
 pub mod crash;
+pub mod front_door;
 pub mod healing;
 pub mod mask;
 pub mod membership;

@@ -79,6 +79,14 @@ pub enum Fault {
     Disarm,
     /// The clients make no calls for a while.
     Lull,
+    /// One connection breaks for a moment, and loses what is on it.
+    Break,
+    /// A member is alive, but connections to it are refused, so the others take it for gone.
+    Refuse,
+    /// An entry takes seconds to apply.
+    LongApply,
+    /// A client writes many or large values at once.
+    Burst,
     /// The members of the cluster change.
     Members(Change),
 }
@@ -118,6 +126,10 @@ pub const KINDS: &[(Fault, &str)] = &[
     (Fault::Leap, "clock leap"),
     (Fault::Disarm, "alarm cleared"),
     (Fault::Lull, "lull"),
+    (Fault::Break, "broken connection"),
+    (Fault::Refuse, "refused connections"),
+    (Fault::LongApply, "long apply"),
+    (Fault::Burst, "burst of writes"),
     (Fault::Members(Change::AddLearner), "learner added"),
     (Fault::Members(Change::AddVoter), "voter added"),
     (Fault::Members(Change::Promote), "learner promoted"),
@@ -132,6 +144,8 @@ pub enum FaultEnd {
     Network,
     /// The messages that one member sends to another arrive again.
     Clog(usize, usize),
+    /// The broken connection from one member to another is open again.
+    Break(usize, usize),
     /// A disk works normally again.
     Disk(usize),
     /// The power of a member that has just restarted fails.
@@ -338,6 +352,20 @@ impl World {
                 let longest = *self.rng.pick(&[500 * MS, 3 * SECOND, 8 * SECOND]);
                 self.clients.idle_until = self.now + self.rng.below(longest);
             }
+            Fault::Break if self.sites.len() > 1 => self.break_connection(site),
+            Fault::Refuse if runs && self.sites.len() > 1 => {
+                if self.rng.chance(700_000) {
+                    self.cut(Fault::Isolate, site);
+                }
+                self.report_gone(site);
+            }
+            Fault::LongApply if runs => {
+                // An entry that is long by its nature is so on all members.
+                let sites = if self.rng.chance(500_000) { self.running() } else { vec![site] };
+                let time = self.rng.between(SECOND / 2, 6 * SECOND);
+                sites.into_iter().for_each(|site| self.sites[site].applying.extra = time);
+            }
+            Fault::Burst if self.sites[site].serves() => self.burst(site),
             Fault::Members(change) => return self.change_members(change, site),
             _ => return false,
         }
@@ -369,6 +397,22 @@ impl World {
             let longest = *self.rng.pick(&[300 * MS, 1500 * MS]);
             let lives = self.rng.between(50 * MS, longest);
             self.after(delay + lives, Action::EndFault(FaultEnd::Fall(site, more - 1)));
+        }
+    }
+
+    /// Breaks a member's connection to its leader or to another member, or the one back, or both. Often writes are on it.
+    fn break_connection(&mut self, site: usize) {
+        let any =
+            (site + self.rng.between(1, self.sites.len() as u64 - 1) as usize) % self.sites.len();
+        let other = self.leader().filter(|leader| *leader != site).unwrap_or(any);
+        let ways = [(site, other), (other, site)];
+        let time = self.rng.between(5 * MS, 400 * MS);
+        for &(from, to) in &ways[self.rng.pick(&[0..1, 0..1, 1..2, 0..2]).clone()] {
+            self.net.set_broken(from, to, true);
+            self.after(time, Action::EndFault(FaultEnd::Break(from, to)));
+        }
+        if self.plan.has(Fault::Burst) && self.sites[site].serves() && self.rng.chance(500_000) {
+            self.burst(site);
         }
     }
 
@@ -492,6 +536,7 @@ impl World {
                 }
             }
             FaultEnd::Clog(from, to) => self.release(from, to),
+            FaultEnd::Break(from, to) => self.net.set_broken(from, to, false),
             FaultEnd::Disk(site) => self.mend_disk(site),
             FaultEnd::Crash(site) => {
                 if self.is_hostile && self.sites[site].process.is_some() {
@@ -550,6 +595,7 @@ impl World {
             self.sites[site].paused_until = self.now;
             self.sites[site].starved_until = self.now;
             self.sites[site].stalled = None;
+            self.sites[site].applying.extra = 0;
             let delay = self.rng.below(500 * MS);
             self.after(delay, Action::Boot(site));
         }

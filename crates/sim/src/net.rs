@@ -35,6 +35,8 @@ pub enum Sent {
 struct Way {
     /// Whether all messages are lost.
     is_blocked: bool,
+    /// Whether the same is so because its connection has broken.
+    is_broken: bool,
     /// Whether all messages are held back, in `waiting`.
     is_clogged: bool,
     waiting: Vec<Message>,
@@ -49,6 +51,10 @@ struct Way {
 }
 
 impl Way {
+    fn loses_all(&self) -> bool {
+        self.is_blocked || self.is_broken
+    }
+
     /// When the link will have transmitted a message that is sent now, after those before it.
     fn gone_at(&self, now: u64, message: &Message) -> u64 {
         match self.slowness {
@@ -108,6 +114,11 @@ impl Network {
         self.way(from, to).is_blocked = true;
     }
 
+    /// Breaks the connection from one member to another, which loses what is on it, or opens it again.
+    pub fn set_broken(&mut self, from: usize, to: usize, is_broken: bool) {
+        self.way(from, to).is_broken = is_broken;
+    }
+
     /// Ends all partitions, and slow links. Clogged links stay clogged.
     pub fn unblock(&mut self) {
         for way in self.ways.values_mut() {
@@ -145,13 +156,13 @@ impl Network {
     /// Whether messages get through at the moment.
     #[must_use]
     pub fn is_open(&self, from: usize, to: usize) -> bool {
-        self.ways.get(&(from, to)).is_none_or(|way| !way.is_blocked && !way.is_clogged)
+        self.ways.get(&(from, to)).is_none_or(|way| !way.loses_all() && !way.is_clogged)
     }
 
     /// Whether messages that arrive now are lost.
     #[must_use]
     pub fn is_blocked(&self, from: usize, to: usize) -> bool {
-        self.ways.get(&(from, to)).is_some_and(|way| way.is_blocked)
+        self.ways.get(&(from, to)).is_some_and(Way::loses_all)
     }
 
     /// Sends a message at time `now`. With `is_once` it is never doubled.
@@ -164,7 +175,7 @@ impl Network {
     ) -> Sent {
         let limit = self.quality.queue;
         let way = self.ways.entry((from, to)).or_default();
-        if way.is_blocked {
+        if way.loses_all() {
             self.swallowed += 1;
             return Sent::Lost;
         }

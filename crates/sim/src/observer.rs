@@ -84,6 +84,8 @@ pub struct Observer {
     pub outranked_leaders: u64,
     /// How many proposals were reported as lost.
     pub lost: u64,
+    /// How many replies were finished after apply had gone on.
+    pub deferred_scans: u64,
     /// How often a leader has read entries from its files for a follower.
     pub log_reads: u64,
     /// The ids of the clients' requests among the noted entries.
@@ -165,6 +167,12 @@ impl Observer {
         if let Some(id) = ids.iter().find(|id| self.requests.contains(id)) {
             self.violation(format!("request {id:x} is committed, but was reported as lost"));
         }
+    }
+
+    /// Whether a client's request is among the entries that a member was given to apply.
+    #[must_use]
+    pub fn is_committed(&self, id: u64) -> bool {
+        self.requests.contains(&id)
     }
 
     /// Counts a transfer of leadership by the reason in the leader's log. Members log nothing else here.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use replica::admission::WINDOW;
+
 use crate::membership::Change;
 use crate::mistakes::Schedule;
 use crate::nemesis::{Fault, KINDS};
@@ -67,6 +69,9 @@ pub struct Net {
 /// The position of a read of one key in [`Plan::calls`].
 const READ: usize = 1;
 
+/// So many keys that a range over all of them becomes long, and is read after its transaction is applied.
+const LONG_RANGE_KEYS: u64 = 200;
+
 /// The plan of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -98,6 +103,10 @@ pub struct Plan {
     pub value_bytes: u64,
     /// Values that may have a hundred times as much padding, in a million.
     pub large_values: u64,
+    /// The size of a member's window of writes.
+    pub window: u64,
+    /// The most time that applying an entry takes while faults go on, in nanoseconds.
+    pub apply_time: u64,
     /// The weights of the kinds of calls, in the order of `Clients::draw`.
     pub calls: Vec<u64>,
     /// Whether there are users, roles and permissions, which change all the time.
@@ -117,6 +126,7 @@ impl Plan {
         // A generator of its own, so that this draw leaves the rest of the seed's plan as it was.
         let mut own = rng.clone().fork().fork();
         let has_users = own.chance(250_000);
+        let has_long_ranges = own.chance(80_000);
         let members = *rng.pick(&[1, 3, 3, 3, 3, 5]);
         let calm = rng.chance(100_000);
         // Many kinds of faults, or a few that then often coincide.
@@ -159,7 +169,7 @@ impl Plan {
             members,
             clients: rng.between(1, 10) as usize,
             watchers: rng.below(5) as usize,
-            keys: *rng.pick(&[1, 2, 4, 8, 30]),
+            keys: if has_long_ranges { LONG_RANGE_KEYS } else { *rng.pick(&[1, 2, 4, 8, 30]) },
             think: if is_long { 200 * MS } else { *rng.pick(&[MS, 5 * MS, 20 * MS]) },
             faults_for: match (calm, is_long) {
                 (true, _) => 10 * SECOND,
@@ -186,6 +196,8 @@ impl Plan {
             drift: *rng.pick(&[0, 0, 1_000, 20_000]),
             value_bytes,
             large_values: *rng.pick(&[0, 0, 0, 2_000]),
+            window: *own.pick(&[8 << 10, 32 << 10, WINDOW, WINDOW]),
+            apply_time: *own.pick(&[0, 0, MS / 10, 5 * MS]),
             calls,
             has_users,
             heals: false,
@@ -243,6 +255,7 @@ impl Plan {
             kept: 0,
         };
         plan.lag = 1;
+        plan.apply_time = 0;
         plan
     }
 }

@@ -20,6 +20,7 @@ use mvcc::Reader;
 use mvcc::watch::{Command, Hub, Response};
 use platform::MemDisk;
 use raft::Message;
+use replica::lazy::Unwritten;
 use replica::{Event, LogWriter, Persist, Replica};
 
 pub use self::boot::{Identity, Manner, Settings};
@@ -41,11 +42,13 @@ pub enum Stage {
     Commit,
     /// `mvcc::watch::Hub`.
     Watch,
+    /// `apply::UnfinishedReply`.
+    Scans,
 }
 
 /// All stages.
-pub const STAGES: [Stage; 5] =
-    [Stage::Consensus, Stage::Disk, Stage::Apply, Stage::Commit, Stage::Watch];
+pub const STAGES: [Stage; 6] =
+    [Stage::Consensus, Stage::Disk, Stage::Apply, Stage::Commit, Stage::Watch, Stage::Scans];
 
 /// Output of a member for the world outside.
 #[derive(Debug)]
@@ -60,6 +63,8 @@ pub enum Output {
     Refused(u64, api::Error),
     /// A proposal that a former leader has lost.
     Lost(u64),
+    /// A proposal that will most likely get no answer.
+    InDoubt(u64),
     /// The id of a read that may now be served.
     ReadReady(u64),
     /// The answer to a command.
@@ -154,7 +159,8 @@ pub struct Process {
     wal_dir: PathBuf,
     disk: MemDisk,
     committer: Committer<MemDisk>,
-    hub: Hub,
+    /// The watchers.
+    pub hub: Hub,
     settings: Settings,
     events: VecDeque<Event>,
     writes: VecDeque<DiskInput>,
@@ -163,6 +169,12 @@ pub struct Process {
     watch: VecDeque<WatchInput>,
     /// The applied index that the consensus stage was told last.
     told: u64,
+    /// The applied index that the apply stage has published without an event, as in the server's `AppliedIndex`.
+    published: u64,
+    /// Whether the consensus stage wants to be woken for the next one.
+    awaits_applied: bool,
+    unwritten: Unwritten,
+    scans: VecDeque<apply::UnfinishedReply>,
 }
 
 fn disk_error(err: impl std::fmt::Display) -> Death {
@@ -174,12 +186,23 @@ impl Process {
     #[must_use]
     pub fn has_work(&self, stage: Stage) -> bool {
         match stage {
-            Stage::Consensus => !self.events.is_empty(),
+            Stage::Consensus => {
+                !self.events.is_empty()
+                    || (self.awaits_applied && self.published > self.replica.applied())
+            }
+            Stage::Scans => !self.scans.is_empty(),
             Stage::Disk => !self.writes.is_empty(),
             Stage::Apply => !self.inputs.is_empty(),
             Stage::Commit => !self.commits.is_empty(),
             Stage::Watch => !self.watch.is_empty() || self.hub.has_work(),
         }
+    }
+
+    /// How many inputs wait for the apply stage, and how many entries they have.
+    #[must_use]
+    pub fn unapplied(&self) -> (usize, usize) {
+        let entries = |input: &Input| if let Input::Entries(it) = input { it.len() } else { 0 };
+        (self.inputs.len(), self.inputs.iter().map(entries).sum())
     }
 
     /// Queues an event for the consensus stage.
@@ -220,6 +243,12 @@ impl Process {
             Stage::Disk => self.run_disk(batch),
             Stage::Apply => self.run_apply(batch, now, out, observer),
             Stage::Commit => self.run_commit(batch),
+            Stage::Scans => {
+                let Some(unfinished) = self.scans.pop_front() else { return Ok(()) };
+                observer.deferred_scans += 1;
+                out.push(Output::Reply(unfinished.finish(&|| {})));
+                Ok(())
+            }
             Stage::Watch => {
                 self.run_watch(batch, now, out);
                 Ok(())
@@ -270,7 +299,6 @@ impl Process {
         if let Err(err) = self.hub.sync(now, &mut responses) {
             panic!("reading the store for watchers: {err}");
         }
-        self.hub.tick(now, &mut responses);
         out.extend(responses.into_iter().map(Output::WatchResponse));
     }
 }

@@ -132,6 +132,7 @@ pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
         ("slow leader", world.observer.slow_leaders),
         ("outranked leader", world.observer.outranked_leaders),
         ("lost proposal", world.observer.lost),
+        ("deferred scan", world.observer.deferred_scans),
         ("log read from files", world.observer.log_reads),
         ("resumed watch", world.watchers.resumed),
         ("revoked lease", world.observer.revoked.len() as u64),
@@ -192,6 +193,19 @@ impl World {
         self.step_until(stopped + QUIET_WITHIN, "agree", |world| {
             world.now > stopped + SECOND && world.is_quiet()
         });
+        if !self.plan.heals && self.observer.violations.is_empty() {
+            self.check_service_after_loss();
+            let served = self.now;
+            self.step_until(served + QUIET_WITHIN, "agree again", |world| {
+                world.now > served + SECOND && world.is_quiet()
+            });
+        }
+        if self.observer.violations.is_empty() {
+            self.check_budgets();
+            self.check_refusals();
+        }
+        let what = "give back the budgets of watches";
+        self.step_until(self.now + QUIET_WITHIN, what, Self::has_watch_budgets_back);
         self.compare_states();
         if self.has_rest {
             self.rest();
@@ -309,7 +323,7 @@ impl World {
         text
     }
 
-    /// Whether all members have applied everything, watchers have received it, and no lease has
+    /// Whether all members have applied everything and have no writes left, watchers have received it, and no lease has
     /// outlived its time.
     fn is_quiet(&self) -> bool {
         let committed = self.observer.committed_index();
@@ -318,6 +332,7 @@ impl World {
         let agree = members.iter().all(|site| {
             self.sites[*site].process.as_ref().is_some_and(|process| {
                 process.applier.applied_index() == committed
+                    && self.sites[*site].door.is_empty()
                     && process.reader.current_revision() == revision
             })
         });

@@ -42,6 +42,10 @@ pub enum Action {
     Streamed(u64),
     /// A member's front door sends something to a client or watcher: site, life, output.
     Front(usize, u64, Box<Output>),
+    /// The timer of a member's front door is due: site, life.
+    DoorTick(usize, u64),
+    /// A member finds that connections to another one are refused: site, life, the other's id.
+    Gone(usize, u64, u64),
     /// A client takes its turn.
     Client(usize),
     /// A call times out.
@@ -255,6 +259,8 @@ impl World {
                     }
                 }
             }
+            Action::DoorTick(site, life) => self.door_tick(site, life),
+            Action::Gone(site, life, id) => self.notice_gone(site, life, id),
             Action::Client(client) => self.client_turn(client),
             Action::Timeout(call) => self.handle_timeout(call),
             Action::Watcher(watcher) => self.watcher_turn(watcher),

@@ -10,6 +10,12 @@ use crate::message::{Effect, Proposal};
 pub(super) const FORWARDED: u64 = 0;
 
 impl Replica {
+    /// Whether proposals wait here for raft to take them, or count against the memory for such proposals.
+    #[must_use]
+    pub fn holds_proposals(&self) -> bool {
+        !self.held.is_empty() || self.backlog.as_ref().is_some_and(Backlog::is_holding)
+    }
+
     /// Whether raft should get a peer's message. If not, the message is dropped, or its proposals are now held.
     pub(super) fn admit_message(&mut self, message: &mut Message, out: &mut Vec<Effect>) -> bool {
         // Raft must judge the proposals that were meant for the leader of another term.

@@ -1,12 +1,8 @@
 //! Passes the applied index from apply to consensus without waking consensus, unless that waits for it.
 //!
-//! After most puts consensus has nothing to do with the new index until its next event, and waking a thread costs more than
-//! applying a put. Each side writes its own variable and then reads the other's, so at least one of them sees the other.
+//! [`replica::lazy`] says when. Each side writes its own variable and then reads the other's, so at least one of them sees the other.
 
-use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-
-use replica::Event;
 
 /// The applied index, shared by apply and consensus.
 #[derive(Debug, Default)]
@@ -36,38 +32,9 @@ impl AppliedIndex {
     }
 }
 
-/// Adds a published index to a batch of events, as early as possible. It must follow apply's own events, which carry the changes
-/// of members, and is left out if one of them is as new.
-pub(crate) fn add_to(batch: &mut VecDeque<Event>, index: u64) {
-    let last = batch.iter().rposition(|event| reported(event).is_some());
-    if last.and_then(|at| reported(&batch[at])).is_none_or(|reported| reported < index) {
-        let applied = Event::Applied { index, conf_changes: Vec::new(), snapshot: None };
-        batch.insert(last.map_or(0, |at| at + 1), applied);
-    }
-}
-
-fn reported(event: &Event) -> Option<u64> {
-    if let Event::Applied { index, .. } = event { Some(*index) } else { None }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_published_index_never_overtakes_an_event_of_apply() {
-        let added = |events: &[Option<u64>]| {
-            let applied =
-                |index| Event::Applied { index, conf_changes: Vec::new(), snapshot: None };
-            let mut batch = events.iter().map(|index| index.map_or(Event::Tick, applied)).collect();
-            add_to(&mut batch, 5);
-            batch.iter().map(reported).collect::<Vec<_>>()
-        };
-        assert_eq!(added(&[None]), [Some(5), None]);
-        assert_eq!(added(&[Some(3), None, Some(4), None]), [Some(3), None, Some(4), Some(5), None]);
-        assert_eq!(added(&[Some(4), Some(6)]), [Some(4), Some(6)]);
-        assert_eq!(added(&[Some(5)]), [Some(5)]);
-    }
 
     #[test]
     fn an_awaited_index_is_noticed_by_one_side_in_either_order() {

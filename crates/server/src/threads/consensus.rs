@@ -21,7 +21,8 @@ use metrics::Metrics;
 use parking_lot::Mutex;
 use platform::Clock;
 use replica::heal::Loss;
-use replica::{Effect, Event, Persist, Promoter, Replica};
+use replica::lazy::{self, Unwritten};
+use replica::{Effect, Event, Promoter, Replica};
 use rpc::{CoreMessage, Inbox, PEER_CORE, State, Token};
 use tokio::runtime::Handle;
 use tokio::time::Sleep;
@@ -35,7 +36,7 @@ use crate::heal::DamageExit;
 use crate::heal::monitor::MonitorInput;
 use crate::peers::Peers;
 use crate::shared::Shared;
-use crate::shared::applied_index::{self, AppliedIndex};
+use crate::shared::applied_index::AppliedIndex;
 use crate::shared::failpoint::reach_in_task;
 use crate::shared::inboxes::{deliver, deliver_all};
 use crate::shared::queues::CONSENSUS_BATCH_MAX;
@@ -84,7 +85,7 @@ pub(crate) fn start(
         applied: Arc::clone(&shared.applied),
         disk,
         log_reader: LogReader { wal_dir, consensus: shared.consensus.clone() },
-        unwritten: Persist::default(),
+        unwritten: Unwritten::default(),
         apply: shared.apply.clone(),
         inboxes: Arc::clone(&shared.inboxes),
         peers: peers.clone(),
@@ -134,8 +135,7 @@ struct Consensus<C> {
     applied: Arc<AppliedIndex>,
     disk: Sender<DiskInput>,
     log_reader: LogReader,
-    /// A new commit index, for which the disk thread is not woken: the log would keep it in memory until the next sync, too.
-    unwritten: Persist,
+    unwritten: Unwritten,
     apply: SyncSender<apply::Input>,
     inboxes: Arc<[Arc<Inbox>]>,
     peers: Peers,
@@ -220,7 +220,7 @@ impl<C: Clock> Consensus<C> {
         batch.extend(std::iter::from_fn(|| self.events.try_recv().ok()).take(CONSENSUS_BATCH_MAX));
         // Events may be left in the queue after a full batch. The index then waits for the next one.
         if index > known && batch.len() < CONSENSUS_BATCH_MAX {
-            applied_index::add_to(batch, index);
+            lazy::add_applied(batch, index);
         }
     }
 
@@ -308,7 +308,7 @@ impl<C: Clock> Consensus<C> {
             Effect::Persist(persist) => {
                 // In etcd, consensus itself waits for the disk, so a sleep at this point must delay consensus.
                 reach_in_task!(raftBeforeSave);
-                self.persist(persist);
+                self.unwritten.add(persist, |it| drop(self.disk.send(DiskInput::Persist(it))));
             }
             Effect::ReadLog { follower, lookup } => self.log_reader.read(follower, lookup),
             Effect::SaveSnapshot { snapshot, keep_from } => {
@@ -371,21 +371,8 @@ impl<C: Clock> Consensus<C> {
         }
     }
 
-    fn persist(&mut self, persist: Persist) {
-        let is_urgent = persist.must_sync || !persist.responses.is_empty();
-        if let Some(alone) = self.unwritten.merge(persist) {
-            self.write_unwritten();
-            self.unwritten = alone;
-        }
-        if is_urgent {
-            self.write_unwritten();
-        }
-    }
-
     fn write_unwritten(&mut self) {
-        if !self.unwritten.is_empty() {
-            drop(self.disk.send(DiskInput::Persist(std::mem::take(&mut self.unwritten))));
-        }
+        self.unwritten.flush(|it| drop(self.disk.send(DiskInput::Persist(it))));
     }
 
     fn deliver(&self, core: u8, message: CoreMessage) {

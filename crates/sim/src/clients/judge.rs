@@ -6,7 +6,7 @@ use api::key_value::KeyValueRef;
 use apply::{DeleteOutcome, OpOutcome, Outcome, PutOutcome};
 use bytes::Bytes;
 
-use super::request::Op;
+use super::request::{Op, bulk_key};
 use super::{Lease, PendingCall, key_of, parse};
 use crate::check::linear::{Call, Did, Value};
 use crate::world::World;
@@ -77,6 +77,11 @@ impl World {
                 self.expect_order(pending, revision, true);
                 self.expect_stored(format!("l{}", value % 5).as_bytes(), *value, revision);
             }
+            (Op::PutBulk(value, _), Outcome::Put(PutOutcome { revision, .. })) => {
+                self.expect_order(pending, revision, true);
+                self.expect_stored(&bulk_key(*value), *value, revision);
+                self.note_bulk(pending);
+            }
             (Op::Delete(key), Outcome::DeleteRange(DeleteOutcome { revision, deleted, .. })) => {
                 self.expect_order(pending, revision, deleted > 0);
                 let did = if deleted > 0 { Did::Write(None) } else { Did::Read(None) };
@@ -94,7 +99,8 @@ impl World {
                 self.expect_stored(&key_of(*key), *value, outcome.revision);
                 self.note(pending, *key, Did::Write(Some(*value)));
                 if let Some(OpOutcome::Range(range)) = outcome.responses.get(1) {
-                    self.expect_rows(b"k", b"l", &range.kvs, *revision);
+                    let at = if *revision == 0 { outcome.revision } else { *revision };
+                    self.expect_rows(b"k", b"l", &range.kvs, at);
                 }
             }
             (Op::Swap(key, old, _, new), Outcome::Txn(outcome)) => {

@@ -30,7 +30,9 @@ pub(super) enum Op {
     Delete(u64),
     Swap(u64, Value, Bytes, u64),
     PutTwo(u64, u64, u64),
-    /// Puts a key, and reads all keys as of a revision, in one transaction.
+    /// Puts a value of this number and size into a key that no client reads.
+    PutBulk(u64, u64),
+    /// Puts a key, and reads all keys as of a revision, in one transaction. With revision 0 it reads what the put has left.
     PutAndLook(u64, u64, i64),
     /// Puts a key, and then one with a lease that does not exist, in one transaction, which must
     /// fail.
@@ -93,6 +95,7 @@ impl Clients {
             }
             12 => {
                 let revision = (self.floor - self.rng.below(30) as i64).max(1);
+                let revision = if self.rng.chance(300_000) { 0 } else { revision };
                 Op::PutAndLook(key, self.number(), revision)
             }
             13 if self.rng.chance(300_000) => Op::PutWithUnknownLease(key, self.number()),
@@ -143,6 +146,11 @@ impl World {
             Op::PutLeased(lease, value) => {
                 let key = format!("l{}", value % 5).into_bytes();
                 let request = put(key, clients.value(*value), *lease);
+                encoded(OpRef::Put(&Message::encode_to_vec(&request)))
+            }
+            Op::PutBulk(value, bytes) => {
+                let text = format!("{value:.<0$}", *bytes as usize);
+                let request = put(bulk_key(*value), text.into(), 0);
                 encoded(OpRef::Put(&Message::encode_to_vec(&request)))
             }
             Op::Delete(key) => {
@@ -212,6 +220,11 @@ impl World {
             Op::Get(_) | Op::SerializableGet(_) | Op::All | Op::KeepAlive(_) => None,
         }
     }
+}
+
+/// The key into which a bulk write puts this value.
+pub(super) fn bulk_key(value: u64) -> Vec<u8> {
+    format!("m{}", value % 5).into_bytes()
 }
 
 /// An unconditional transaction of these operations.

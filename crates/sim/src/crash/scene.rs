@@ -504,7 +504,9 @@ impl Scene {
                         self.promise(Promise { applied, ..Promise::default() });
                     }
                 }
-                Output::Refused(id, _) | Output::Lost(id) => drop(self.waiting.remove(&id)),
+                Output::Refused(id, _) | Output::Lost(id) | Output::InDoubt(id) => {
+                    self.waiting.remove(&id);
+                }
                 Output::ReadReady(_)
                 | Output::Answer(..)
                 | Output::WatchResponse(_)

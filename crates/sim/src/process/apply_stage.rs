@@ -101,6 +101,7 @@ impl Process {
             observer.on_events(self.id, &output.events);
             self.watch.push_back(WatchInput::Events(std::mem::take(&mut output.events)));
         }
+        self.scans.extend(output.unfinished.drain(..));
         out.extend(output.replies.drain(..).map(Output::Reply));
         out.extend(output.answers.drain(..).map(|(token, answer)| Output::Answer(token, answer)));
         for (message, view) in output.snapshots.drain(..) {
@@ -109,8 +110,12 @@ impl Process {
             out.push(Output::SendSnapshot(message, database.into()));
         }
         let index = self.applier.applied_index();
-        if index != self.told || output.snapshot.is_some() || !output.conf_changes.is_empty() {
-            self.told = index;
+        let is_index_alone = output.snapshot.is_none() && output.conf_changes.is_empty();
+        let is_new = std::mem::replace(&mut self.told, index) != index;
+        if is_new && is_index_alone {
+            self.published = index;
+        }
+        if !is_index_alone || (is_new && self.awaits_applied) {
             self.events.push_back(Event::Applied {
                 index,
                 conf_changes: std::mem::take(&mut output.conf_changes),

@@ -200,6 +200,10 @@ impl Process {
             leadership: Leadership::default(),
             replica,
             told: applier.applied_index(),
+            published: 0,
+            awaits_applied: true,
+            unwritten: replica::lazy::Unwritten::default(),
+            scans: VecDeque::new(),
             applier,
             is_pace_scheduled: false,
             held_snapshots: None,
@@ -262,6 +266,7 @@ fn apply_options(identity: &Identity, settings: &Settings, seed: u64) -> apply::
             ..apply::Settings::default()
         },
         snapshot_count: settings.snapshot_count,
+        defers_long_ranges: true,
         snapshot_bytes: settings.log_bytes.unwrap_or(apply::Options::default().snapshot_bytes),
         lease_ttl_min: (3 * election_timeout.as_millis()).div_ceil(2 * 1000) as i64,
         election_timeout,
@@ -272,14 +277,7 @@ fn apply_options(identity: &Identity, settings: &Settings, seed: u64) -> apply::
             client_urls: vec![format!("http://{}:2379", identity.name)],
         },
         first_request_id: ((id & 0xffff) << 48) | (SERVER_CORE << 44) | (seed & 0xfff_ffff_0000),
-        watch: mvcc::watch::Options {
-            seed,
-            outstanding_max: settings.watch_outstanding,
-            outstanding_per_watcher: 0,
-            // If few responses may be in flight, few bytes may, too.
-            outstanding_bytes_max: if settings.watch_outstanding < 10 { 64 } else { 1 << 20 },
-            ..mvcc::watch::Options::default()
-        },
+        watch: crate::watchers::hub_options(settings, seed),
         ..apply::Options::default()
     }
 }

@@ -1,9 +1,10 @@
 //! The consensus stage, which runs `replica::Replica` and carries out its effects.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use apply::Input;
-use replica::Effect;
+use replica::{Effect, lazy};
 
 use super::{Death, DiskInput, Leadership, Output, Process};
 use crate::observer::Observer;
@@ -27,11 +28,16 @@ impl Process {
         observer: &mut Observer,
     ) -> Result<(), Death> {
         let mut effects = Vec::new();
-        for event in self.events.drain(..batch.min(self.events.len())) {
+        let mut events: VecDeque<_> = self.events.drain(..batch.min(self.events.len())).collect();
+        if self.events.is_empty() && self.published > self.replica.applied() {
+            lazy::add_applied(&mut events, self.published);
+        }
+        for event in events {
             self.replica.handle(event, &mut effects);
         }
         self.replica.check_pace(now, &mut effects);
         self.replica.flush(&mut effects);
+        self.awaits_applied = self.replica.awaits_applied();
         effects.into_iter().try_for_each(|effect| self.perform(effect, out, observer))
     }
 
@@ -44,9 +50,10 @@ impl Process {
         match effect {
             Effect::Persist(persist) => {
                 observer.on_persist(self.id, &persist);
-                self.writes.push_back(DiskInput::Persist(persist));
+                self.unwritten.add(persist, |it| self.writes.push_back(DiskInput::Persist(it)));
             }
             Effect::SaveSnapshot { snapshot, keep_from } => {
+                self.unwritten.flush(|it| self.writes.push_back(DiskInput::Persist(it)));
                 self.writes.push_back(DiskInput::SaveSnapshot(snapshot, keep_from));
             }
             Effect::ReadLog { follower, lookup } => {
@@ -83,7 +90,8 @@ impl Process {
                 self.inputs.push_back(Input::LeaderChanged { term, leader });
             }
             Effect::Fatal(err) => return Err(Death::Fatal(err.to_string())),
-            Effect::InDoubt(_) | Effect::ReadDelayed(_) => {}
+            Effect::InDoubt(ids) => out.extend(ids.into_iter().map(Output::InDoubt)),
+            Effect::ReadDelayed(_) => {}
             Effect::Log(lines) => lines.iter().for_each(|line| observer.on_transfer(&line.text)),
         }
         Ok(())

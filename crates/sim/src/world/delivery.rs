@@ -6,6 +6,7 @@ use replica::Event;
 
 use super::{Action, World};
 use crate::net::Sent;
+use crate::plan::MS;
 use crate::process::{Death, Stage};
 
 /// A snapshot that is being transferred.
@@ -110,6 +111,27 @@ impl World {
             process.send(Event::Unreachable(to));
             self.schedule(from);
         }
+    }
+
+    /// Lets most of the other members find soon that connections to a member are refused.
+    pub(crate) fn report_gone(&mut self, gone: usize) {
+        let id = self.sites[gone].identity.metadata.node_id;
+        for site in self.running() {
+            if site != gone && self.rng.chance(700_000) {
+                let delay = self.rng.between(MS, 200 * MS);
+                self.after(delay, Action::Gone(site, self.sites[site].life, id));
+            }
+        }
+    }
+
+    pub(super) fn notice_gone(&mut self, site: usize, life: u64, id: u64) {
+        let place = &mut self.sites[site];
+        let Some(process) = place.process.as_mut().filter(|_| place.life == life) else { return };
+        process.send(Event::Gone(id));
+        if process.leadership.leader == id {
+            self.count_fault("leader taken for gone");
+        }
+        self.schedule(site);
     }
 
     pub(super) fn deliver(&mut self, from: usize, to: usize, message: Box<Message>) {

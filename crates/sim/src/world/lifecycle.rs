@@ -3,7 +3,9 @@
 use platform::Survival;
 use replica::heal::Start;
 
+use super::site::Applying;
 use super::{Action, Timer, World};
+use crate::front_door::FrontDoor;
 use crate::nemesis::{Fault, FaultEnd};
 use crate::plan::{MS, SECOND};
 use crate::process::{Death, Manner, Process, guarded};
@@ -68,8 +70,13 @@ impl World {
 
     /// Kills a process. What it has written stays in the system's cache.
     pub fn kill(&mut self, site: usize) {
+        if self.sites[site].process.is_some() && !self.has_mistakes() {
+            self.report_gone(site);
+        }
         let place = &mut self.sites[site];
         place.process = None;
+        place.door = FrontDoor::default();
+        place.applying = Applying::default();
         place.healer.task = None;
         place.scheduled = Default::default();
         place.life += 1;

@@ -2,9 +2,21 @@
 
 use platform::MemDisk;
 
+use crate::front_door::FrontDoor;
 use crate::healing::Healer;
 use crate::mistakes::Machine;
 use crate::process::{Identity, Process, STAGES, Stage};
+
+/// The time that an apply stage spends on entries. It passes before they take effect.
+#[derive(Debug, Default)]
+pub struct Applying {
+    /// How much longer the next entry takes.
+    pub extra: u64,
+    /// The stage does nothing else until this time.
+    pub(super) until: u64,
+    /// The number of inputs that it has finished by then, and the time for each of their entries.
+    pub(super) work: Option<(usize, u64)>,
+}
 
 /// A simulated machine, on which one member runs.
 #[derive(Debug)]
@@ -15,6 +27,10 @@ pub struct Site {
     pub disk: MemDisk,
     /// The process, if it runs.
     pub process: Option<Box<Process>>,
+    /// The writes that the process has taken from its clients.
+    pub door: FrontDoor,
+    /// The time that its apply stage spends on entries.
+    pub applying: Applying,
     /// The number of the current life, which changes with each start and end of the process.
     /// Actions for an earlier life are ignored.
     pub life: u64,
@@ -64,6 +80,8 @@ impl Site {
             identity,
             disk: MemDisk::new(),
             process: None,
+            door: FrontDoor::default(),
+            applying: Applying::default(),
             life: 0,
             paused_until: 0,
             starved_until: 0,

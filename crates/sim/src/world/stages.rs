@@ -14,7 +14,7 @@ const STARVED_PERIOD: u64 = 200 * MS;
 
 impl World {
     /// How long a member's process is still suspended; `None` if this life is over.
-    pub(super) fn wait_of(&self, site: usize, life: u64) -> Option<u64> {
+    pub(crate) fn wait_of(&self, site: usize, life: u64) -> Option<u64> {
         let site = &self.sites[site];
         let phase = self.now % STARVED_PERIOD;
         let is_starved = self.now < site.starved_until && phase >= STARVED_PERIOD / 10;
@@ -25,13 +25,16 @@ impl World {
 
     /// Like [`World::wait_of`], for one stage of the process.
     fn wait_of_stage(&self, site: usize, life: u64, stage: Stage) -> Option<u64> {
-        let wait = self.wait_of(site, life)?;
+        let mut wait = self.wait_of(site, life)?;
+        if stage == Stage::Apply {
+            wait = wait.max(self.sites[site].applying.until.saturating_sub(self.now));
+        }
         let stalled = self.sites[site].stalled.filter(|(other, _)| *other == stage);
         Some(stalled.map_or(wait, |(_, until)| wait.max(until.saturating_sub(self.now))))
     }
 
     /// The time on the member's own clock.
-    pub(super) fn clock(&self, site: usize) -> Duration {
+    pub(crate) fn clock(&self, site: usize) -> Duration {
         let Site { rate, clock_set: (since, then), .. } = self.sites[site];
         let passed = u128::from(self.now - since) * u128::from(rate) / 1_000_000;
         Duration::from_nanos(then + passed as u64)
@@ -57,14 +60,43 @@ impl World {
         if wait > 0 {
             return self.after(wait, Action::Run(site, life, stage));
         }
+        let mut work = None;
+        if stage == Stage::Apply {
+            work = self.sites[site].applying.work.take();
+            if work.is_none() && self.begin_applying(site) {
+                return self.run_stage(site, life, stage);
+            }
+        }
         self.sites[site].scheduled[stage as usize] = false;
-        let batch = *self.rng.pick(&[1, 4, 64]);
+        let (batch, took) = work.unwrap_or_else(|| (*self.rng.pick(&[1, 4, 64]), 0));
         let now = self.clock(site);
         self.trace.add(self.now, &[1, site as u64, stage as u64, batch as u64]);
         let mut out = Vec::new();
         let Some(process) = &mut self.sites[site].process else { return };
         let result = guarded(|| process.run(stage, batch, now, &mut out, &mut self.observer));
+        for output in &mut out {
+            if let Output::Reply(reply) = output {
+                reply.took = Duration::from_nanos(took);
+            }
+        }
         self.after_step(site, out, result);
+    }
+
+    /// Makes the apply stage busy with the entries that wait for it, if they take time. Returns whether they do.
+    fn begin_applying(&mut self, site: usize) -> bool {
+        let place = &mut self.sites[site];
+        if !self.is_hostile || self.plan.apply_time + place.applying.extra == 0 {
+            return false;
+        }
+        let (inputs, entries) = place.process.as_ref().map_or((0, 0), |it| it.unapplied());
+        if entries == 0 {
+            return false;
+        }
+        let usual = (self.rng.below(self.plan.apply_time + 1) * entries as u64).min(STALL_MAX);
+        let time = usual + std::mem::take(&mut place.applying.extra);
+        place.applying.until = self.now + time;
+        place.applying.work = Some((inputs, time / entries as u64));
+        true
     }
 
     pub(super) fn check_pace(&mut self, site: usize, life: u64) {
@@ -184,6 +216,7 @@ impl World {
             let (low, high) = match stage {
                 Stage::Consensus | Stage::Apply | Stage::Watch => (5_000, 50_000),
                 Stage::Disk => (50_000, MS),
+                Stage::Scans => (MS, 50 * MS),
                 Stage::Commit => (MS, 5 * MS),
             };
             let lag = if self.rng.chance(50_000) { self.plan.lag } else { 1 };

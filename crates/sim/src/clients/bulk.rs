@@ -1,0 +1,109 @@
+//! Clients that write many or large values at once, and the check that their lost writes hold up no other client.
+
+use super::PendingCall;
+use super::request::Op;
+use crate::nemesis::FaultEnd;
+use crate::plan::SECOND;
+use crate::world::{Action, World};
+
+/// Clients with this number or a higher one have no turns. They call when they are told to.
+pub(super) const BULK_CLIENT: usize = 100;
+/// The client that must be served after the writes of another one were lost.
+const MODEST_CLIENT: usize = 200;
+/// Bursts are sized for the window, but at most for one of this size.
+const WINDOW_MAX: u64 = 32 << 10;
+/// The ticks within which a member with a healthy quorum must serve a client. Lost writes time out much later.
+const SERVED_TICKS: u64 = 30;
+/// The ticks after which that client writes again. Its write may be hidden by a snapshot, or dropped by a leader with little memory.
+const RETRY_TICKS: u64 = 5;
+
+impl World {
+    /// Lets one client write many values through a member at once.
+    pub(crate) fn burst(&mut self, site: usize) {
+        let window = self.plan.window.min(WINDOW_MAX);
+        let count = *self.rng.pick(&[3, 3, 8, 30]);
+        let bytes = window * self.rng.between(1, 3) / count;
+        let client = BULK_CLIENT + self.rng.below(3) as usize;
+        let patience = *self.rng.pick(&[SECOND / 10, 10 * SECOND, 10 * SECOND]);
+        for _ in 0..count {
+            self.put_bulk(client, site, bytes, patience);
+        }
+    }
+
+    fn put_bulk(&mut self, client: usize, site: usize, bytes: u64, patience: u64) {
+        let number = self.clients.number();
+        let id = ((self.sites[site].identity.metadata.node_id & 0xffff) << 48) | number;
+        let caller = if self.plan.has_users { "root" } else { "" };
+        let op = Op::PutBulk(number, bytes);
+        self.trace.say(self.now, || format!("c{client} {caller} asks m{site}: {op:?} ({id:x})"));
+        let pending = PendingCall {
+            client,
+            site,
+            life: self.sites[site].life,
+            begin: self.now,
+            floor: self.clients.floor,
+            think: 0,
+            caller,
+            op: op.clone(),
+        };
+        self.clients.pending.insert(id, pending);
+        self.after(patience, Action::Timeout(id));
+        self.ask(site, id, caller, &op);
+    }
+
+    /// Notes that a bulk write was acknowledged.
+    pub(super) fn note_bulk(&mut self, pending: &PendingCall) {
+        self.clients.is_modest_served |= pending.client == MODEST_CLIENT;
+    }
+
+    /// In a cluster without other faults, a member's connections break and lose a burst of writes. Once they are back, the
+    /// member must serve another client in time.
+    pub(crate) fn check_service_after_loss(&mut self) {
+        let voters: Vec<_> = self.members().into_iter().filter(|it| self.is_voter(*it)).collect();
+        let Some(leader) = self.leader().filter(|_| voters.len() > 1) else { return };
+        let site = *self.rng.pick(&voters);
+        let tick = self.plan.settings.tick.as_nanos() as u64;
+        let lag = std::mem::replace(&mut self.plan.lag, 1);
+        let mut ways = vec![(site, leader)];
+        let mut time = self.rng.between(tick / 2, 2 * tick);
+        if site == leader {
+            // The leader is cut off for long enough to be replaced.
+            let others = (0..self.sites.len()).filter(|other| *other != site);
+            ways = others.flat_map(|other| [(site, other), (other, site)]).collect();
+            time = 3 * tick * u64::from(self.plan.settings.election_ticks);
+        }
+        self.trace.say(self.now, || format!("the connections {ways:?} break"));
+        for (from, to) in ways {
+            self.net.set_broken(from, to, true);
+            self.after(time, Action::EndFault(FaultEnd::Break(from, to)));
+        }
+        self.burst(site);
+        self.run_until(self.now + time);
+        let leadership = |world: &Self| world.sites[site].process.as_ref().map(|it| it.leadership);
+        self.step_until(self.now + 60 * SECOND, "find their leader", |world| {
+            let leader = world.leader().and_then(|it| world.sites[it].process.as_ref());
+            leader.is_some_and(|it| Some(it.leadership) == leadership(world))
+        });
+        let before = leadership(self);
+        let end = self.now + SERVED_TICKS * tick;
+        while self.observer.violations.is_empty() && !self.clients.is_modest_served {
+            if leadership(self) != before {
+                // An election takes no bounded time.
+                break;
+            }
+            if self.now >= end {
+                let door = &self.sites[site].door;
+                let what = format!("m{site} has a healthy quorum, but does not serve a client");
+                self.trace.say(self.now, || format!("{door:?}"));
+                self.observer.violation(what);
+                break;
+            }
+            self.put_bulk(MODEST_CLIENT, site, self.plan.window.min(WINDOW_MAX) / 4, 10 * SECOND);
+            self.run_until(self.now + RETRY_TICKS * tick);
+        }
+        if self.clients.is_modest_served {
+            self.count_fault("served after a loss");
+        }
+        self.plan.lag = lag;
+    }
+}

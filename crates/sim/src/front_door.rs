@@ -1,0 +1,261 @@
+//! The front door of a member, as far as writes go: they pass through the `replica::admission` that the server runs.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use replica::Event;
+use replica::admission::{Admission, Call, Flow, Member, Stage};
+
+use crate::plan::{MS, Plan};
+use crate::process::Process;
+use crate::world::{Action, World};
+
+/// The ticks after which a write times out, as with the default flags.
+const REQUEST_TICKS: u32 = 70;
+/// The ticks for which it waits for its turn.
+const TURN_TICKS: u32 = 50;
+/// The memory for writes, as a multiple of the window.
+const MEMORY_WINDOWS: usize = 32;
+
+/// A client's write.
+#[derive(Debug)]
+pub struct Write {
+    /// The id of the call and of its proposal.
+    pub id: u64,
+    /// The number of the client, which has one connection.
+    pub client: usize,
+    /// The entry.
+    pub data: Bytes,
+    /// Whether it is charged for its time in apply.
+    pub has_range: bool,
+}
+
+impl Call for Write {
+    type Key = u64;
+    type Time = Duration;
+    type Memory = Reservation;
+
+    fn key(&self) -> u64 {
+        self.id
+    }
+
+    fn flow(&self) -> Flow {
+        // Some clients share a host.
+        Flow { client: self.client as u32 % 3, connection: self.client as u32 }
+    }
+
+    fn deadline(&self) -> Option<Duration> {
+        None
+    }
+
+    fn data(&self) -> &Bytes {
+        &self.data
+    }
+
+    fn has_range(&self) -> bool {
+        self.has_range
+    }
+}
+
+/// Bytes that count against a member's memory until this is dropped.
+#[derive(Debug)]
+pub struct Reservation {
+    used: Rc<Cell<usize>>,
+    bytes: usize,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.used.set(self.used.get() - self.bytes);
+    }
+}
+
+/// The member as its front door sees it.
+struct View<'a> {
+    process: &'a Process,
+    plan: &'a Plan,
+    memory: &'a Rc<Cell<usize>>,
+}
+
+impl Member for View<'_> {
+    type Memory = Reservation;
+
+    fn has_leader(&self) -> bool {
+        self.process.leadership.leader != 0
+    }
+
+    fn unapplied(&self) -> u64 {
+        self.process.replica.committed().saturating_sub(self.process.applier.applied_index())
+    }
+
+    fn unwritten_bytes(&self) -> u64 {
+        self.process.applier.backend().unwritten_bytes() as u64
+    }
+
+    fn memory_max(&self) -> usize {
+        MEMORY_WINDOWS * self.plan.window as usize
+    }
+
+    fn reserve(&self, bytes: usize, max: usize) -> Option<Reservation> {
+        let used = Some(self.memory.get() + bytes).filter(|used| *used <= max)?;
+        self.memory.set(used);
+        Some(Reservation { used: Rc::clone(self.memory), bytes })
+    }
+
+    fn request_timeout(&self) -> Duration {
+        self.plan.settings.tick * REQUEST_TICKS
+    }
+
+    fn turn_timeout(&self) -> Duration {
+        self.plan.settings.tick * TURN_TICKS
+    }
+
+    fn window(&self) -> u64 {
+        self.plan.window
+    }
+}
+
+/// The writes that a process has taken from its clients.
+#[derive(Debug, Default)]
+pub struct FrontDoor {
+    admission: Admission<Write>,
+    memory: Rc<Cell<usize>>,
+    is_tick_scheduled: bool,
+}
+
+impl FrontDoor {
+    /// Whether no write waits for its turn or its result.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.admission.is_empty()
+    }
+}
+
+impl World {
+    /// Runs `step` on the front door of a running process.
+    fn at_door<T>(
+        &mut self,
+        site: usize,
+        step: impl FnOnce(&mut Admission<Write>, &View<'_>, Duration) -> T,
+    ) -> Option<T> {
+        let now = self.clock(site);
+        let place = &mut self.sites[site];
+        let process = place.process.as_deref()?;
+        let view = View { process, plan: &self.plan, memory: &place.door.memory };
+        Some(step(&mut place.door.admission, &view, now))
+    }
+
+    /// Gives a write to a member.
+    pub(crate) fn admit(&mut self, site: usize, write: Write, user: &str) {
+        let id = write.id;
+        let added =
+            self.at_door(site, |door, view, now| door.add(id, write, user, false, view, now));
+        if let Some(Err(_)) = added {
+            self.count_fault("write without memory");
+            self.fail(site, id);
+        }
+        self.end_door_turn(site);
+    }
+
+    /// Ends a write that apply has answered, or that consensus has refused.
+    pub(crate) fn on_result(&mut self, site: usize, id: u64, took: Option<Duration>) {
+        self.at_door(site, |door, _, now| {
+            if let (Some(write), Some(took)) = (door.take(id), took) {
+                door.on_applied(&write, took, now);
+            }
+        });
+        self.end_door_turn(site);
+    }
+
+    /// Handles a write that a leader has lost.
+    pub(crate) fn on_lost(&mut self, site: usize, id: u64) {
+        let is_open = self.clients.is_waiting_for(id);
+        match self.at_door(site, |door, _, now| door.on_lost(id, is_open, now)).flatten() {
+            Some(_) => self.fail(site, id),
+            None if self.sites[site].door.admission.has_batch() => {
+                self.count_fault("repeated proposal");
+            }
+            None => {}
+        }
+        self.end_door_turn(site);
+    }
+
+    /// Handles a write that is in doubt.
+    pub(crate) fn on_doubt(&mut self, site: usize, id: u64) {
+        let is_open = self.clients.is_waiting_for(id);
+        self.count_fault("proposal in doubt");
+        self.sites[site].door.admission.on_doubt(id, is_open);
+        self.end_door_turn(site);
+    }
+
+    /// Tells a member that a client has given up its call.
+    pub(crate) fn withdraw(&mut self, site: usize, id: u64) {
+        if self.sites[site].door.admission.withdraw(id).is_some() {
+            self.end_door_turn(site);
+        }
+    }
+
+    /// Ends the writes that have timed out.
+    pub(crate) fn door_tick(&mut self, site: usize, life: u64) {
+        let Some(wait) = self.wait_of(site, life) else { return };
+        if wait > 0 {
+            return self.after(wait, Action::DoorTick(site, life));
+        }
+        self.sites[site].door.is_tick_scheduled = false;
+        let ended = self.at_door(site, |door, view, now| door.expire(view, now, |_| false));
+        self.end_door_turn(site);
+        for ended in ended.into_iter().flatten() {
+            if ended.stage == Stage::TurnMissed {
+                self.count_fault("write without a turn");
+            }
+            match ended.stage {
+                Stage::Sent => self.handle_timeout(ended.id),
+                Stage::Unsent | Stage::TurnMissed => self.fail(site, ended.id),
+            }
+        }
+    }
+
+    /// Hands over the writes whose turn has come.
+    fn end_door_turn(&mut self, site: usize) {
+        let batch = self.at_door(site, |door, view, now| {
+            if door.has_waiting() {
+                door.admit_waiting(view, now);
+            }
+            door.take_batch()
+        });
+        let place = &mut self.sites[site];
+        let (Some(batch), Some(process)) = (batch, &mut place.process) else { return };
+        if !batch.is_empty() {
+            process.send(Event::Propose(batch));
+        }
+        let life = place.life;
+        let door = &mut place.door;
+        if door.is_empty() {
+            self.check_door(site);
+        } else if !std::mem::replace(&mut door.is_tick_scheduled, true) {
+            let delay = if door.admission.waits_for_leader() { 10 * MS } else { 100 * MS };
+            self.after(delay, Action::DoorTick(site, life));
+        }
+        self.schedule(site);
+    }
+
+    /// Checks that a front door without writes has all of its window and its memory back.
+    fn check_door(&mut self, site: usize) {
+        let door = &self.sites[site].door;
+        if !door.admission.is_unused() || door.memory.get() > 0 {
+            self.observer.violation(format!("m{site} has no writes, but holds budgets: {door:?}"));
+        }
+    }
+
+    /// Checks that the members of a quiet cluster have all budgets back.
+    pub(crate) fn check_budgets(&mut self) {
+        for site in self.members() {
+            self.check_door(site);
+            if self.sites[site].process.as_ref().is_some_and(|it| it.replica.holds_proposals()) {
+                self.observer.violation(format!("m{site} is quiet, but holds proposals"));
+            }
+        }
+    }
+}
