@@ -89,15 +89,18 @@ impl AuthState {
         roles: &[Bytes],
         access: Access,
     ) -> impl Iterator<Item = &Permission> {
-        let wanted = match access {
-            Access::Read => Type::Read as i32,
-            Access::Write => Type::Write as i32,
-        };
         let roles = roles.iter().filter_map(|role| self.roles.get(role));
-        roles.flat_map(|role| &role.key_permission).filter(move |permission| {
-            permission.perm_type == wanted || permission.perm_type == Type::Readwrite as i32
-        })
+        roles.flat_map(|role| &role.key_permission).filter(move |it| allows(it, access))
     }
+}
+
+/// Whether a permission is for this kind of access. One of an unknown type allows nothing.
+pub(crate) fn allows(permission: &Permission, access: Access) -> bool {
+    let wanted = match access {
+        Access::Read => Type::Read as i32,
+        Access::Write => Type::Write as i32,
+    };
+    permission.perm_type == wanted || permission.perm_type == Type::Readwrite as i32
 }
 
 /// Leaves out passwords and their hashes.

@@ -274,16 +274,9 @@ impl Change<'_> {
         let mut role = self.role(&request.role)?;
         self.notes.push(LogMessage::PermissionGranted(text(&request.role), granted.clone()));
         let permissions = &mut role.key_permission;
-        let first = permissions.partition_point(|permission| permission.key < granted.key);
-        match permissions.get_mut(first) {
-            // As in etcd, only the first permission with this key is compared.
-            Some(permission)
-                if is_same_range(permission, &granted.key, &granted.range_end)
-                    || (known_bug!("7b8af95") && permission.key == granted.key) =>
-            {
-                permission.perm_type = granted.perm_type;
-            }
-            _ => permission_order::insert(permissions, granted),
+        match replaced_by(permissions, &granted) {
+            Some(place) => permissions[place].perm_type = granted.perm_type,
+            None => permission_order::insert(permissions, granted),
         }
         self.put_role(role);
         Ok(())
@@ -392,12 +385,21 @@ fn take_role(user: &mut User, name: &[u8]) -> bool {
     user.roles.len() < before
 }
 
-fn is_same_range(permission: &Permission, key: &[u8], range_end: &[u8]) -> bool {
+/// The place of the permission that a grant replaces. As in etcd, only the first permission with the same key is compared.
+pub(crate) fn replaced_by(permissions: &[Permission], granted: &Permission) -> Option<usize> {
+    let place = permissions.partition_point(|permission| permission.key < granted.key);
+    let first = permissions.get(place)?;
+    let is_replaced = is_same_range(first, &granted.key, &granted.range_end)
+        || (known_bug!("7b8af95") && first.key == granted.key);
+    is_replaced.then_some(place)
+}
+
+pub(crate) fn is_same_range(permission: &Permission, key: &[u8], range_end: &[u8]) -> bool {
     permission.key == key && permission.range_end == range_end
 }
 
 /// Whether a permission is for one key, for all keys from one on, or for a range that is not empty.
-fn is_valid_range(permission: &Permission) -> bool {
+pub(crate) fn is_valid_range(permission: &Permission) -> bool {
     let Permission { key, range_end, .. } = permission;
     let is_open = range_end.as_ref() == [0];
     !key.is_empty() && (range_end.is_empty() || is_open || key < range_end)

@@ -12,6 +12,7 @@
 
 mod auth_state;
 mod change;
+mod grant;
 mod identity;
 mod interval_tree;
 mod intervals;
@@ -24,6 +25,7 @@ mod token;
 mod tokens;
 
 pub use auth_state::ROOT;
+pub use grant::GrantPlan;
 pub use identity::{Access, Identity};
 pub use log_message::LogMessage;
 pub use reader::{Checks, Reader};

@@ -1,0 +1,160 @@
+//! The entries that give a role exactly the granted permission for a range.
+//!
+//! An entry that grants a permission compares it only with the role's first one for the same key. If that has another
+//! end, the new permission is stored beside the old one for its range, which stays in force. Every member must apply the
+//! entry in this way, so the proposer has to revoke the old permission with an entry of its own.
+
+use api::authpb::Permission;
+
+use crate::auth_state::allows;
+use crate::change::{is_same_range, is_valid_range, replaced_by};
+use crate::{Access, Reader};
+
+const ACCESSES: [Access; 2] = [Access::Read, Access::Write];
+
+/// What to propose for a grant. Whichever of the entries are committed, the role never has both the old and the new rights.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GrantPlan {
+    /// The grant is enough.
+    Alone,
+    /// A revocation of the range and then the grant, at once, so that the rights that remain are not interrupted. The
+    /// grant adds no right, so it does no harm without the revocation.
+    WithRevocation,
+    /// A revocation of the range, and the grant when that has succeeded. No right remains from before.
+    AfterRevocation,
+}
+
+impl Reader {
+    /// How to give `role` this permission in place of those that it has for the same range.
+    #[must_use]
+    pub fn plan_grant(&self, role: &str, granted: &Permission) -> GrantPlan {
+        let stored = self.stored_permissions(role);
+        let is_for_range = |it: &&Permission| is_same_range(it, &granted.key, &granted.range_end);
+        let replaced = replaced_by(stored, granted);
+        let kept = stored.iter().enumerate().filter(|(place, _)| Some(*place) != replaced);
+        let mut kept = kept.map(|(_, permission)| permission).filter(is_for_range);
+        let is_wider = |it: &Permission| {
+            ACCESSES.into_iter().any(|access| allows(it, access) && !allows(granted, access))
+        };
+        if !is_valid_range(granted) || !kept.any(is_wider) {
+            return GrantPlan::Alone;
+        }
+        let had = |access| stored.iter().filter(is_for_range).any(|it| allows(it, access));
+        if ACCESSES.into_iter().all(|access| had(access) || !allows(granted, access)) {
+            GrantPlan::WithRevocation
+        } else {
+            GrantPlan::AfterRevocation
+        }
+    }
+
+    /// Whether exactly this permission is stored for `role`.
+    #[must_use]
+    pub fn has_permission(&self, role: &str, permission: &Permission) -> bool {
+        self.stored_permissions(role).contains(permission)
+    }
+
+    fn stored_permissions(&self, role: &str) -> &[Permission] {
+        self.state.roles.get(role.as_bytes()).map_or(&[], |role| &role.key_permission)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use api::etcdserverpb as pb;
+    use api::internal::OpRef;
+    use backend::Backend;
+    use bytes::Bytes;
+    use platform::MemDisk;
+    use prost::Message;
+
+    use super::*;
+    use crate::Store;
+
+    const ROLE: &str = "r";
+
+    /// A store with one role.
+    struct OneRole {
+        backend: Backend,
+        store: Store,
+    }
+
+    impl OneRole {
+        fn with(permissions: &[&Permission]) -> Self {
+            let options = backend::Options::default();
+            let (mut backend, _) =
+                Backend::open(MemDisk::new(), Path::new("db"), options).expect("db");
+            let store = Store::restore(&mut backend).expect("a new store");
+            let mut role = Self { backend, store };
+            let add = pb::AuthRoleAddRequest { name: ROLE.to_owned() };
+            role.apply(OpRef::AuthRoleAdd(&add.encode_to_vec()));
+            permissions.iter().for_each(|permission| role.grant(permission));
+            role
+        }
+
+        fn apply(&mut self, op: OpRef<'_>) {
+            let answer =
+                self.store.apply(op, (1, 1), &mut self.backend, &mut Vec::new(), &mut Vec::new());
+            answer.expect("a valid entry").expect("no refusal");
+        }
+
+        fn grant(&mut self, permission: &Permission) {
+            let perm = Some(permission.clone());
+            let grant = pb::AuthRoleGrantPermissionRequest { name: ROLE.to_owned(), perm };
+            self.apply(OpRef::AuthRoleGrantPermission(&grant.encode_to_vec()));
+        }
+
+        fn revoke(&mut self, permission: &Permission) {
+            let Permission { key, range_end, .. } = permission.clone();
+            let revoke =
+                pb::AuthRoleRevokePermissionRequest { role: ROLE.to_owned(), key, range_end };
+            self.apply(OpRef::AuthRoleRevokePermission(&revoke.encode_to_vec()));
+        }
+
+        /// The kinds of access that the role has for exactly the range of `like`.
+        fn rights(&self, like: &Permission) -> [bool; 2] {
+            let stored = self.store.reader().stored_permissions(ROLE);
+            let same = || stored.iter().filter(|it| is_same_range(it, &like.key, &like.range_end));
+            ACCESSES.map(|access| same().any(|it| allows(it, access)))
+        }
+    }
+
+    #[test]
+    fn a_planned_grant_leaves_exactly_the_granted_rights() {
+        let permissions: Vec<Permission> = ["", "b"]
+            .into_iter()
+            .flat_map(|end| {
+                (0..3).map(move |perm_type| Permission {
+                    perm_type,
+                    key: "a".into(),
+                    range_end: Bytes::from(end),
+                })
+            })
+            .collect();
+        let count = permissions.len();
+        for number in 0..count.pow(4) {
+            let [history @ .., granted] =
+                [0, 1, 2, 3].map(|digit| &permissions[number / count.pow(digit) % count]);
+            let wanted = ACCESSES.map(|access| allows(granted, access));
+            let mut role = OneRole::with(&history);
+            let before = role.rights(granted);
+            let plan = role.store.reader().plan_grant(ROLE, granted);
+            let story = format!("{history:?}, then {granted:?}");
+
+            role.grant(granted);
+            assert_eq!(role.rights(granted) == wanted, plan == GrantPlan::Alone, "{story}");
+            if plan == GrantPlan::WithRevocation {
+                assert_eq!(role.rights(granted), before, "without the revocation: {story}");
+            }
+            if plan != GrantPlan::Alone {
+                let mut role = OneRole::with(&history);
+                role.revoke(granted);
+                assert!(!role.store.reader().has_permission(ROLE, granted), "{story}");
+                role.grant(granted);
+                assert_eq!(role.rights(granted), wanted, "{story}");
+                assert!(role.store.reader().has_permission(ROLE, granted), "{story}");
+            }
+        }
+    }
+}
