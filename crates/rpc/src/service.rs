@@ -78,6 +78,7 @@ fn handle(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next>
         Rpc::Authenticate => auth::authenticate(core, call, request),
         Rpc::AuthUserAdd => auth::user_add(core, call, request),
         Rpc::AuthUserChangePassword => auth::change_password(core, call, request),
+        Rpc::AuthRoleGrantPermission => auth::grant::begin(core, call, request),
         rpc if auth::is_of_service(rpc) => auth::propose(core, call, request),
         Rpc::Lock => lock::lock(core, call, request),
         Rpc::LockUnlock => lock::unlock(core, call, request),
@@ -122,7 +123,10 @@ pub(crate) fn read_ready(core: &mut CoreState, waiter: PendingRead, arena: &[u8]
         ReadOp::Again(part) => {
             let request = request(part);
             access::authorize(core, &call, request, true)?;
-            handle(core, &call, request)
+            match call.rpc {
+                Rpc::AuthRoleGrantPermission => auth::grant::propose(core, &call, request),
+                _ => handle(core, &call, request),
+            }
         }
         ReadOp::WatchAgain(stream, part) => {
             watch::request_again(core, &call, stream, request(part))

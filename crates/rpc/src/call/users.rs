@@ -10,8 +10,8 @@
 
 mod credentials;
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::Error;
@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use crate::State;
 use crate::member::login::TokenOwner;
 use crate::member::pool::Reservation;
+use credentials::ProvenUser;
 pub(crate) use credentials::{ConnectionCredentials, Credentials, CredentialsId, without_scheme};
 
 /// How long the user of an id is cached. Simple tokens must be looked up while they are used, because they
@@ -172,7 +173,7 @@ impl Users {
     pub(crate) fn token(&self, id: CredentialsId) -> Option<auth::Token> {
         match &*self.credentials(id)? {
             Credentials::Token(token) => std::str::from_utf8(token).ok().map(auth::Token::new),
-            Credentials::CommonName(_) => None,
+            Credentials::CommonName(_) | Credentials::Steps { .. } => None,
         }
     }
 
@@ -195,7 +196,7 @@ impl Users {
             entry.cached = None;
         }
         let known = entry.cached.get_or_insert_with(|| {
-            let (identity, kept) = look_up(&entry.credentials, state, reader.revision());
+            let (identity, kept) = look_up(&entry.credentials, state, reader);
             CachedIdentity { identity, until: now + kept, version }
         });
         known.identity.as_ref().map_err(|unknown| *unknown)
@@ -306,14 +307,48 @@ impl Users {
 fn look_up(
     credentials: &Credentials,
     state: &State,
+    reader: &auth::Reader,
+) -> (Result<Identity, UnknownUser>, Duration) {
+    match credentials {
+        Credentials::CommonName(name) => {
+            (Ok(Identity::new(Arc::clone(name), reader.revision())), CACHE_TIME)
+        }
+        Credentials::Token(token) => look_up_token(token, state, reader.revision()),
+        Credentials::Steps { token, user } => look_up_for_step(token, user, state, reader),
+    }
+}
+
+/// As [`look_up`], for [`Credentials::Steps`].
+fn look_up_for_step(
+    token: &[u8],
+    proven: &OnceLock<ProvenUser>,
+    state: &State,
+    reader: &auth::Reader,
+) -> (Result<Identity, UnknownUser>, Duration) {
+    let revision = reader.revision();
+    if let Some(user) = proven.get()
+        && reader.password_hash(&user.name).is_ok_and(|hash| hash == user.password_hash)
+    {
+        state.login.renew(token);
+        return (Ok(Identity::new(Arc::clone(&user.name), revision)), CACHE_TIME);
+    }
+    let (identity, kept) = look_up_token(token, state, revision);
+    // A signed token of another revision may have been given out for another password.
+    if let Ok(user) = &identity
+        && user.revision == revision
+        && let Ok(password_hash) = reader.password_hash(&user.name)
+    {
+        proven.get_or_init(|| ProvenUser { name: Arc::clone(&user.name), password_hash });
+    }
+    (identity, kept)
+}
+
+/// As [`look_up`], for a token. `revision` is that of users and roles.
+fn look_up_token(
+    token: &[u8],
+    state: &State,
     revision: u64,
 ) -> (Result<Identity, UnknownUser>, Duration) {
-    let token = match credentials {
-        Credentials::CommonName(name) => {
-            return (Ok(Identity::new(Arc::clone(name), revision)), CACHE_TIME);
-        }
-        Credentials::Token(token) => token,
-    };
     match state.login.read(token, state.applied.load(Ordering::Acquire)) {
         TokenOwner::User(name) => (Ok(Identity::new(name, revision)), CACHE_TIME),
         TokenOwner::Signed { identity, remaining } => {

@@ -11,7 +11,7 @@ use jwt::{Jwt, TokenError};
 use parking_lot::Mutex;
 
 pub use options::{LoginError, LoginOptions};
-pub(crate) use passwords::Passwords;
+pub(crate) use passwords::{Client as PasswordClient, Passwords};
 
 /// The number of letters before the dot of a simple token.
 const PREFIX_LETTERS: usize = 16;
@@ -118,6 +118,13 @@ impl Login {
                     TokenOwner::Invalid
                 }
             },
+        }
+    }
+
+    /// Extends the life of a simple token that is still valid, as any use of it does.
+    pub(crate) fn renew(&self, token: &[u8]) {
+        if let Ok(token) = std::str::from_utf8(token) {
+            self.tokens.lock().look_up(token, self.begun.elapsed());
         }
     }
 

@@ -100,7 +100,14 @@ pub(crate) fn authorize(
     if required == RequiredAccess::Nothing {
         return Ok(None);
     }
-    if !matches!(call.rpc, Rpc::KvRange | Rpc::MaintenanceStatus | Rpc::MaintenanceSnapshot) {
+    let may_ask_learner = matches!(
+        call.rpc,
+        Rpc::KvRange
+            | Rpc::MaintenanceStatus
+            | Rpc::MaintenanceSnapshot
+            | Rpc::MaintenanceDefragment
+    );
+    if !may_ask_learner {
         refuse_learner(core)?;
     }
     if core.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) && !is_fresh {

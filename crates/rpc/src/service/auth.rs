@@ -6,6 +6,7 @@
 //!                                 +-- users or roles have changed ---+
 //! ```
 
+pub(crate) mod grant;
 mod stored_hash;
 
 use api::etcdserverpb as pb;
@@ -21,7 +22,7 @@ use zeroize::Zeroizing;
 use super::{Next, Result, answer, ask, decode, decode_for_voter, refuse_learner};
 use crate::call::CallInfo;
 use crate::core_state::{Attachment, CoreState, PendingProposal, ReadOp};
-use crate::member::login::random;
+use crate::member::login::{PasswordClient, random};
 use crate::task::password::{CheckedPassword, LoginAttempt, PasswordResult};
 use crate::task::{CancelFlag, TaskMessage};
 
@@ -59,9 +60,6 @@ pub(crate) fn propose(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> 
         Rpc::AuthRoleGet => op::<pb::AuthRoleGetRequest>(request, OpRef::AuthRoleGet),
         Rpc::AuthRoleList => op::<pb::AuthRoleListRequest>(request, OpRef::AuthRoleList),
         Rpc::AuthRoleDelete => op::<pb::AuthRoleDeleteRequest>(request, OpRef::AuthRoleDelete),
-        Rpc::AuthRoleGrantPermission => {
-            op::<pb::AuthRoleGrantPermissionRequest>(request, OpRef::AuthRoleGrantPermission)
-        }
         Rpc::AuthRoleRevokePermission => {
             op::<pb::AuthRoleRevokePermissionRequest>(request, OpRef::AuthRoleRevokePermission)
         }
@@ -155,10 +153,14 @@ fn hash(
 }
 
 /// `Authenticate`: the password is checked when this member knows the current users.
+// DIFF(etcd): etcd's learners refuse it, so a client with a password cannot make even the calls that they serve.
 pub(crate) fn authenticate(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let pb::AuthenticateRequest { name, password } = decode(request)?;
     let login = LoginAttempt { name, password: Zeroizing::new(password), checked: 0 };
-    refuse_learner(core)?;
+    if !core.link.state.has_leader() {
+        // A learner that is cut off sends the client to its other endpoints at once.
+        refuse_learner(core)?;
+    }
     Ok(ask::read(core, call, ReadOp::Authenticate(Box::new(login))))
 }
 
@@ -204,7 +206,7 @@ fn work(
     let (flag, cancellation) = CancelFlag::new();
     let to_core = core.tasks.to_core.clone();
     let call = *call;
-    core.link.state.login.passwords().work((core.number, call.key.connection), move || {
+    core.link.state.login.passwords().work(PasswordClient::of(core.number, &call), move || {
         if !cancellation.is_set() {
             let result = job();
             let _ = to_core.send(TaskMessage::Password(Box::new(PasswordResult { call, result })));

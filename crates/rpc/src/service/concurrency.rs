@@ -40,6 +40,11 @@ impl Client {
         Self { calls }
     }
 
+    /// The client with which a contender that has failed or given up leaves the line.
+    pub(super) fn for_leaving(&self) -> Self {
+        Self::new(self.calls.for_undoing())
+    }
+
     async fn call<M: Message + Default>(&self, rpc: Rpc, request: &impl Message) -> Result<M> {
         let request = Bytes::from(request.encode_to_vec());
         let response = self.calls.unary(Origin::Internal(rpc), request).await.map_err(inner)?;
@@ -82,12 +87,22 @@ impl Client {
         Watch { responses }
     }
 
-    /// Waits until all keys with `prefix` that were created at this revision or before it are deleted.
-    pub(super) async fn wait_deletes(
+    /// Waits until `key`, which was created at `revision`, is the oldest with `prefix`. Returns the header of the read
+    /// that has shown it, or `None` if the key has lost its place: it is gone, or was created again.
+    // DIFF(etcd): etcd's Campaign does not look at its own key again, and its Lock accepts one that was created again.
+    pub(super) async fn wait_turn(
         &self,
         prefix: &Bytes,
-        max_create_revision: i64,
-    ) -> Result<()> {
+        key: &Bytes,
+        revision: i64,
+    ) -> Result<Option<pb::ResponseHeader>> {
+        self.wait_deletes(prefix, revision - 1).await?;
+        let found = self.range(&get(key)).await?;
+        Ok(found.kv.filter(|kv| kv.create_revision == revision).map(|_| found.header))
+    }
+
+    /// Waits until all keys with `prefix` that were created at this revision or before it are deleted.
+    async fn wait_deletes(&self, prefix: &Bytes, max_create_revision: i64) -> Result<()> {
         loop {
             let request = pb::RangeRequest {
                 key: prefix.clone(),

@@ -1,7 +1,6 @@
 //! `v3electionpb.Election`: the client that has created the oldest key under a name is the leader. The key's value is
 //! what other clients see.
 
-use api::Error;
 use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
@@ -10,6 +9,7 @@ use api::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
+use api::{Code, Error, Status};
 use bytes::Bytes;
 
 use super::concurrency::{self, Client, FirstRow};
@@ -54,8 +54,13 @@ pub(crate) fn observe(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> 
     let request: LeaderRequest = decode_for_voter(core, request)?;
     Ok(spawn::stream(core, call, |calls, messages| async move {
         let prefix = concurrency::prefix_of(&request.name);
-        // After an error the stream ends as if it had succeeded, as in etcd.
-        let _ = follow(&Client::new(calls), &prefix, &messages).await;
+        let client = Client::new(calls);
+        // If the first read fails, the stream ends as if it had succeeded, as in etcd.
+        let Ok(found) = client.range(&concurrency::first_created(&prefix)).await else { return };
+        // DIFF(etcd): etcd hides later errors, too.
+        if let Err(status) = follow(&client, &prefix, found, &messages).await {
+            messages.fail(status).await;
+        }
     }))
 }
 
@@ -105,14 +110,19 @@ async fn win(
             return Err(status);
         }
     }
-    tokio::select! {
-        waited = client.wait_deletes(&prefix, leader.rev - 1) => waited?,
-        () = cancelled.wait() => {
-            let _ = give_up(&client, &leader.key, leader.rev).await;
-            return Err(Error::ContextCanceled.into());
-        }
-    }
-    Ok(CampaignResponse { header: Some(header), leader: Some(leader) })
+    let status = tokio::select! {
+        waited = client.wait_turn(&prefix, &leader.key, leader.rev) => match waited {
+            Ok(Some(_)) => return Ok(CampaignResponse { header: Some(header), leader: Some(leader) }),
+            Ok(None) => return Err(Status::fixed(Code::Unknown, "election: session is expired")),
+            // An earlier call has created the key, and its client may rely on being the leader.
+            Err(status) if !response.succeeded => return Err(status),
+            // DIFF(etcd): etcd leaves the key, which then leads although its client was told otherwise.
+            Err(status) => status,
+        },
+        () = cancelled.wait() => Error::ContextCanceled.into(),
+    };
+    let _ = give_up(&client.for_leaving(), &leader.key, leader.rev).await;
+    Err(status)
 }
 
 /// Changes the value of a leader's key, unless the key was deleted or created again.
@@ -142,10 +152,14 @@ async fn give_up(client: &Client, key: &Bytes, revision: i64) -> Result<pb::Resp
     Ok(response.header.unwrap_or_default())
 }
 
-/// Sends each leader and its values until the client is gone.
-async fn follow(client: &Client, prefix: &Bytes, messages: &ResponseSender) -> Result<()> {
+/// Sends each leader and its values until the client is gone. `found` is the oldest key with the prefix.
+async fn follow(
+    client: &Client,
+    prefix: &Bytes,
+    mut found: FirstRow,
+    messages: &ResponseSender,
+) -> Result<()> {
     loop {
-        let found = client.range(&concurrency::first_created(prefix)).await?;
         let (header, kv) = match found {
             FirstRow { header, kv: Some(kv) } => (header, kv),
             FirstRow { header, kv: None } => first_put(client, prefix, header.revision).await?,
@@ -168,6 +182,8 @@ async fn follow(client: &Client, prefix: &Bytes, messages: &ResponseSender) -> R
                 }
             }
         }
+        drop(watch);
+        found = client.range(&concurrency::first_created(prefix)).await?;
     }
 }
 

@@ -54,7 +54,7 @@ async fn acquire(
         return Ok(LockResponse { header: Some(header), key });
     }
     let header = tokio::select! {
-        waited = wait(&client, &prefix, &key, revision) => waited,
+        waited = client.wait_turn(&prefix, &key, revision) => waited,
         () = cancelled.wait() => Err(api::Error::ContextCanceled.into()),
     };
     match header {
@@ -62,20 +62,8 @@ async fn acquire(
         Ok(None) => Err(Status::fixed(Code::Unknown, "mutex: session is expired")),
         Err(status) => {
             // The key of a client that no longer waits must not block those that wait after it.
-            let _ = client.delete(&key).await;
+            let _ = client.for_leaving().delete(&key).await;
             Err(status)
         }
     }
-}
-
-/// Waits until all older keys are deleted. `None` means that the client's own key is gone, too, with its lease.
-async fn wait(
-    client: &Client,
-    prefix: &Bytes,
-    key: &Bytes,
-    revision: i64,
-) -> Result<Option<pb::ResponseHeader>> {
-    client.wait_deletes(prefix, revision - 1).await?;
-    let found = client.range(&concurrency::get(key)).await?;
-    Ok(found.kv.map(|_| found.header))
 }

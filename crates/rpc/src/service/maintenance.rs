@@ -103,8 +103,9 @@ pub(crate) fn status(core: &mut CoreState, request: &[u8]) -> Result<Next> {
 }
 
 /// `Defragment`: answered when the backend's file was rewritten.
+// DIFF(etcd): etcd's learners refuse it, so their files never shrink.
 pub(crate) fn defragment(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let _: pb::DefragmentRequest = decode_for_voter(core, request)?;
+    let _: pb::DefragmentRequest = decode(request)?;
     let next = ask::command(core, call, apply::Command::Defragment, 0)?;
     core.observer.on_change_requested(call, &mut core.users);
     Ok(next)

@@ -30,7 +30,6 @@ impl ResponseSender {
     }
 
     /// Ends the call with an error.
-    #[cfg(feature = "interop")]
     pub(crate) async fn fail(&self, status: Status) {
         let _ = self.frames.send(Err(status)).await;
     }

@@ -18,19 +18,25 @@ use crate::observe::trace;
 use crate::task::TaskMessage;
 use crate::transport::Remote;
 
-/// The connection index of internal calls, which no connection has.
-const INDEX: u32 = u32::MAX;
+/// The connection indexes of the gateway's calls and of the server's own. No connection has them.
+const GATEWAY_INDEX: u32 = u32::MAX - 1;
+const STEP_INDEX: u32 = u32::MAX;
 
 /// Whether a call is an internal one.
 pub(crate) fn is_internal(call: CallKey) -> bool {
-    call.connection.index == INDEX
+    call.connection.index >= GATEWAY_INDEX
+}
+
+/// Whether a call has the origin [`Origin::Internal`].
+pub(crate) fn is_step(call: CallKey) -> bool {
+    call.connection.index == STEP_INDEX
 }
 
 /// The key of the internal call with this number.
-fn key_of(number: u64) -> CallKey {
+fn key_of(index: u32, number: u64) -> CallKey {
     let generation = u32::try_from(number >> 32).unwrap_or(u32::MAX);
     let stream = StreamId(u32::try_from(number & u64::from(u32::MAX)).unwrap_or(u32::MAX));
-    CallKey { connection: ConnectionKey { index: INDEX, generation }, stream }
+    CallKey { connection: ConnectionKey { index, generation }, stream }
 }
 
 /// On whose behalf a call is made.
@@ -100,7 +106,13 @@ impl InternalClient {
 
     /// Returns a client whose own calls are steps of `call`, and are made with these credentials.
     pub(crate) fn of(&self, call: CallKey, credentials: Option<Arc<Credentials>>) -> Self {
+        let credentials = credentials.map(Credentials::for_steps);
         Self { credentials, step_of: Some(call), ..self.clone() }
+    }
+
+    /// Returns a client for steps that take back earlier ones of this client; see [`Credentials::for_undoing`].
+    pub(crate) fn for_undoing(&self) -> Self {
+        Self { credentials: self.credentials.clone().map(Credentials::for_undoing), ..self.clone() }
     }
 
     /// Makes a call with one request and one response, both without gRPC framing.
@@ -155,12 +167,12 @@ impl InternalClient {
     }
 
     fn open(&self, origin: Origin, request: Option<Bytes>) -> Responses {
-        let call = key_of(self.last.fetch_add(1, Ordering::Relaxed));
         let (responses, messages) = mpsc::unbounded_channel();
-        let credentials = match &origin {
-            Origin::Client { credentials, .. } => credentials.clone(),
-            Origin::Internal(_) => self.credentials.clone(),
+        let (index, credentials) = match &origin {
+            Origin::Client { credentials, .. } => (GATEWAY_INDEX, credentials.clone()),
+            Origin::Internal(_) => (STEP_INDEX, self.credentials.clone()),
         };
+        let call = key_of(index, self.last.fetch_add(1, Ordering::Relaxed));
         self.send(InternalCallCommand::Open {
             call,
             origin: Box::new(origin),

@@ -228,6 +228,8 @@ async fn learners_serve_little() {
     assert_eq!(client.call(RANGE, &serializable).await.code, 0);
     let status = client.call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await;
     assert_eq!(status.code, 0);
+    let path = "/etcdserverpb.Maintenance/Defragment";
+    assert_eq!(client.call(path, &pb::DefragmentRequest {}).await.code, 0);
 }
 
 #[tokio::test]

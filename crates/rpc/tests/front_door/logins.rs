@@ -1,13 +1,15 @@
 //! Tests how users log in, and how they lose their rights.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use api::authpb::permission::Type;
 use api::authpb::{Permission, UserAddOptions};
 use api::etcdserverpb as pb;
 use prost::Message;
 use rpc::{Limits, LoginOptions};
 
-use crate::client::{Answer, Client, RANGE, frame};
+use crate::client::{Answer, Client, PUT, RANGE, frame};
 use crate::member::Member;
 use crate::pages::answer_to;
 
@@ -142,8 +144,71 @@ async fn a_password_opens_and_its_change_closes() {
 }
 
 #[tokio::test]
-async fn signed_tokens_are_of_the_revision_at_which_they_were_given_out() {
-    let secret = std::env::temp_dir().join(format!("quorate-login-{}", std::process::id()));
+async fn a_learner_logs_users_in_and_lets_only_root_defragment_it() {
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    member.state.is_learner.store(true, Ordering::Relaxed);
+    let path = "/etcdserverpb.Maintenance/Defragment";
+    for (name, expected) in [("root", "0 "), ("bob", "7 etcdserver: permission denied")] {
+        let token = login(&users.client, name).await;
+        let request = frame(&pb::DefragmentRequest {});
+        let answer = users.client.call_with(path, &[("token", &token)], request).await;
+        assert_eq!(answer.error(), expected);
+    }
+    member.state.leader.store(0, Ordering::Relaxed);
+    let refused = try_login(&users.client, "root", "root").await;
+    assert_eq!(refused.error(), "9 etcdserver: rpc not supported for learner");
+}
+
+#[tokio::test]
+async fn a_grant_replaces_the_permission_for_its_range() {
+    const GRANT: &str = "/etcdserverpb.Auth/RoleGrantPermission";
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    let grant = |perm_type: Type, range_end: &'static str| {
+        let perm = Permission {
+            perm_type: perm_type.into(),
+            key: "m".into(),
+            range_end: range_end.into(),
+        };
+        pb::AuthRoleGrantPermissionRequest { name: "keys".to_owned(), perm: Some(perm) }
+    };
+    let as_bob = [("token", users.bob.as_str())];
+    let may_read_and_write = async || {
+        let written = users.client.call_with(PUT, &as_bob, frame(&put("m1"))).await;
+        [get(&users.client, &users.bob, "m1").await == "0 ", written.code == 0]
+    };
+    // An entry compares the grant only with this permission, which has the same key.
+    users.root(GRANT, &grant(Type::Read, "")).await;
+    for (perm_type, expected) in [
+        (Type::Write, [false, true]),
+        (Type::Read, [true, false]),
+        (Type::Readwrite, [true, true]),
+        (Type::Write, [false, true]),
+        (Type::Readwrite, [true, true]),
+    ] {
+        users.root(GRANT, &grant(perm_type, "n")).await;
+        assert_eq!(may_read_and_write().await, expected, "{perm_type:?}");
+    }
+    let refused = users.client.call_with(GRANT, &as_bob, frame(&grant(Type::Read, "n"))).await;
+    assert_eq!(refused.error(), "7 etcdserver: permission denied");
+    assert_eq!(may_read_and_write().await, [true, true]);
+
+    users.root(GRANT, &grant(Type::Read, "n")).await;
+    assert_eq!(member.machine.batches().last(), Some(&2), "reading is not interrupted");
+    assert_eq!(may_read_and_write().await, [true, false]);
+
+    // The revocation is lost, and takes effect after the grant.
+    users.root(GRANT, &grant(Type::Readwrite, "n")).await;
+    member.machine.lose(1);
+    users.root(GRANT, &grant(Type::Read, "n")).await;
+    assert_eq!(may_read_and_write().await, [true, false]);
+    assert_eq!(get(&users.client, &users.bob, "m").await, "0 ");
+}
+
+/// Starts a member that gives out signed tokens. `test` names the file with its key.
+pub(crate) fn member_with_signed_tokens(test: &str) -> Member {
+    let secret = std::env::temp_dir().join(format!("quorate-{test}-{}", std::process::id()));
     std::fs::write(&secret, "a secret").expect("a file");
     let options = LoginOptions {
         auth_token: format!("jwt,sign-method=HS512,priv-key={}", secret.display()),
@@ -153,6 +218,12 @@ async fn signed_tokens_are_of_the_revision_at_which_they_were_given_out() {
     let limits = Limits { drain_timeout: Duration::ZERO, ..Limits::default() };
     let member = Member::with_login(limits, &options);
     std::fs::remove_file(secret).expect("it was read");
+    member
+}
+
+#[tokio::test]
+async fn signed_tokens_are_of_the_revision_at_which_they_were_given_out() {
+    let member = member_with_signed_tokens("login");
     let users = Users::enabled(&member).await;
     assert_eq!(users.bob.split('.').count(), 3);
     assert_eq!(get(&users.client, &users.bob, "k").await, "0 ");

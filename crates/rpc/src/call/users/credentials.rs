@@ -1,8 +1,9 @@
 //! The credentials that clients send.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use http2::{HeaderList, Name};
 
 use super::{Entry, Users};
@@ -19,12 +20,25 @@ pub(crate) enum Credentials {
     Token(Box<[u8]>),
     /// The common name in its verified certificate.
     CommonName(Arc<str>),
+    /// The token of a call whose steps the server makes, and the user whom it has identified in one of them.
+    ///
+    /// Such a call can wait for longer than a token lasts, and the server cannot log in again as a client would. So the
+    /// later steps are made for that user, with the permissions that the user has by then.
+    // DIFF(etcd): etcd makes every step with the token. A waiter whose token has expired fails, and its key blocks the line.
+    Steps { token: Box<[u8]>, user: OnceLock<ProvenUser> },
+}
+
+/// A user who has shown a valid token. That counts until the user is deleted or gets another password.
+#[derive(PartialEq, Eq)]
+pub(crate) struct ProvenUser {
+    pub(super) name: Arc<str>,
+    pub(super) password_hash: Bytes,
 }
 
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Token(_) => f.write_str("Token"),
+            Self::Token(_) | Self::Steps { .. } => f.write_str("Token"),
             Self::CommonName(name) => f.debug_tuple("CommonName").field(name).finish(),
         }
     }
@@ -38,9 +52,29 @@ impl Credentials {
         Arc::new(Self::Token(without_scheme(token).into()))
     }
 
+    /// The credentials for the steps of a call that has these.
+    pub(crate) fn for_steps(self: Arc<Self>) -> Arc<Self> {
+        match &*self {
+            Self::Token(token) => {
+                Arc::new(Self::Steps { token: token.clone(), user: OnceLock::new() })
+            }
+            Self::CommonName(_) | Self::Steps { .. } => self,
+        }
+    }
+
+    /// The credentials for a step that takes back an earlier one. They still count after a change of the password.
+    pub(crate) fn for_undoing(self: Arc<Self>) -> Arc<Self> {
+        if let Self::Steps { user, .. } = &*self
+            && let Some(user) = user.get()
+        {
+            return Arc::new(Self::CommonName(Arc::clone(&user.name)));
+        }
+        self
+    }
+
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Token(token) => token.len(),
+            Self::Token(token) | Self::Steps { token, .. } => token.len(),
             Self::CommonName(name) => name.len(),
         }
     }

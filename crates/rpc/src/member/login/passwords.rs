@@ -13,17 +13,32 @@ use parking_lot::{Condvar, Mutex};
 use platform::Resources;
 use rustc_hash::FxHashMap;
 
-use crate::call::ConnectionKey;
+use crate::call::{CallInfo, ConnectionKey, Flow};
 
-/// The most passwords of one client that may wait.
+/// While fewer passwords than this wait, they may all be one client's. A proxy has the logins of many on one connection.
+const UNSHARED_MAX: usize = 1024;
+/// Beyond that, the most passwords of one client that may wait.
 const EACH_MAX: usize = 256;
 /// The most passwords of all clients that may wait.
 const ALL_MAX: usize = 4096;
 /// The most threads, however many processors there are.
 const THREADS_MAX: usize = 32;
 
-/// Identifies a client: the number of its core, and its connection there.
-pub(crate) type Client = (u8, ConnectionKey);
+/// Identifies the connection of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Client {
+    core: u8,
+    connection: ConnectionKey,
+    /// Tells the clients of the gateway apart, whose calls all have the same `connection`.
+    flow: Flow,
+}
+
+impl Client {
+    /// The client of a call on the core with this number.
+    pub(crate) fn of(core: u8, call: &CallInfo) -> Self {
+        Self { core, connection: call.key.connection, flow: call.flow }
+    }
+}
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -49,7 +64,7 @@ impl Queue {
     /// Adds a job. Returns whether there was room for it.
     fn push(&mut self, client: Client, job: Job) -> bool {
         let waiting = self.jobs.get(&client).map_or(0, VecDeque::len);
-        if waiting >= EACH_MAX || self.len >= ALL_MAX {
+        if (waiting >= EACH_MAX && self.len >= UNSHARED_MAX) || self.len >= ALL_MAX {
             return false;
         }
         if waiting == 0 {
@@ -136,10 +151,22 @@ fn run(shared: &Shared) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use api::service::Rpc;
+    use grpc::server::Head;
+    use http2::StreamId;
+    use tokio::time::Instant;
 
-    fn client(index: u32) -> Client {
-        (0, ConnectionKey { index, generation: 0 })
+    use super::*;
+    use crate::call::CallKey;
+    use crate::call::users::CredentialsId;
+
+    /// One of the gateway's clients.
+    fn client(number: u32) -> Client {
+        let connection = ConnectionKey { index: 0, generation: 0 };
+        let key = CallKey { connection, stream: StreamId(number) };
+        let flow = Flow { client: 0, connection: number };
+        let head = Head::new(Rpc::Authenticate);
+        Client::of(0, &CallInfo::new(key, &head, CredentialsId::NONE, flow, Instant::now()))
     }
 
     #[test]
@@ -151,7 +178,7 @@ mod tests {
         };
         let mut queue = Queue::default();
         let taken = (0..100_000).filter(|_| queue.push(client(1), job(1))).count();
-        assert_eq!(taken, EACH_MAX);
+        assert_eq!(taken, UNSHARED_MAX);
         assert!(queue.push(client(2), job(2)) && queue.push(client(3), job(3)));
         assert!(queue.push(client(2), job(2)));
         for _ in 0..6 {
@@ -159,6 +186,8 @@ mod tests {
         }
         assert_eq!(*done.lock(), [1, 2, 3, 1, 2, 1]);
         assert!(queue.push(client(1), job(1)), "there is room again");
+        let taken = (0..100_000).filter(|_| queue.push(client(2), job(2))).count();
+        assert_eq!(taken, EACH_MAX);
         while let Some(job) = queue.pop() {
             job();
         }

@@ -1,0 +1,79 @@
+//! `RoleGrantPermission`: the permission replaces those that the role has for the same range; see [`GrantPlan`].
+// DIFF(etcd): etcd proposes the grant alone, which can leave a wider permission in force.
+
+use std::sync::Arc;
+
+use api::Error;
+use api::etcdserverpb as pb;
+use api::internal::OpRef;
+use api::service::Rpc;
+use auth::GrantPlan;
+use bytes::Bytes;
+use prost::Message;
+
+use crate::call::CallInfo;
+use crate::core_state::{CoreState, ReadOp};
+use crate::service::{Next, Result, ask, decode, decode_for_voter, spawn};
+use crate::task::internal_client::{InternalClient, Origin, is_step};
+
+/// Has a client's grant wait until this member knows the current permissions of the role.
+pub(crate) fn begin(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let _: pb::AuthRoleGrantPermissionRequest = decode_for_voter(core, request)?;
+    if is_step(call.key) {
+        return ask::propose(core, call, OpRef::AuthRoleGrantPermission(request));
+    }
+    Ok(ask::read_request(core, call, request, ReadOp::Again))
+}
+
+/// Proposes the entries for a grant, once the state is fresh enough.
+pub(crate) fn propose(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let pb::AuthRoleGrantPermissionRequest { name, perm } = decode(request)?;
+    // The core's own reader may be from before the read index.
+    let plan = perm.as_ref().map(|perm| core.link.state.auth.read().plan_grant(&name, perm));
+    let Some((perm, plan)) = perm.zip(plan).filter(|(_, plan)| *plan != GrantPlan::Alone) else {
+        return ask::propose(core, call, OpRef::AuthRoleGrantPermission(request));
+    };
+    let revocation = pb::AuthRoleRevokePermissionRequest {
+        role: name.clone(),
+        key: perm.key.clone(),
+        range_end: perm.range_end.clone(),
+    };
+    let request = Bytes::copy_from_slice(request);
+    let state = Arc::clone(&core.link.state);
+    // The task goes on if the client leaves, so that the role does not stay without any permission for the range.
+    Ok(spawn::unary(core, call, |calls, _| async move {
+        if plan == GrantPlan::WithRevocation {
+            // Steps that begin together are proposed in one batch, and as a rule take effect together.
+            let (revoked, granted) =
+                tokio::join!(biased; revoke(&calls, &revocation), grant(&calls, &request));
+            let response = revoked.and(granted)?;
+            // A revocation that was lost and proposed again has come after the grant.
+            if state.auth.read().has_permission(&name, &perm) {
+                return Ok(response);
+            }
+        } else {
+            revoke(&calls, &revocation).await?;
+        }
+        grant(&calls, &request).await
+    }))
+}
+
+/// Succeeds also if another client has revoked the permission in the meantime.
+async fn revoke(
+    calls: &InternalClient,
+    request: &pb::AuthRoleRevokePermissionRequest,
+) -> Result<()> {
+    let origin = Origin::Internal(Rpc::AuthRoleRevokePermission);
+    match calls.unary(origin, request.encode_to_vec().into()).await {
+        Err(status) if status != Error::PermissionNotGranted.into() => Err(status),
+        _ => Ok(()),
+    }
+}
+
+async fn grant(
+    calls: &InternalClient,
+    request: &Bytes,
+) -> Result<pb::AuthRoleGrantPermissionResponse> {
+    let origin = Origin::Internal(Rpc::AuthRoleGrantPermission);
+    decode(&calls.unary(origin, request.clone()).await?)
+}
