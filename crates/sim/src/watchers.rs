@@ -1,32 +1,66 @@
 //! Simulated watchers. Each must receive all changes of its keys, once, in order, and in whole
-//! revisions.
+//! revisions. Their responses and commands take the way of the front door, through an [`Outbox`] and [`Commands`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use api::key_value::KeyValueRef;
 use bytes::Bytes;
-use mvcc::watch::{Command, Create, Kind, Response};
+use mvcc::watch::{Command, Commands, Create, Kind, Options, Outbox, Response, Stats, Unsent};
 use mvcc::{Event, EventKind};
 
 use crate::observer::Change;
 use crate::plan::{MS, Plan};
+use crate::process::Settings;
 use crate::rng::Rng;
 use crate::world::{Action, World};
+
+/// The encoded size of a response without events.
+const RESPONSE_BYTES: usize = 30;
+
+/// The options of a member's hub. If few responses may be in flight, the other limits are low, too.
+pub fn hub_options(settings: &Settings, seed: u64) -> Options {
+    let options = Options {
+        seed,
+        outstanding_max: settings.watch_outstanding,
+        outstanding_per_watcher: 0,
+        ..Options::default()
+    };
+    match settings.watch_outstanding {
+        ..10 => Options { outstanding_bytes_max: 64, response_bytes_max: 200, ..options },
+        10..100 => Options { reserve_bytes: 8 << 10, response_bytes_max: 1000, ..options },
+        _ => Options { reserve_bytes: 512 << 20, ..options },
+    }
+}
+
+/// A watch stream, with its part of the front door.
+#[derive(Debug)]
+struct Stream {
+    site: usize,
+    outbox: Outbox,
+    commands: Commands,
+    /// The responses that were sent and not read.
+    socket: VecDeque<Response>,
+    unsent: Unsent,
+}
+
+impl Stream {
+    fn send(&mut self, response: Response) {
+        self.unsent.stream += RESPONSE_BYTES + response.bytes();
+        self.socket.push_back(response);
+    }
+}
 
 /// A watcher, with one stream at a time.
 #[derive(Debug)]
 struct Watcher {
     key: Bytes,
     range_end: Bytes,
-    /// Its stream: the site, and the stream's id.
-    stream: Option<(usize, u64)>,
+    stream: Option<Stream>,
     /// The revision up to which it has received everything; `None` until its first watch is
     /// created.
     heard: Option<i64>,
-    /// Responses that it has not acknowledged.
-    unread: u32,
-    /// It acknowledges nothing before this time.
-    lazy_until: u64,
+    /// It reads nothing before this time.
+    paused_until: u64,
     prev_kv: bool,
 }
 
@@ -62,8 +96,7 @@ impl Watchers {
                     range_end: Bytes::from_static(range_end.as_bytes()),
                     stream: None,
                     heard: None,
-                    unread: 0,
-                    lazy_until: 0,
+                    paused_until: 0,
                     prev_kv: rng.chance(300_000),
                 }
             })
@@ -84,9 +117,7 @@ impl Watchers {
     /// Ends the streams of a site whose process has died.
     pub fn handle_death(&mut self, site: usize) {
         for watcher in &mut self.list {
-            if watcher.stream.is_some_and(|(at, _)| at == site) {
-                watcher.stream = None;
-            }
+            watcher.stream.take_if(|stream| stream.site == site);
         }
     }
 
@@ -139,7 +170,7 @@ impl World {
         self.after(pause, Action::Watcher(number));
         match self.watchers.list[number].stream {
             None => self.open_stream(number),
-            Some((site, stream)) => self.tend_stream(number, site, stream),
+            Some(Stream { site, .. }) => self.tend_stream(number, site),
         }
     }
 
@@ -164,8 +195,6 @@ impl World {
         watchers.next_stream += 1;
         watchers.streams.insert(stream, number);
         let watcher = &mut watchers.list[number];
-        watcher.stream = Some((site, stream));
-        watcher.unread = 0;
         watchers.resumed += u64::from(watcher.heard.is_some());
         let create = Create {
             stream,
@@ -179,45 +208,117 @@ impl World {
         self.trace.say(self.now, || {
             format!("w{number} watches on m{site} from {}", create.start_revision)
         });
-        if let Some(process) = &mut self.sites[site].process {
-            process.watch(Command::Create(create));
-        }
-        self.schedule(site);
+        let mut commands = Commands::default();
+        commands.push(Command::Create(create));
+        self.watchers.list[number].stream = Some(Stream {
+            site,
+            outbox: Outbox::new(stream),
+            commands,
+            socket: VecDeque::new(),
+            unsent: Unsent::default(),
+        });
+        self.hand_over(number);
     }
 
-    fn tend_stream(&mut self, number: usize, site: usize, stream: u64) {
-        let now = self.now;
+    fn tend_stream(&mut self, number: usize, site: usize) {
         let hostile = self.is_hostile;
-        let is_member = hostile || self.members().contains(&site);
-        let watchers = &mut self.watchers;
-        let watcher = &mut watchers.list[number];
-        if hostile && watchers.rng.chance(5_000) {
-            watcher.lazy_until = now + watchers.rng.between(500 * MS, 5_000 * MS);
+        let is_lonely = !hostile && !self.members().contains(&site);
+        let Watchers { list, rng, .. } = &mut self.watchers;
+        if is_lonely || (hostile && rng.chance(10_000)) {
+            return self.close_stream(number);
         }
+        let watcher = &mut list[number];
+        let Some(stream) = &mut watcher.stream else { return };
+        if hostile && rng.chance(20_000) {
+            watcher.paused_until = self.now + rng.between(500 * MS, 5_000 * MS);
+            // The responses here are small, so the connection has room for only a few more.
+            let filled = Unsent::STREAM_MAX - rng.below(500) as usize;
+            stream.unsent.stream = stream.unsent.stream.max(filled);
+        }
+        if rng.chance(100_000) || !hostile {
+            stream.commands.push(Command::Progress { stream: stream.outbox.stream() });
+        }
+        self.serve_stream(number);
+        if let Some(stream) = &mut self.watchers.list[number].stream {
+            stream.commands.tick();
+        }
+        self.hand_over(number);
+    }
+
+    fn close_stream(&mut self, number: usize) {
+        let Some(stream) = self.watchers.list[number].stream.take() else { return };
+        if let Some(process) = &mut self.sites[stream.site].process {
+            process.watch(Command::Close { stream: stream.outbox.stream() });
+        }
+        self.schedule(stream.site);
+    }
+
+    /// Passes the commands of a stream to the hub if they are due. Now and then the hub's queue is full.
+    fn hand_over(&mut self, number: usize) {
+        let Watchers { list, rng, .. } = &mut self.watchers;
+        let Some(stream) = list[number].stream.as_mut().filter(|it| it.commands.is_due()) else {
+            return;
+        };
+        let site = stream.site;
         let Some(process) = &mut self.sites[site].process else { return };
-        if !hostile || watcher.lazy_until <= now {
-            let responses = std::mem::take(&mut watcher.unread);
-            process.watch(Command::Ack { stream, responses });
-        }
-        if watchers.rng.chance(100_000) || !hostile {
-            process.watch(Command::Progress { stream });
-        }
-        let is_lonely = !hostile && !is_member;
-        if is_lonely || (hostile && watchers.rng.chance(10_000)) {
-            process.watch(Command::Close { stream });
-            watcher.stream = None;
-        }
+        let is_full = self.is_hostile && rng.chance(20_000);
+        stream.commands.hand_over(|batch| {
+            if is_full {
+                return Some(batch);
+            }
+            batch.into_iter().for_each(|command| process.watch(command));
+            None
+        });
         self.schedule(site);
     }
 
-    /// Checks a response on a watcher's stream.
+    /// Lets a watcher read unless it pauses, sends what has room, and acknowledges it.
+    fn serve_stream(&mut self, number: usize) {
+        let is_paused = self.is_hostile && self.now < self.watchers.list[number].paused_until;
+        while let Some(stream) = &mut self.watchers.list[number].stream {
+            if !is_paused {
+                stream.unsent = Unsent::default();
+            }
+            if !is_paused && let Some(response) = stream.socket.pop_front() {
+                self.read_response(number, response);
+            } else if let Some(response) = stream.outbox.pop(stream.unsent) {
+                stream.send(response);
+            } else {
+                stream.outbox.acknowledge(stream.unsent, &mut stream.commands);
+                return;
+            }
+        }
+    }
+
+    /// Takes a response of a hub.
     pub fn handle_watch_response(&mut self, site: usize, response: Response) {
         let Some(number) = self.watchers.streams.get(&response.stream).copied() else { return };
-        let watcher = &mut self.watchers.list[number];
-        if watcher.stream != Some((site, response.stream)) {
+        let Some(stream) = &mut self.watchers.list[number].stream else { return };
+        if stream.site != site || stream.outbox.stream() != response.stream {
             return;
         }
-        watcher.unread += 1;
+        if stream.outbox.offer(&response, stream.unsent) {
+            stream.send(response);
+        }
+        self.serve_stream(number);
+        self.hand_over(number);
+    }
+
+    /// Whether the hubs of all members hold nothing but the open streams.
+    pub fn has_watch_budgets_back(&self) -> bool {
+        self.members().into_iter().all(|site| {
+            let Some(process) = &self.sites[site].process else { return true };
+            let streams = self.watchers.list.iter().filter_map(|watcher| watcher.stream.as_ref());
+            let streams = streams.filter(|stream| stream.site == site).count();
+            let idle = Stats { streams, watchers: streams, ..Stats::default() };
+            process.hub.stats() == idle && process.hub.borrowed_bytes() == 0
+        })
+    }
+
+    /// Checks a response that a watcher reads.
+    fn read_response(&mut self, number: usize, response: Response) {
+        let bytes = response.bytes();
+        let watcher = &mut self.watchers.list[number];
         match response.kind {
             Kind::Created => {
                 watcher.heard.get_or_insert(response.revision);
@@ -228,20 +329,21 @@ impl World {
             }
             Kind::Events { events, .. } => {
                 self.watchers.events += events.len() as u64;
-                let last = events.last().map(|event| KeyValueRef::decode(&event.kv));
-                let Some(Ok(last)) = last else {
+                let revision =
+                    |event: &Event| KeyValueRef::decode(&event.kv).ok().map(|it| it.mod_revision);
+                let last = events.last().and_then(revision);
+                if last.is_none() {
                     return self.observer.violation(format!(
                         "w{number} receives a response without a valid last event"
                     ));
-                };
-                let last = last.mod_revision;
-                self.handle_events(number, &events, last);
-                if last > response.revision {
+                }
+                let max = hub_options(&self.plan.settings, 0).response_bytes_max;
+                if bytes > max && events.first().and_then(revision) != last {
                     self.observer.violation(format!(
-                        "w{number} receives revision {last} with header revision {}",
-                        response.revision
+                        "w{number} receives {bytes} bytes of several revisions"
                     ));
                 }
+                self.handle_events(number, &events, response.revision);
             }
             Kind::Compacted { compact_revision } => {
                 let heard = watcher.heard.unwrap_or_default();
@@ -252,7 +354,7 @@ impl World {
                 }
                 let watcher = &mut self.watchers.list[number];
                 watcher.heard = Some(heard.max(compact_revision - 1));
-                watcher.stream = None;
+                self.close_stream(number);
             }
             Kind::Canceled | Kind::Refused(_) | Kind::Denied(_) => {
                 self.observer.violation(format!("w{number} is canceled for no reason"));
