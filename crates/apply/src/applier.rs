@@ -41,11 +41,7 @@ pub struct Options {
     pub defers_long_ranges: bool,
     /// The shortest TTL that is granted to a lease, in seconds.
     pub lease_ttl_min: i64,
-    /// The time that is added to all leases after a change of leader.
-    pub election_timeout: Duration,
-    /// Whether the leader replicates the remaining time of leases.
-    pub lease_checkpoint: bool,
-    /// Whether the replicated remaining time is also stored on disk.
+    /// Whether the remaining time of leases, which a leader replicates, is also stored on disk.
     pub lease_checkpoint_persist: bool,
     /// The member's name and client URLs, which it publishes to the cluster once there is a leader.
     pub attributes: cluster::Attributes,
@@ -98,8 +94,6 @@ impl Default for Options {
             snapshot_bytes: 128 << 20,
             defers_long_ranges: false,
             lease_ttl_min: 2,
-            election_timeout: Duration::from_secs(1),
-            lease_checkpoint: false,
             lease_checkpoint_persist: false,
             attributes: cluster::Attributes::default(),
             cluster_version: cluster::Version::new(3, 7, 0),
@@ -145,7 +139,6 @@ pub struct Applier {
     /// When this member last proposed its name and client URLs.
     published_at: Option<Duration>,
     next_request_id: u64,
-    renewals: Vec<(u64, i64)>,
     /// The snapshot that is about to replace all state, and the inputs to handle afterwards.
     installing: Option<(Snapshot, Vec<Input>)>,
     /// Whether the next snapshot is due regardless of the number of entries.
@@ -162,6 +155,12 @@ impl Applier {
     #[must_use]
     pub fn reader(&self) -> Reader {
         self.store.reader()
+    }
+
+    /// A handle for reading the leases and their keys from any thread. It stays valid when a snapshot replaces the state.
+    #[must_use]
+    pub fn leases(&self) -> lease::Reader {
+        self.lessor.reader()
     }
 
     /// The members and the cluster's version.
@@ -241,6 +240,7 @@ impl Applier {
         match input {
             Input::Entries(entries) => self.apply_all(&entries, now, out, observer),
             Input::Command { token, command } => self.handle_command(token, command, now, out),
+            Input::LeasesDue(due) => self.encode_lease_requests(&due, out),
             Input::Committed(done) => {
                 self.backend.handle_committed(done);
                 self.commits.handle_committed();
@@ -278,16 +278,14 @@ impl Applier {
             self.compaction_batch_at.min(now + settings.compaction_sleep_interval);
     }
 
-    /// Does what is due: revokes expired leases, checkpoints leases, continues compactions, and
-    /// commits a batch that is old enough. Call it at [`Applier::next_tick`], and at least
-    /// every 100 ms.
+    /// Does what is due: continues compactions, and commits a batch that is old enough. Call it at [`Applier::next_tick`],
+    /// and at least every 100 ms.
     pub fn tick(&mut self, now: Duration, out: &mut Output) {
         if self.installing.is_some() {
             return;
         }
         self.publish_name(now, out);
         if self.leads.is_some() {
-            self.expire_leases(now, out);
             self.propose_compaction(now, out);
         }
         let is_due = now >= self.next_compaction_step() || self.commits.is_compaction_awaited();
@@ -304,13 +302,11 @@ impl Applier {
         self.settle(now, out);
     }
 
-    /// When the next small step of a compaction or of the expiry of leases is due.
+    /// When the next small step of a compaction is due.
     #[must_use]
     pub fn next_tick(&self) -> Option<Duration> {
         let may_compact = self.is_busy() && !self.backend.is_behind_compaction();
-        let compaction = may_compact.then(|| self.next_compaction_step());
-        let steps = compaction.into_iter().chain(self.lessor.next_revocation());
-        steps.min().filter(|_| self.installing.is_none())
+        (may_compact && self.installing.is_none()).then(|| self.next_compaction_step())
     }
 
     fn next_compaction_step(&self) -> Duration {

@@ -45,7 +45,7 @@ impl Applier {
         }
         match entry.entry_type {
             EntryType::Normal if entry.data.is_empty() => observer(entry, None),
-            EntryType::Normal => self.apply_request(entry, now, out, observer),
+            EntryType::Normal => self.apply_request(entry, out, observer),
             EntryType::ConfChange | EntryType::ConfChangeV2 => {
                 self.apply_conf_change(entry, out);
                 observer(entry, None);
@@ -64,22 +64,16 @@ impl Applier {
         }
     }
 
-    fn apply_request(
-        &mut self,
-        entry: &Entry,
-        now: Duration,
-        out: &mut Output,
-        observer: &mut Observer<'_>,
-    ) {
+    fn apply_request(&mut self, entry: &Entry, out: &mut Output, observer: &mut Observer<'_>) {
         let applied = match InternalRequestRef::decode(&entry.data) {
-            Ok(request) => self.run(&request, &entry.data, now, out).or_else(|reason| {
+            Ok(request) => self.run(&request, &entry.data, out).or_else(|reason| {
                 let data = Bytes::from(api::unknown_fields::blank(&entry.data).ok_or(reason)?);
-                self.run(&InternalRequestRef::decode(&data)?, &data, now, out)
+                self.run(&InternalRequestRef::decode(&data)?, &data, out)
             }),
             Err(err) => match legacy::translate(&entry.data) {
                 Some(data) => {
                     let request = InternalRequestRef::decode(&data).expect("written just now");
-                    self.run(&request, &data, now, out)
+                    self.run(&request, &data, out)
                 }
                 None => Err(err.into()),
             },
@@ -113,10 +107,9 @@ impl Applier {
         &mut self,
         request: &InternalRequestRef<'_>,
         data: &Bytes,
-        now: Duration,
         out: &mut Output,
     ) -> Result<(u64, Option<Applied>), Undecodable> {
-        let applied = self.execute(request, data, self.is_local(request.id), now, out)?;
+        let applied = self.execute(request, data, self.is_local(request.id), out)?;
         match request.op {
             Some(OpRef::ClusterVersionSet(_)) => self.keep_from_replay(),
             // A member publishes its attributes at each start, after all entries that an earlier release has left in its log.

@@ -3,8 +3,6 @@
 //! Every member either applies or skips a committed entry, and all members decide alike. No entry stops a member, even if
 //! another release has written it.
 
-use std::time::Duration;
-
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::membershippb;
@@ -45,7 +43,6 @@ impl Applier {
         request: &InternalRequestRef<'_>,
         source: &Bytes,
         is_local: bool,
-        now: Duration,
         out: &mut Output,
     ) -> Result<Option<Applied>, Undecodable> {
         let Some(op) = request.op else {
@@ -71,7 +68,7 @@ impl Applier {
         };
         let applied = match permitted {
             Ok(()) if matches!(op, OpRef::Txn(_)) => Some(self.txn(&txns, is_local, out)),
-            Ok(()) => self.dispatch(request.id, op, is_local, now, out)?,
+            Ok(()) => self.dispatch(request.id, op, is_local, out)?,
             Err(err) => Some(Err(err)),
         };
         let succeeded = !matches!(applied, Some(Err(err)) if err != api::Error::Compacted);
@@ -84,7 +81,6 @@ impl Applier {
         id: u64,
         op: OpRef<'_>,
         is_local: bool,
-        now: Duration,
         out: &mut Output,
     ) -> Result<Option<Applied>, Undecodable> {
         Ok(Some(match op {
@@ -106,18 +102,15 @@ impl Applier {
                 }
             }
             OpRef::LeaseGrant(message) => {
-                self.lease_grant(&pb::LeaseGrantRequest::decode(message)?, now, out)
+                self.lease_grant(&pb::LeaseGrantRequest::decode(message)?, out)
             }
             OpRef::LeaseRevoke(message) => {
                 let applied = self.lease_revoke(pb::LeaseRevokeRequest::decode(message)?.id, out);
-                self.finish_renewals(now, out);
+                self.stats.leases_expired += u64::from(applied.is_ok() && self.is_own(id));
                 applied
             }
             OpRef::LeaseCheckpoint(message) => {
-                let applied =
-                    self.lease_checkpoint(&pb::LeaseCheckpointRequest::decode(message)?, now);
-                self.finish_renewals(now, out);
-                applied
+                self.lease_checkpoint(&pb::LeaseCheckpointRequest::decode(message)?)
             }
             OpRef::Alarm(message) => self.alarm(&pb::AlarmRequest::decode(message)?),
             OpRef::ClusterVersionSet(message) => {
@@ -322,14 +315,9 @@ impl Applier {
         Ok(())
     }
 
-    fn lease_grant(
-        &mut self,
-        request: &pb::LeaseGrantRequest,
-        now: Duration,
-        out: &mut Output,
-    ) -> Applied {
+    fn lease_grant(&mut self, request: &pb::LeaseGrantRequest, out: &mut Output) -> Applied {
         let fits = self.fits(quota::LEASE_COST);
-        let granted = self.lessor.grant(&mut self.backend, request.id, request.ttl, now);
+        let granted = self.lessor.grant(&mut self.backend, request.id, request.ttl);
         let ttl = granted.map_err(|err| match err {
             lease::Error::Exists => api::Error::LeaseExist,
             lease::Error::TtlTooLarge => api::Error::LeaseTtlTooLarge,
@@ -364,7 +352,7 @@ impl Applier {
         Ok(Outcome::LeaseRevoke { revision: self.store.revision() })
     }
 
-    fn lease_checkpoint(&mut self, request: &pb::LeaseCheckpointRequest, now: Duration) -> Applied {
+    fn lease_checkpoint(&mut self, request: &pb::LeaseCheckpointRequest) -> Applied {
         let is_stored = self.options.lease_checkpoint_persist
             || self.cluster.version().is_some_and(|version| version >= CHECKPOINTS_STORED_SINCE);
         for checkpoint in &request.checkpoints {
@@ -373,7 +361,6 @@ impl Applier {
                 checkpoint.id,
                 checkpoint.remaining_ttl,
                 is_stored,
-                now,
             );
         }
         Ok(self.done())

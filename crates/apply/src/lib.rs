@@ -21,6 +21,7 @@ mod defragment;
 mod entries;
 mod execute;
 mod kv;
+mod lease_requests;
 pub mod legacy;
 mod message;
 mod permissions;
@@ -38,10 +39,12 @@ pub use compactor::AutoCompaction;
 pub use defrag_turns::{DefragTurns, TurnAnswer, TurnReport, TurnStep};
 pub use entries::Observer;
 pub use execute::op_name;
+pub use lease_requests::{LeaseChange, LeaseRequests, LeasesDue};
 pub use message::{
     Alarm, Answer, Command, Compacted, DeleteOutcome, Input, LeaseTtl, OpOutcome, Outcome, Output,
     PutOutcome, RangeOutcome, Reply, SideEffect, Skipped, SnapshotView, TxnOutcome,
 };
+pub use permissions::check_lease;
 pub use response::{delete_response, put_response, response_size, txn_response};
 pub use scans::UnfinishedReply;
 pub use stats::{OPS, Stats};

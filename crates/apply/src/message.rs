@@ -19,6 +19,8 @@ pub enum Input {
         /// The request.
         command: Command,
     },
+    /// Consensus needs requests about leases. Answered in [`Output::lease_requests`].
+    LeasesDue(crate::LeasesDue),
     /// The commit thread has written the frozen batch.
     Committed(backend::Committed),
     /// The commit thread has rewritten the file, or has failed to.
@@ -45,22 +47,10 @@ pub enum Input {
 /// A request that only the owner of the state can handle, and that changes no replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Renews a lease. Answered by [`Answer::Renewed`].
-    LeaseRenew(i64),
-    /// Gets the remaining time of a lease, and its keys if the flag is set. Answered by [`Answer::LeaseTtl`].
-    LeaseTimeToLive(i64, bool),
-    /// Lists all leases for this user, the next to expire first. Answered by [`Answer::Leases`], or by [`Answer::Checked`] if
-    /// the user may not read all of their keys.
+    /// Lists the keys of a lease. Answered by [`Answer::KeysOfLease`].
+    KeysOfLease(i64),
+    /// Lists all leases for this user. Answered by [`Answer::Leases`].
     LeaseLeases(auth::Identity),
-    /// Checks whether a user may read or write all keys of a lease. Answered by [`Answer::Checked`], also on followers.
-    CheckLease {
-        /// The lease.
-        id: i64,
-        /// The user.
-        identity: auth::Identity,
-        /// The kind of access to the keys.
-        access: auth::Access,
-    },
     /// Lists some keys with their leases, from the first on or after this one. Answered by [`Answer::LeasedKeys`].
     LeasedKeys(Option<(i64, Bytes)>),
     /// Gets a committed view of the whole backend with everything applied so far, for Hash, HashKV
@@ -79,35 +69,14 @@ pub enum Command {
 /// The answer to a [`Command`].
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// The result of a renewal.
-    Renewed {
-        /// The store's revision.
-        revision: i64,
-        /// The renewed TTL in seconds; `None` if the lease does not exist.
-        ttl: Option<i64>,
-    },
-    /// The remaining time of a lease.
-    LeaseTtl {
-        /// The store's revision.
-        revision: i64,
-        /// The lease; `None` if it does not exist.
-        lease: Option<LeaseTtl>,
-    },
-    /// All leases.
-    Leases {
-        /// The store's revision.
-        revision: i64,
-        /// The ids of the leases, the next to expire first.
-        ids: Vec<i64>,
-    },
+    /// The keys of a lease, in order; `None` if it does not exist.
+    KeysOfLease(Option<Vec<Bytes>>),
+    /// The ids of all leases in ascending order, or why the user may not read all of their keys.
+    Leases(Result<Vec<i64>, api::Error>),
     /// Leases with their keys, in the order of the leases; empty after the last one.
     LeasedKeys(Vec<(i64, Bytes)>),
-    /// The result of a permission check.
-    Checked(Result<(), api::Error>),
     /// The request that is to be proposed, or why it is refused.
     Prepared(Result<Box<Draft>, api::Error>),
-    /// This member is not the leader. Only the leader knows how much time leases have left.
-    NotPrimary,
     /// A committed view of the backend.
     View(SnapshotView),
     /// The result of a defragmentation.
@@ -169,9 +138,11 @@ pub struct Output {
     /// Encoded `InternalRaftRequest`s that this member itself proposes (alarms, its name). Each has
     /// its own request id in the header.
     pub proposals: Vec<Bytes>,
-    /// Like `proposals`, but only to be proposed while this member leads in the given term (expired
-    /// leases, checkpoints, compactions).
+    /// Like `proposals`, but only to be proposed while this member leads in the given term (compactions, the
+    /// first version of the cluster).
     pub leader_proposals: Vec<(u64, Bytes)>,
+    /// One answer to each [`Input::LeasesDue`], for consensus.
+    pub lease_requests: Vec<crate::LeaseRequests>,
     /// Configuration changes for raft with the index of their entry, in log order. A change that
     /// was refused has node id 0, which raft ignores.
     pub conf_changes: Vec<(u64, raft::ConfChangeV2)>,

@@ -82,34 +82,14 @@ impl Applier {
         })
     }
 
-    /// Whether the user may read or write all keys of a lease. A lease that does not exist passes.
-    pub(crate) fn check_lease(
-        &self,
-        id: i64,
-        identity: &Identity,
-        access: Access,
-    ) -> Result<(), Error> {
-        self.check_somebody(identity)?;
-        let checks = self.auth().checks(&identity.name, identity.revision);
-        self.check_lease_keys(&checks, id, access)
-    }
-
     /// Whether the user may read the keys of all leases.
     pub(crate) fn check_leases(&self, identity: &Identity) -> Result<(), Error> {
-        self.check_somebody(identity)?;
-        let checks = self.auth().checks(&identity.name, identity.revision);
+        let checks = checks_of(self.auth(), identity)?;
         if checks.admin().is_ok() {
             return Ok(());
         }
-        let leases = self.lessor.leases();
-        leases.into_iter().try_for_each(|id| self.check_lease_keys(&checks, id, Access::Read))
-    }
-
-    fn check_somebody(&self, identity: &Identity) -> Result<(), Error> {
-        if self.auth().is_enabled() && identity.is_nobody() {
-            return Err(Error::UserEmpty);
-        }
-        Ok(())
+        let leases = self.lessor.table();
+        leases.ids().try_for_each(|id| check_keys(&checks, &leases, id, Access::Read))
     }
 
     fn checks<'a>(&'a self, request: &InternalRequestRef<'a>) -> Checks<'a> {
@@ -149,11 +129,42 @@ impl Applier {
     }
 
     fn check_lease_keys(&self, checks: &Checks<'_>, id: i64, access: Access) -> Result<(), Error> {
-        if !self.lessor.contains(id) {
-            return Ok(());
-        }
-        checks.each_key(access, |from| self.lessor.next_key(id, from))
+        check_keys(checks, &self.lessor.table(), id, access)
     }
+}
+
+/// Checks whether a user may read or write all keys of a lease. A lease that does not exist passes.
+///
+/// # Errors
+/// etcd's error for the refusal.
+pub fn check_lease(
+    users: &auth::Reader,
+    identity: &Identity,
+    leases: &lease::Table,
+    id: i64,
+    access: Access,
+) -> Result<(), Error> {
+    check_keys(&checks_of(users, identity)?, leases, id, access)
+}
+
+/// The checks for a request that is not in the log, which must name a user.
+fn checks_of<'a>(users: &'a auth::Reader, identity: &'a Identity) -> Result<Checks<'a>, Error> {
+    if users.is_enabled() && identity.is_nobody() {
+        return Err(Error::UserEmpty);
+    }
+    Ok(users.checks(&identity.name, identity.revision))
+}
+
+fn check_keys(
+    checks: &Checks<'_>,
+    leases: &lease::Table,
+    id: i64,
+    access: Access,
+) -> Result<(), Error> {
+    if leases.get(id).is_none() {
+        return Ok(());
+    }
+    checks.each_key(access, |from| leases.next_key(id, from))
 }
 
 fn check_delete(checks: &Checks<'_>, delete: &DeleteRangeRequestRef<'_>) -> Result<(), Error> {

@@ -84,11 +84,9 @@ pub struct Stats {
     pub events: u64,
     /// Leases granted.
     pub leases_granted: u64,
-    /// Leases renewed.
-    pub leases_renewed: u64,
     /// Leases revoked.
     pub leases_revoked: u64,
-    /// Leases that have expired.
+    /// Leases that were revoked because this member has found them expired.
     pub leases_expired: u64,
     /// Changes of members or of the cluster version.
     pub cluster_changes: u64,

@@ -330,7 +330,7 @@ fn users_and_roles_are_stored_as_in_etcd() {
 /// From cluster version 3.6 on, etcd stores checkpoints regardless of the flags.
 #[test]
 fn the_remaining_ttl_of_a_lease_survives_a_restart() {
-    for (version, expected) in [("3.5.0", 3600), ("3.6.0", 100), ("3.7.0", 100)] {
+    for (version, expected) in [("3.5.0", 0), ("3.6.0", 100), ("3.7.0", 100)] {
         let mut member = Member::new();
         let set = membershippb::ClusterVersionSetRequest { ver: version.to_owned() };
         assert_eq!(member.apply(OpRef::ClusterVersionSet(&set.encode_to_vec())), Outcome::Applied);
@@ -339,20 +339,8 @@ fn the_remaining_ttl_of_a_lease_survives_a_restart() {
         let left = pb::LeaseCheckpoint { id: 5, remaining_ttl: 100 };
         let left = pb::LeaseCheckpointRequest { checkpoints: vec![left] };
         assert_eq!(member.apply(OpRef::LeaseCheckpoint(&left.encode_to_vec())), Outcome::Applied);
-        let mut member = member.restart();
-        let mut out = Output::default();
-        member.applier.handle(
-            Input::LeaderChanged { term: 2, leader: 1 },
-            Duration::ZERO,
-            &mut out,
-        );
-        let command = apply::Command::LeaseTimeToLive(5, false);
-        member.applier.handle(Input::Command { token: 1, command }, Duration::ZERO, &mut out);
-        let [(1, apply::Answer::LeaseTtl { lease: Some(lease), .. })] = &out.answers[..] else {
-            panic!("{out:?}");
-        };
-        // A new leader adds an election timeout.
-        assert_eq!((lease.ttl, lease.granted_ttl), (expected + 1, 3600), "{version}");
+        let lease = member.restart().applier.leases().table().get(5).expect("the lease");
+        assert_eq!((lease.remaining_ttl, lease.ttl), (expected, 3600), "{version}");
     }
 }
 

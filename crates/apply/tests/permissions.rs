@@ -315,19 +315,16 @@ fn lease_access_requires_write_permission_on_its_keys() {
         ..Default::default()
     };
     let ann = |member: &Member| Identity::new("ann", member.applier.auth().revision());
-    let check = |member: &mut Member, access| {
-        let identity = ann(member);
-        match member.command(Command::CheckLease { id: 5, identity, access }) {
-            Answer::Checked(result) => result,
-            answer => panic!("{answer:?}"),
-        }
+    let check = |member: &Member, access| {
+        let leases = member.applier.leases();
+        apply::check_lease(member.applier.auth(), &ann(member), &leases.table(), 5, access)
     };
     assert_eq!(member.ask("ann", 4, &put("a", 5)).map(drop), Ok(()));
-    assert_eq!(check(&mut member, Access::Write), Ok(()));
-    assert_eq!(check(&mut member, Access::Read), Err(Error::PermissionDenied));
+    assert_eq!(check(&member, Access::Write), Ok(()));
+    assert_eq!(check(&member, Access::Read), Err(Error::PermissionDenied));
     assert_eq!(member.root(4, &put("x", 5)), Ok(()));
     // Now the lease has a key that ann may not write.
-    assert_eq!(check(&mut member, Access::Write), Err(Error::PermissionDenied));
+    assert_eq!(check(&member, Access::Write), Err(Error::PermissionDenied));
     assert_eq!(member.ask("ann", 4, &put("b", 5)), Err(Error::PermissionDenied));
     let revoke = pb::LeaseRevokeRequest { id: 5 };
     assert_eq!(member.ask("ann", 9, &revoke), Err(Error::PermissionDenied));
@@ -337,8 +334,7 @@ fn lease_access_requires_write_permission_on_its_keys() {
         (Identity::new("root", 1), None),
     ] {
         match member.command(Command::LeaseLeases(identity)) {
-            Answer::Leases { ids, .. } => assert_eq!((ids, expected), (vec![5], None)),
-            Answer::Checked(result) => assert_eq!(result.err(), expected),
+            Answer::Leases(ids) => assert_eq!(ids, expected.map_or(Ok(vec![5]), Err)),
             answer => panic!("{answer:?}"),
         }
     }
@@ -353,13 +349,10 @@ fn a_lease_expires_with_authentication_on() {
     let put = pb::PutRequest { key: "k".into(), lease: 5, ..Default::default() };
     assert_eq!(member.root(4, &put), Ok(()));
     let mut out = Output::default();
-    member.applier.handle(Input::LeaderChanged { term: 2, leader: 1 }, Duration::ZERO, &mut out);
-    member.applier.tick(Duration::from_secs(10), &mut out);
-    let revokes = out.leader_proposals.iter().filter_map(|(_, data)| {
-        let request = InternalRequestRef::decode(data).expect("a request");
-        matches!(request.op, Some(OpRef::LeaseRevoke(_))).then_some(request)
-    });
-    let [revoke] = revokes.collect::<Vec<_>>()[..] else { panic!("{out:?}") };
+    let due = apply::LeasesDue { expired: vec![5], ..Default::default() };
+    member.applier.handle(Input::LeasesDue(due), Duration::ZERO, &mut out);
+    let [(5, revoke)] = &out.lease_requests[0].revocations[..] else { panic!("{out:?}") };
+    let revoke = InternalRequestRef::decode(revoke).expect("a request");
     // The request is applied even if users have changed since it was proposed.
     member.add_user("ann");
     let caller = (str::from_utf8(revoke.username).expect("a name"), revoke.auth_revision);

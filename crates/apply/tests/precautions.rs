@@ -257,10 +257,10 @@ fn fields_that_etcd_has_passed_on_without_knowing_them_are_skipped() {
 fn a_leader_ends_no_lease_under_corrupt() {
     for (alarm, expected) in [(AlarmType::Nospace, 1), (AlarmType::Corrupt, 0)] {
         let mut member = Member::new(false, Some(alarm));
-        member.handle(Input::LeaderChanged { term: 1, leader: 1 });
         let mut out = Output::default();
-        member.0.tick(Duration::from_secs(60), &mut out);
-        assert_eq!(out.leader_proposals.len(), expected, "{alarm:?}");
+        let due = apply::LeasesDue { expired: vec![7], ..Default::default() };
+        member.0.handle(Input::LeasesDue(due), Duration::ZERO, &mut out);
+        assert_eq!(out.lease_requests[0].revocations.len(), expected, "{alarm:?}");
     }
 }
 

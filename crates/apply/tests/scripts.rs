@@ -2,7 +2,7 @@
 //!
 //! Each line is a request, which is committed and applied, or one of these commands: `lead`, `tick SECONDS`, `commit` (writes
 //! the frozen batch to the file), `settle` (ticks and commits until nothing is left to do), `reopen` (restarts from the
-//! content of the file), `quota BYTES` (restarts with this quota), `renew ID`, `ttl ID`, `leases`, `view` and `get KEY [END
+//! content of the file), `quota BYTES` (restarts with this quota), `keys LEASE`, `leases`, `view` and `get KEY [END
 //! [REVISION]]`. The output follows after `----`. Transactions have the form `txn if CONDITIONS then OPS else OPS`, with
 //! semicolons between operations and brackets around nested transactions.
 
@@ -62,8 +62,7 @@ impl State {
                 self.quota = rest.parse().ok();
                 self.reopen();
             }
-            "renew" => self.command(Command::LeaseRenew(number(words[0])), &mut out),
-            "ttl" => self.command(Command::LeaseTimeToLive(number(words[0]), true), &mut out),
+            "keys" => self.command(Command::KeysOfLease(number(words[0])), &mut out),
             "leases" => self.command(Command::LeaseLeases(auth::Identity::default()), &mut out),
             "view" => self.command(Command::View, &mut out),
             "get" => return self.get(&words),

@@ -1,8 +1,6 @@
-//! The replicated state: the leases and their keys.
+//! Changes the leases and their keys, in memory and in the backend.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Bound, ControlFlow};
-use std::time::Duration;
+use std::ops::{ControlFlow, Deref};
 
 use api::leasepb;
 use backend::{Backend, Bucket};
@@ -10,26 +8,10 @@ use bytes::Bytes;
 use known_bugs::known_bug;
 use prost::Message;
 
-use crate::primary::Primary;
+use crate::{Lease, Reader, Table};
 
 /// The longest TTL that can be granted, in seconds: what Go can represent in nanoseconds.
 pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
-
-/// Options of a lessor.
-#[derive(Clone, Copy, Debug)]
-pub struct Options {
-    /// The shortest TTL that is granted, in seconds; see [`ttl_min`].
-    pub ttl_min: i64,
-    /// How often the remaining TTL of long leases is checkpointed; `None` if the feature gate
-    /// `LeaseCheckpoint` is off. etcd uses 5 minutes.
-    pub checkpoint_interval: Option<Duration>,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self { ttl_min: 2, checkpoint_interval: None }
-    }
-}
 
 /// The shortest TTL that is granted, in seconds: about one and a half election timeouts, so that a lease survives the time
 /// without a leader.
@@ -68,46 +50,10 @@ pub enum RestoreError {
     Damaged(String),
 }
 
-/// The remaining and the granted time of a lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TimeToLive {
-    /// Whole seconds until the lease expires, rounded towards zero; negative if it has expired but
-    /// is not revoked yet. `None` if this lessor is not the primary, because only the primary
-    /// knows.
-    pub remaining: Option<i64>,
-    /// The granted TTL in seconds.
-    pub granted: i64,
-}
-
-/// A lease in memory.
-#[derive(Debug)]
-pub(crate) struct Lease {
-    pub(crate) ttl: i64,
-    /// The remaining TTL at the last checkpoint; 0 means the whole TTL.
-    pub(crate) remaining_ttl: i64,
-    /// When the lease expires; `None` if this lessor is not the primary.
-    pub(crate) expiry: Option<Duration>,
-    /// The time under which the lease is in the primary's queue of expiries.
-    pub(crate) wake_at: Option<Duration>,
-    /// The time under which the lease is in the primary's queue of checkpoints.
-    pub(crate) checkpoint_at: Option<Duration>,
-}
-
-impl Lease {
-    fn new(ttl: i64, remaining_ttl: i64) -> Self {
-        Self { ttl, remaining_ttl, expiry: None, wake_at: None, checkpoint_at: None }
-    }
-
-    /// The TTL that a new primary starts with.
-    pub(crate) fn initial_ttl(&self) -> i64 {
-        if self.remaining_ttl > 0 { self.remaining_ttl } else { self.ttl }
-    }
-
-    /// Writes the lease to the backend.
-    fn save(&self, id: i64, backend: &mut Backend) {
-        let row = leasepb::Lease { id, ttl: self.ttl, remaining_ttl: self.remaining_ttl };
-        backend.put(Bucket::Lease, &row_key(id), row.encode_to_vec().into());
-    }
+/// Writes a lease to the backend.
+fn save(id: i64, lease: Lease, backend: &mut Backend) {
+    let row = leasepb::Lease { id, ttl: lease.ttl, remaining_ttl: lease.remaining_ttl };
+    backend.put(Bucket::Lease, &row_key(id), row.encode_to_vec().into());
 }
 
 /// The key of a lease in the backend. Negative ids sort after positive ones.
@@ -115,27 +61,22 @@ fn row_key(id: i64) -> [u8; 8] {
     id.to_be_bytes()
 }
 
-/// All leases of a member.
+/// The owner of a member's [`Table`].
 #[derive(Debug)]
 pub struct Lessor {
-    pub(crate) options: Options,
-    pub(crate) leases: BTreeMap<i64, Lease>,
-    /// Pairs of lease and key, in one ordered set. Most leases have few keys, so a separate set for
-    /// each would mostly consist of empty nodes. The lease of a key is stored with the key, in
-    /// mvcc.
-    attachments: BTreeSet<(i64, Box<[u8]>)>,
-    /// `Some` if this lessor is the primary.
-    pub(crate) primary: Option<Primary>,
+    reader: Reader,
+    ttl_min: i64,
+    /// The generation of the last lease that was granted.
+    generation: u64,
 }
 
 impl Lessor {
-    /// Restores the leases from the backend, as a lessor that is not the primary. The caller must
-    /// attach the keys.
+    /// Restores the leases from the backend. The caller must attach the keys. For `ttl_min`, see [`ttl_min`].
     ///
     /// # Errors
     /// If the database is damaged.
-    pub fn restore(backend: &Backend, options: Options) -> Result<Self, RestoreError> {
-        let mut leases = BTreeMap::new();
+    pub fn restore(backend: &Backend, ttl_min: i64) -> Result<Self, RestoreError> {
+        let mut table = Table::default();
         let mut damaged = None;
         backend.reader().scan(
             Bucket::Lease,
@@ -144,9 +85,9 @@ impl Lessor {
             0,
             |key, value| match leasepb::Lease::decode(value) {
                 Ok(row) if row.id < 0 && known_bug!("12535") => ControlFlow::Continue(()),
-                Ok(row) => {
-                    let ttl = row.ttl.max(options.ttl_min);
-                    leases.insert(row.id, Lease::new(ttl, row.remaining_ttl));
+                Ok(leasepb::Lease { id, ttl, remaining_ttl }) => {
+                    let lease = Lease { ttl: ttl.max(ttl_min), remaining_ttl, generation: 0 };
+                    table.leases.insert(id, lease);
                     ControlFlow::Continue(())
                 }
                 Err(_) => {
@@ -155,54 +96,69 @@ impl Lessor {
                 }
             },
         )?;
-        match damaged {
-            Some(id) => Err(RestoreError::Damaged(id)),
-            None => Ok(Self { options, leases, attachments: BTreeSet::new(), primary: None }),
+        if let Some(id) = damaged {
+            return Err(RestoreError::Damaged(id));
         }
+        let reader = Reader::default();
+        *reader.0.write() = table;
+        Ok(Self { reader, ttl_min, generation: 0 })
     }
 
-    /// Grants a lease of `ttl` seconds, or of the minimum if that is longer. Returns the granted
-    /// seconds.
+    /// Takes over the leases and keys of a lessor that was restored from a snapshot. Readers see all of them at once.
+    pub fn replace(&mut self, restored: Self) {
+        let Self { reader, .. } = restored;
+        std::mem::swap(&mut *self.reader.0.write(), &mut *reader.0.write());
+    }
+
+    /// A handle for reading the table from any thread.
+    #[must_use]
+    pub fn reader(&self) -> Reader {
+        self.reader.clone()
+    }
+
+    /// The leases and their keys.
+    #[must_use]
+    pub fn table(&self) -> impl Deref<Target = Table> {
+        self.reader.table()
+    }
+
+    /// Whether a lease exists.
+    #[must_use]
+    pub fn contains(&self, id: i64) -> bool {
+        self.table().get(id).is_some()
+    }
+
+    /// Grants a lease of `ttl` seconds, or of the minimum if that is longer. Returns the granted seconds.
     ///
     /// # Errors
     /// See [`Error`]; nothing has changed then.
-    pub fn grant(
-        &mut self,
-        backend: &mut Backend,
-        id: i64,
-        ttl: i64,
-        now: Duration,
-    ) -> Result<i64, Error> {
+    pub fn grant(&mut self, backend: &mut Backend, id: i64, ttl: i64) -> Result<i64, Error> {
         if id == 0 {
             return Err(Error::NotFound);
         }
         if ttl > LEASE_TTL_MAX {
             return Err(Error::TtlTooLarge);
         }
-        if self.leases.contains_key(&id) {
+        if self.contains(id) {
             return Err(Error::Exists);
         }
-        let lease = Lease::new(ttl.max(self.options.ttl_min), 0);
-        let granted = lease.ttl;
-        lease.save(id, backend);
-        self.leases.insert(id, lease);
-        self.refresh(id, Duration::ZERO, now);
-        self.schedule_checkpoint(id, now);
-        Ok(granted)
+        self.generation += 1;
+        let ttl = ttl.max(self.ttl_min);
+        let lease = Lease { ttl, remaining_ttl: 0, generation: self.generation };
+        save(id, lease, backend);
+        self.reader.0.write().leases.insert(id, lease);
+        Ok(ttl)
     }
 
-    /// Removes a lease and returns its keys in order. The keys are detached already; the caller
-    /// must delete them at one revision, in the same batch of the backend.
+    /// Removes a lease and returns its keys in order. The keys are detached already; the caller must delete them at one
+    /// revision, in the same batch of the backend.
     ///
     /// # Errors
     /// [`Error::NotFound`].
     pub fn revoke(&mut self, backend: &mut Backend, id: i64) -> Result<Vec<Bytes>, Error> {
-        let lease = self.leases.remove(&id).ok_or(Error::NotFound)?;
-        if let Some(primary) = &mut self.primary {
-            primary.forget(id, &lease);
-        }
+        self.reader.0.write().leases.remove(&id).ok_or(Error::NotFound)?;
         backend.delete(Bucket::Lease, &row_key(id));
-        let keys: Vec<_> = self.keys(id).map(Bytes::copy_from_slice).collect();
+        let keys: Vec<_> = self.table().keys(id).map(Bytes::copy_from_slice).collect();
         for key in &keys {
             self.detach(id, key);
         }
@@ -211,94 +167,35 @@ impl Lessor {
 
     /// Attaches a key to a lease. Returns whether the lease exists; if not, nothing changes.
     pub fn attach(&mut self, id: i64, key: &[u8]) -> bool {
-        let exists = self.contains(id);
+        let mut table = self.reader.0.write();
+        let exists = table.leases.contains_key(&id);
         if exists {
-            self.attachments.insert((id, key.into()));
+            table.attachments.insert((id, key.into()));
         }
         exists
     }
 
     /// Detaches a key from a lease. Nothing changes if it is not attached.
     pub fn detach(&mut self, id: i64, key: &[u8]) {
-        self.attachments.remove(&(id, key.into()));
+        self.reader.0.write().attachments.remove(&(id, key.into()));
     }
 
-    /// Whether a lease exists.
-    pub fn contains(&self, id: i64) -> bool {
-        self.leases.contains_key(&id)
-    }
-
-    /// The number of leases.
-    pub fn len(&self) -> usize {
-        self.leases.len()
-    }
-
-    /// Whether there are no leases.
-    pub fn is_empty(&self) -> bool {
-        self.leases.is_empty()
-    }
-
-    /// The keys attached to a lease, in order.
-    pub fn keys(&self, id: i64) -> impl Iterator<Item = &[u8]> {
-        let from: (i64, Box<[u8]>) = (id, Box::default());
-        self.attachments
-            .range(from..)
-            .take_while(move |(lease, _)| *lease == id)
-            .map(|(_, key)| key.as_ref())
-    }
-
-    /// All attached keys with their leases, ordered by lease and then by key. They begin after `after`, if it is given.
-    pub fn attachments(&self, after: Option<(i64, &[u8])>) -> impl Iterator<Item = (i64, &[u8])> {
-        let from = after.map_or(Bound::Unbounded, |(id, key)| Bound::Excluded((id, key.into())));
-        let attachments = self.attachments.range::<(i64, Box<[u8]>), _>((from, Bound::Unbounded));
-        attachments.map(|(id, key)| (*id, key.as_ref()))
-    }
-
-    /// The first key at or after `from` that is attached to a lease.
-    #[must_use]
-    pub fn next_key(&self, id: i64, from: &[u8]) -> Option<&[u8]> {
-        let from: (i64, Box<[u8]>) = (id, from.into());
-        let (lease, key) = self.attachments.range(from..).next()?;
-        (*lease == id).then_some(key)
-    }
-
-    /// The remaining and the granted time of a lease; `None` if the lease does not exist.
-    pub fn time_to_live(&self, id: i64, now: Duration) -> Option<TimeToLive> {
-        let lease = self.leases.get(&id)?;
-        let remaining = lease.expiry.map(|expiry| match expiry.checked_sub(now) {
-            Some(left) => left.as_secs().cast_signed(),
-            None => -(now - expiry).as_secs().cast_signed(),
-        });
-        Some(TimeToLive { remaining, granted: lease.ttl })
-    }
-
-    /// The ids of all leases, the next to expire first. If this lessor is not the primary, they are
-    /// ordered by id.
-    pub fn leases(&self) -> Vec<i64> {
-        let mut ids: Vec<_> = self.leases.iter().map(|(&id, lease)| (lease.expiry, id)).collect();
-        ids.sort_unstable();
-        ids.into_iter().map(|(_, id)| id).collect()
-    }
-
-    /// Applies a checkpoint: a later primary starts the lease with this many seconds, or with its
-    /// whole TTL if they are 0. The current expiry does not change. Nothing happens if the lease
-    /// does not exist.
+    /// Applies a checkpoint: a later primary starts the lease with this many seconds, or with its whole TTL if they are 0.
+    /// Nothing happens if the lease does not exist.
     ///
-    /// `persist` says whether the checkpoint is written to the backend. etcd does so from cluster
-    /// version 3.6 on.
+    /// `persist` says whether the checkpoint is written to the backend. etcd does so from cluster version 3.6 on.
     pub fn apply_checkpoint(
         &mut self,
         backend: &mut Backend,
         id: i64,
         remaining_ttl: i64,
         persist: bool,
-        now: Duration,
     ) {
-        let Some(lease) = self.leases.get_mut(&id) else { return };
-        lease.remaining_ttl = remaining_ttl;
+        let Some(lease) = self.table().get(id) else { return };
+        let lease = Lease { remaining_ttl, ..lease };
+        self.reader.0.write().leases.insert(id, lease);
         if persist {
-            lease.save(id, backend);
+            save(id, lease, backend);
         }
-        self.schedule_checkpoint(id, now);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use raft::Message;
 
-/// Apply is behind if it has had entries for this many ticks. The shortest TTL of a lease is five times as long.
+/// Apply is behind if it has had entries for this many ticks.
 const BEHIND_TICKS: u64 = 3;
 /// Apply has stalled if it has finished nothing for this many ticks.
 const STALLED_TICKS: u64 = 6;

@@ -17,6 +17,7 @@ pub mod boot;
 mod forwarded;
 pub mod heal;
 pub mod lazy;
+mod leases;
 mod log_cache;
 mod log_writer;
 mod message;
@@ -26,7 +27,9 @@ mod replica;
 mod writes;
 
 pub use log_writer::LogWriter;
-pub use message::{ConfProposal, Effect, Event, LogStep, Persist, Proposal, ReadDelay};
+pub use message::{
+    ConfProposal, Effect, Event, LeaseAnswer, LeaseQuestion, LogStep, Persist, Proposal, ReadDelay,
+};
 pub use replica::{
     Boot, BootError, HELD_PROPOSALS_MAX, INFLIGHT_MESSAGES_MAX, Options, Promoter, Replica,
     UNAPPLIED_MAX,

@@ -45,14 +45,22 @@ pub enum Event {
     /// Requests that a front-door core has collected in one wake-up.
     Propose(Vec<Proposal>),
     /// Requests that only the leader of `term` may make. They enter the log in that term or not at
-    /// all. Otherwise a leader that was deposed without knowing it could, for example, revoke a
-    /// lease that its successor has renewed. Dropped requests are not reported.
+    /// all. Dropped requests are not reported.
     ProposeAsLeader {
         /// The term in which the proposer is the leader.
         term: u64,
         /// The encoded `InternalRaftRequest`s.
         data: Vec<Bytes>,
     },
+    /// A question about the time of leases. [`Effect::LeaseAnswers`] has the answer, unless clients have given up by then.
+    Lease {
+        /// Chosen by the caller; the high 16 bits are the number of the front-door core.
+        token: u64,
+        /// The question.
+        question: LeaseQuestion,
+    },
+    /// Apply's answer to [`Effect::LeasesDue`].
+    LeaseRequests(apply::LeaseRequests),
     /// A membership change.
     ProposeConfChange(ConfProposal),
     /// A linearizable read, which may represent all reads of a wake-up. [`Effect::ReadReady`]
@@ -126,6 +134,10 @@ pub enum Effect {
     Fatal(raft::Error),
     /// These reads may be served: everything that was committed when they arrived is applied.
     ReadReady(Vec<u64>),
+    /// Answers to [`Event::Lease`], with their tokens.
+    LeaseAnswers(Vec<(u64, LeaseAnswer)>),
+    /// Have apply encode these requests. [`Event::LeaseRequests`] must follow.
+    LeasesDue(apply::LeasesDue),
     /// These proposals did not enter the log, for this reason.
     Refused(Vec<u64>, api::Error),
     /// These proposals went to a leader that has been replaced, which may be this member. They are not committed and never will be, so they may be
@@ -161,6 +173,35 @@ pub enum Effect {
     ReadDelayed(ReadDelay),
     /// Raft's own messages for the log.
     Log(Vec<raft::LogLine>),
+}
+
+/// What the leader knows of leases, because it counts their time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LeaseQuestion {
+    /// Renews a lease. Answered by [`LeaseAnswer::Alive`], with its whole TTL remaining.
+    Renew(i64),
+    /// Asks how long a lease has left. Answered by [`LeaseAnswer::Alive`].
+    TimeToLive(i64),
+    /// Sorts leases. Any member answers at once, with [`LeaseAnswer::Sorted`].
+    Sort(Vec<i64>),
+}
+
+/// The answer to a [`LeaseQuestion`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LeaseAnswer {
+    /// The lease exists.
+    Alive {
+        /// Its remaining time in whole seconds; negative if it has expired, and is not revoked yet.
+        remaining: i64,
+        /// Its granted TTL in seconds.
+        granted: i64,
+    },
+    /// The lease does not exist.
+    NotFound,
+    /// This member does not count the time of leases. Ask the leader.
+    NotPrimary,
+    /// The leases, the next to expire first. A member that does not lead leaves their order as it was.
+    Sorted(Vec<i64>),
 }
 
 /// Why linearizable reads take longer than they should.

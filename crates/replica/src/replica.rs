@@ -3,6 +3,7 @@
 mod back_pressure;
 mod catch_up;
 mod leadership;
+mod leases;
 mod log;
 mod placement;
 mod promoter;
@@ -22,6 +23,7 @@ use raft::{
 use crate::applying::Applying;
 use crate::backlog::Backlog;
 use crate::forwarded::Forwarded;
+use crate::leases::Leases;
 use crate::log_cache::LogCache;
 use crate::message::{Effect, Event, Proposal};
 use crate::reads::Reads;
@@ -54,6 +56,8 @@ pub struct Replica {
     held_changes: VecDeque<(u32, raft::ConfChange)>,
     forwarded: Forwarded,
     reads: Reads,
+    /// Set while this member leads.
+    leases: Option<Box<Leases>>,
     writes: Writes,
     /// Set with [`Options::log_bytes`].
     backlog: Option<Backlog>,
@@ -83,6 +87,8 @@ pub struct Replica {
     /// The ticks during which this member tries to become leader, counted from now, because the
     /// leader is gone.
     candidacy: Option<Range<u32>>,
+    /// The ticks for which the leader that is gone may still acknowledge renewals of leases.
+    former_leader_ticks: u32,
     is_stopping: bool,
 }
 
@@ -104,6 +110,7 @@ impl Replica {
     #[must_use]
     pub fn awaits_applied(&self) -> bool {
         self.reads.are_confirmed()
+            || self.leases.as_ref().is_some_and(|leases| leases.awaits_applied())
             || self.handed_over() < self.committed
             || !self.held.is_empty()
             || !self.held_changes.is_empty()
@@ -167,6 +174,8 @@ impl Replica {
             Event::Propose(proposals) => self.hold(proposals, out),
             Event::Read { id } => self.reads.ask(id),
             Event::ProposeAsLeader { term, data } => self.propose_as_leader(term, data),
+            Event::Lease { token, question } => self.ask_about_lease(token, question, out),
+            Event::LeaseRequests(requests) => self.handle_lease_requests(requests),
             Event::ProposeConfChange(proposal) => self.propose_conf_change(proposal, out),
             Event::Persisted(responses) => self.handle_persisted(responses, out),
             Event::Applied { index, conf_changes, snapshot } => {
@@ -177,6 +186,9 @@ impl Replica {
             }
             Event::Peer(mut message) => {
                 if self.backlog.is_some() && !self.admit_message(&mut message, out) {
+                    return;
+                }
+                if self.former_leader_ticks > 0 && leadership::is_too_early(&message) {
                     return;
                 }
                 if matches!(message.msg_type, MessageType::HeartbeatResp | MessageType::TimeoutNow)
@@ -203,6 +215,7 @@ impl Replica {
     }
 
     fn handle_tick(&mut self, out: &mut Vec<Effect>) {
+        self.former_leader_ticks = self.former_leader_ticks.saturating_sub(1);
         self.writes.tick();
         self.applying.tick();
         self.forwarded.tick();
@@ -239,6 +252,9 @@ impl Replica {
         while self.node.has_ready() {
             let ready = self.node.ready();
             for state in ready.read_states {
+                if let Some(leases) = &mut self.leases {
+                    leases.handle_confirmation(&state.request_ctx);
+                }
                 if !self.forwarded.handle_answer(&state.request_ctx, state.index) {
                     self.reads.handle_confirmation(&state.request_ctx, state.index);
                 }
@@ -324,6 +340,9 @@ impl Replica {
             }
             _ if message.msg_type == MessageType::HeartbeatResp => {
                 out.push(Effect::Send(Message { reject_hint: self.claimed_priority(), ..message }));
+            }
+            _ if matches!(message.msg_type, MessageType::PreVote | MessageType::Vote) => {
+                out.push(Effect::Send(leadership::mark_candidacy(message)));
             }
             _ => out.push(Effect::Send(message)),
         }

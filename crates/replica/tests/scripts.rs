@@ -38,6 +38,8 @@ fn options() -> Options {
         log_bytes: None,
         inflight_messages_max: INFLIGHT_MESSAGES_MAX,
         seed: 7,
+        leases: lease::Reader::default(),
+        lease_checkpoint: false,
         log_level: None,
     }
 }
@@ -171,6 +173,7 @@ impl Member {
             Effect::Lost(ids) | Effect::InDoubt(ids) => {
                 panic!("no script forwards a request with an id: {ids:?}")
             }
+            Effect::LeaseAnswers(_) | Effect::LeasesDue(_) => panic!("no script has leases"),
             Effect::LeaderChanged { term, leader, is_leader } => {
                 let _ = write!(text, "role term={term} leader={leader} is_leader={is_leader}");
             }

@@ -50,6 +50,7 @@ fn main() {
         watch,
         leader,
         reader: store.reader(),
+        leases: lease::Reader::default(),
         state,
         limits: Arc::new(Limits::default()),
         metrics: Arc::new(Metrics::new()),

@@ -15,6 +15,7 @@ pub(crate) mod election;
 pub(crate) mod health;
 #[cfg(feature = "interop")]
 pub(crate) mod interop;
+pub(crate) mod keep_alive;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod lock;
@@ -114,11 +115,8 @@ pub(crate) fn read_ready(core: &mut CoreState, waiter: PendingRead, arena: &[u8]
         }
         ReadOp::Prepare(draft, attachment) => ask::prepare_now(core, &call, draft, attachment),
         ReadOp::Downgrade(action) => downgrade::serve(core, &call, action),
-        ReadOp::LeaseTimeToLive { id, keys } => {
-            ask::command(core, &call, apply::Command::LeaseTimeToLive(id, keys), id)
-        }
-        ReadOp::LeaseRenew(id) => ask::command(core, &call, apply::Command::LeaseRenew(id), id),
-        ReadOp::LeaseCheck(id) => lease::check(core, &call, id),
+        ReadOp::LeaseRenew(id, position) => keep_alive::check_again(core, &call, id, position),
+        ReadOp::LeaseKeys(id) => lease::time_to_live_if_permitted(core, &call, id),
         ReadOp::Authenticate(login) => auth::check_password(core, &call, login),
         ReadOp::Again(part) => {
             let request = request(part);

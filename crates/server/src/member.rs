@@ -221,7 +221,7 @@ impl Member {
         announce::starting(config, &loaded.cluster, loaded.member_id);
         let Restored { applier, hub, replica, committer, mut writer, wal_dir, forced, peers } =
             restore(&shared, &security.peers, loaded, start, hold)?;
-        let reader = applier.reader();
+        let readers = (applier.reader(), applier.leases());
         let backend_options = applier.backend().options().clone();
         let (ready, became_ready) = mpsc::channel();
         let (to_monitor, published) = mpsc::channel();
@@ -281,7 +281,7 @@ impl Member {
             &shared,
             to_watch,
             leader,
-            reader,
+            readers,
             tracer,
             access_lines.clone(),
             launch.settings.clone(),

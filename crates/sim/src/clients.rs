@@ -2,13 +2,13 @@
 
 mod bulk;
 mod judge;
+mod leases;
 mod request;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::key_value::KeyValueRef;
-use apply::{Answer, Outcome};
-use auth::Access;
+use apply::Outcome;
 use bytes::Bytes;
 use mvcc::RangeArgs;
 use replica::Event;
@@ -227,7 +227,7 @@ impl World {
             }
         }
         let site = match &op {
-            Op::KeepAlive(_) => self.leader(),
+            Op::KeepAlive(_) => self.some_leader(),
             _ if running.is_empty() => None,
             _ => Some(*self.clients.rng.pick(&running)),
         };
@@ -269,7 +269,7 @@ impl World {
                 let ready = Box::new(Output::ReadReady(id));
                 self.after(10_000, Action::Front(site, life, ready));
             }
-            // Lease renewals need this, too: the leader first confirms that it still leads.
+            (Op::KeepAlive(lease), None) => return self.renew(site, id, caller, *lease),
             _ => process.send(Event::Read { id }),
         }
         self.schedule(site);
@@ -293,9 +293,9 @@ impl World {
                 self.note_round_read(site, id);
                 self.read(site, id);
             }
-            Output::Answer(id, answer) => self.handle_answer(site, id, &answer),
+            Output::LeaseAnswer(id, answer) => self.handle_lease_answer(site, id, &answer),
             Output::WatchResponse(response) => self.handle_watch_response(site, response),
-            Output::Send(_) | Output::SendSnapshot(..) | Output::Removed => {}
+            Output::Answer(..) | Output::Send(_) | Output::SendSnapshot(..) | Output::Removed => {}
         }
     }
 
@@ -380,17 +380,6 @@ impl World {
         if pending.site != site || pending.life != self.sites[site].life {
             return;
         }
-        let Some(process) = &mut self.sites[site].process else { return };
-        if let Op::KeepAlive(lease) = pending.op {
-            let identity = users::identity(process, pending.caller);
-            let command = if self.plan.has_users {
-                apply::Command::CheckLease { id: lease, identity, access: Access::Write }
-            } else {
-                apply::Command::LeaseRenew(lease)
-            };
-            process.command(id, command);
-            return self.schedule(site);
-        }
         let (key, range_end) = match pending.op {
             Op::Get(key) | Op::SerializableGet(key) => (key_of(key), Vec::new()),
             _ => (b"k".to_vec(), b"l".to_vec()),
@@ -425,33 +414,6 @@ impl World {
                 self.note(&pending, key, Did::Read(found));
             }
             _ => self.expect_order(&pending, revision, false),
-        }
-        self.next_turn(&pending);
-    }
-
-    fn handle_answer(&mut self, site: usize, id: u64, answer: &Answer) {
-        if let Answer::Checked(Ok(())) = answer
-            && let Some(PendingCall { op: Op::KeepAlive(lease), life, .. }) =
-                self.clients.pending.get(&id)
-            && *life == self.sites[site].life
-            && let Some(process) = &mut self.sites[site].process
-        {
-            process.command(id, apply::Command::LeaseRenew(*lease));
-            return self.schedule(site);
-        }
-        let Some(pending) = self.take(site, id) else { return };
-        self.trace.say(self.now, || {
-            format!("c{} gets the response to {id:x}: {answer:?}", pending.client)
-        });
-        if let (Op::KeepAlive(id), Answer::Renewed { ttl: Some(_), .. }) = (&pending.op, answer) {
-            self.clients.answered += 1;
-            if self.observer.revoked.get(id).is_some_and(|revoked| revoked.at < pending.begin) {
-                self.observer.violation(format!("lease {id} was renewed after it was revoked"));
-            }
-            let lease = self.clients.leases.get_mut(id).expect("renewals are of known leases");
-            lease.renewed.push(pending.begin);
-        } else {
-            self.clients.failed += 1;
         }
         self.next_turn(&pending);
     }

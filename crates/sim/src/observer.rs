@@ -8,7 +8,7 @@ use api::Error;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::internal::{InternalRequestRef, OpRef};
 use api::key_value::KeyValueRef;
-use apply::{Applier, Command};
+use apply::Applier;
 use backend::Bucket;
 use bytes::Bytes;
 use mvcc::{EventBatch, EventKind, RangeArgs};
@@ -274,21 +274,20 @@ impl Observer {
         Some(permitted.and_then(|()| Users::clone(users).change(caller, op)))
     }
 
-    /// Like [`Observer::expected`], for a check of the keys attached to a lease.
+    /// Like [`Observer::expected`], for the renewal of a lease.
     #[must_use]
-    pub fn expected_check(
+    pub fn expected_renewal(
         &self,
         applier: &Applier,
-        command: &Command,
+        identity: &auth::Identity,
+        id: i64,
     ) -> Option<Result<(), Error>> {
         let users = self.users_at(applier.applied_index())?;
-        let Command::CheckLease { id, identity, access } = command else { return None };
         if users.is_enabled && identity.is_nobody() {
             return Some(Err(Error::UserEmpty));
         }
         let caller = (&*identity.name, identity.revision);
-        let writes = *access == auth::Access::Write;
-        Some(users.lease(caller, writes, *id, &|id| keys_of(applier, id)))
+        Some(users.lease(caller, true, id, &|id| keys_of(applier, id)))
     }
 
     /// Compares the outcome of a request with what its user may do. Alarms are checked before

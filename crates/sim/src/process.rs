@@ -6,6 +6,7 @@ mod boot;
 mod consensus_stage;
 mod disk_stages;
 mod force;
+mod renewals;
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -21,7 +22,7 @@ use mvcc::watch::{Command, Hub, Response};
 use platform::MemDisk;
 use raft::Message;
 use replica::lazy::Unwritten;
-use replica::{Event, LogWriter, Persist, Replica};
+use replica::{Event, LeaseAnswer, LogWriter, Persist, Replica};
 
 pub use self::boot::{Identity, Manner, Settings};
 use crate::observer::Observer;
@@ -69,6 +70,8 @@ pub enum Output {
     ReadReady(u64),
     /// The answer to a command.
     Answer(u64, Answer),
+    /// The answer to a question about a lease.
+    LeaseAnswer(u64, LeaseAnswer),
     /// A response for a watcher.
     WatchResponse(Response),
     /// The member was removed, and stops soon.
@@ -162,6 +165,7 @@ pub struct Process {
     /// The watchers.
     pub hub: Hub,
     settings: Settings,
+    renewals: renewals::Renewals,
     events: VecDeque<Event>,
     writes: VecDeque<DiskInput>,
     inputs: VecDeque<Input>,

@@ -75,6 +75,7 @@ impl Member {
             watch: sync_channel(1).0,
             leader: channel(1).0,
             reader: machine.applier.reader(),
+            leases: machine.applier.leases(),
             state: Arc::new(state),
             limits: Arc::new(limits),
             metrics: Arc::new(Metrics::new()),
@@ -115,22 +116,6 @@ impl Machine {
         let member = founders.members().next().expect("a member");
         let (id, cluster_id) = (member.id, founders.id());
         let boot = Boot::New(vec![raft::Peer { id, context: member.to_json().into() }]);
-        let options = replica::Options {
-            id,
-            tick: Duration::from_millis(100),
-            leader_priority: 0,
-            hands_over_when_slow: true,
-            election_ticks: 10,
-            pre_vote: true,
-            change_ticks: 70,
-            catchup_entries: 5000,
-            cache_bytes: 4 << 20,
-            log_bytes: Some(64 << 20),
-            inflight_messages_max: replica::INFLIGHT_MESSAGES_MAX,
-            seed: 1,
-            log_level: None,
-        };
-        let replica = Replica::new(options, boot).expect("a new cluster");
 
         let metadata = wal::Metadata { node_id: id, cluster_id };
         let options = wal::Options { segment_bytes: 4 << 20, ..wal::Options::default() };
@@ -150,6 +135,26 @@ impl Machine {
         let (voters, now) = (raft::ConfState::default(), Duration::ZERO);
         let (applier, _) =
             Applier::restore(backend, options, cluster, voters, 0, now).expect(MEMORY);
+
+        let options = replica::Options {
+            id,
+            tick: Duration::from_millis(100),
+            leader_priority: 0,
+            hands_over_when_slow: true,
+            election_ticks: 10,
+            pre_vote: true,
+            change_ticks: 70,
+            catchup_entries: 5000,
+            cache_bytes: 4 << 20,
+            log_bytes: Some(64 << 20),
+            inflight_messages_max: replica::INFLIGHT_MESSAGES_MAX,
+            leases: applier.leases(),
+            lease_checkpoint: false,
+            seed: 1,
+            log_level: None,
+        };
+        let replica = Replica::new(options, boot).expect("a new cluster");
+
         let (events, effects, writes, inputs, output) = Default::default();
         Self { id, replica, log, applier, committer, events, effects, writes, inputs, output, now }
     }
@@ -175,6 +180,7 @@ impl Machine {
             self.replica.handle(event, &mut self.effects);
         }
         self.replica.flush(&mut self.effects);
+        self.replica.keep_leases(self.now, &mut self.effects);
         for effect in self.effects.drain(..) {
             match effect {
                 Effect::Persist(persist) => self.writes.push(persist),

@@ -59,8 +59,8 @@ const DETERMINISTIC_MAY_USE: &[&str] = &[
     "thiserror",
 ];
 
-/// The two crates that share state with readers, and the crate whose lock they use.
-pub(crate) const SHARING: (&[&str], &str) = (&["backend", "mvcc"], "parking_lot");
+/// The crates that share state with readers, and the crate whose lock they use.
+pub(crate) const SHARING: (&[&str], &str) = (&["backend", "lease", "mvcc"], "parking_lot");
 
 fn rank(name: &str) -> Option<usize> {
     RANKS.iter().position(|names| names.contains(&name))

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode;
 use bytes::Bytes;
 
 use super::Applier;
 use crate::message::Output;
+use crate::{LeaseRequests, LeasesDue};
 
 /// If the cluster does not show a member's name yet, the member publishes it again after this time,
 /// as in etcd.
@@ -32,14 +34,8 @@ impl Applier {
         }
         self.leads = leads;
         if leads.is_none() {
-            self.lessor.demote();
-            self.finish_renewals(now, out);
             return;
         }
-        self.lessor.promote(self.options.election_timeout, now);
-        // These renewals have waited since an earlier term of this member. The promotion has
-        // renewed all leases, so they can be answered now.
-        self.finish_renewals(now, out);
         self.compactor.restart(now);
         self.published_at = None;
         self.publish_name(now, out);
@@ -77,27 +73,33 @@ impl Applier {
         self.propose(OpRef::ClusterMemberAttrSet(&encode(&attributes)), out);
     }
 
-    pub(super) fn expire_leases(&mut self, now: Duration, out: &mut Output) {
-        for id in self.lessor.tick(now) {
-            self.stats.leases_expired += 1;
-            let request = api::etcdserverpb::LeaseRevokeRequest { id };
-            self.propose_as_leader(OpRef::LeaseRevoke(&encode(&request)), out);
+    /// Encodes the requests that consensus has found due. It decides whether they are still needed, and proposes them.
+    pub(super) fn encode_lease_requests(&mut self, due: &LeasesDue, out: &mut Output) {
+        let mut requests = LeaseRequests { term: due.term, ..LeaseRequests::default() };
+        for &id in &due.expired {
+            let message = encode(&pb::LeaseRevokeRequest { id });
+            let op = OpRef::LeaseRevoke(&message);
+            if !self.is_unsafe_under_alarm(op) {
+                requests.revocations.push((id, self.request(op)));
+            }
         }
-        let checkpoints = self.lessor.checkpoint(now);
-        if !checkpoints.is_empty() {
-            let checkpoints = checkpoints
-                .into_iter()
-                .map(|(id, remaining_ttl)| api::etcdserverpb::LeaseCheckpoint { id, remaining_ttl })
-                .collect();
-            let request = api::etcdserverpb::LeaseCheckpointRequest { checkpoints };
-            self.propose_as_leader(OpRef::LeaseCheckpoint(&encode(&request)), out);
+        if !due.checkpoints.is_empty() {
+            let checkpoints = due.checkpoints.clone();
+            let message = encode(&pb::LeaseCheckpointRequest { checkpoints });
+            requests.checkpoints = Some(self.request(OpRef::LeaseCheckpoint(&message)));
         }
+        out.lease_requests.push(requests);
+    }
+
+    /// Whether this process has made the request with this id itself, for no client.
+    pub(crate) fn is_own(&self, id: u64) -> bool {
+        (self.options.first_request_id..self.next_request_id).contains(&id)
     }
 
     /// Proposes an automatic compaction if one is due.
     pub(super) fn propose_compaction(&mut self, now: Duration, out: &mut Output) {
         if let Some(revision) = self.compactor.due(now, self.store.revision()) {
-            let request = api::etcdserverpb::CompactionRequest { revision, physical: false };
+            let request = pb::CompactionRequest { revision, physical: false };
             self.propose_as_leader(OpRef::Compaction(&encode(&request)), out);
         }
     }
@@ -109,7 +111,7 @@ impl Applier {
     }
 
     /// Proposes a request that only a leader may make.
-    pub(super) fn propose_as_leader(&mut self, op: OpRef<'_>, out: &mut Output) {
+    fn propose_as_leader(&mut self, op: OpRef<'_>, out: &mut Output) {
         if let Some(term) = self.leads
             && !self.is_unsafe_under_alarm(op)
         {
@@ -133,6 +135,6 @@ impl Applier {
 }
 
 /// Encodes a generated message.
-pub(super) fn encode(message: &impl prost::Message) -> Vec<u8> {
+fn encode(message: &impl prost::Message) -> Vec<u8> {
     message.encode_to_vec()
 }

@@ -17,9 +17,6 @@ use crate::commit::Commits;
 use crate::compactor::Compactor;
 use crate::message::Output;
 
-/// How often the remaining time of leases is checkpointed, if that is enabled.
-const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5 * 60);
-
 /// Why the state could not be restored; the caller stops the process.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
@@ -51,7 +48,7 @@ impl Applier {
         snapshot_index: u64,
         now: Duration,
     ) -> Result<(Self, Hub), RestoreError> {
-        let mut lessor = Lessor::restore(&backend, lease_options(&options))?;
+        let mut lessor = Lessor::restore(&backend, options.lease_ttl_min)?;
         let store = restore_keys(&mut backend, &mut lessor)?;
         let alarms = Alarms::restore(&backend)?;
         let auth = auth::Store::restore(&mut backend)?;
@@ -83,7 +80,6 @@ impl Applier {
             leads: None,
             has_leader: false,
             published_at: None,
-            renewals: Vec::new(),
             installing: None,
             is_snapshot_forced: false,
         };
@@ -108,7 +104,7 @@ impl Applier {
         assert_eq!(index, metadata.index, "the database matches the snapshot");
         // Databases of members before 3.5 do not contain the term of their last entry.
         backend.set_consistent_index(metadata.index, metadata.term);
-        if let Err(err) = self.replace_state(&mut backend, &snapshot, now, out) {
+        if let Err(err) = self.replace_state(&mut backend, &snapshot, out) {
             panic!("the database of the snapshot at {}: {err}", metadata.index);
         }
         self.backend = backend;
@@ -117,7 +113,6 @@ impl Applier {
         self.tables_changed_at = metadata.index;
         self.snapshot_index = metadata.index;
         self.commits.handle_installed(metadata.index);
-        self.finish_renewals(now, out);
         out.is_removed |= self.cluster.is_removed(self.options.member_id);
         out.restored = Some(self.store.reader());
         self.settle(now, out);
@@ -130,16 +125,13 @@ impl Applier {
         &mut self,
         backend: &mut Backend,
         snapshot: &Snapshot,
-        now: Duration,
         out: &mut Output,
     ) -> Result<(), RestoreError> {
-        // The old keys leave memory before the new ones are read.
-        self.lessor = Lessor::restore(backend, lease_options(&self.options))?;
+        let mut lessor = Lessor::restore(backend, self.options.lease_ttl_min)?;
+        // The old index leaves memory before the new keys are read.
         self.store.retire();
-        self.store = restore_keys(backend, &mut self.lessor)?;
-        if self.leads.is_some() {
-            self.lessor.promote(self.options.election_timeout, now);
-        }
+        self.store = restore_keys(backend, &mut lessor)?;
+        self.lessor.replace(lessor);
         let mut cluster = Cluster::restore(backend)?;
         // The member rows in a database from an older leader may be wrong.
         let logged = cluster::LoggedMembers::new(&snapshot.metadata.conf_state, &snapshot.data);
@@ -164,11 +156,4 @@ fn restore_keys(backend: &mut Backend, lessor: &mut Lessor) -> Result<Store, Res
         lessor.attach(lease, &key);
     }
     Ok(store)
-}
-
-fn lease_options(options: &Options) -> lease::Options {
-    lease::Options {
-        ttl_min: options.lease_ttl_min,
-        checkpoint_interval: options.lease_checkpoint.then_some(CHECKPOINT_INTERVAL),
-    }
 }

@@ -5,10 +5,9 @@ mod script;
 mod stored;
 
 use std::path::Path;
-use std::time::Duration;
 
 use backend::Backend;
-use lease::{Lessor, Options};
+use lease::Lessor;
 use platform::MemDisk;
 
 fn backend() -> Backend {
@@ -16,8 +15,6 @@ fn backend() -> Backend {
     Backend::open(MemDisk::new(), Path::new("db"), options).expect("opened").0
 }
 
-fn restore(backend: &Backend, checkpoints: bool) -> Lessor {
-    let checkpoint_interval = checkpoints.then_some(Duration::from_secs(300));
-    let options = Options { ttl_min: 2, checkpoint_interval };
-    Lessor::restore(backend, options).expect("restored")
+fn restore(backend: &Backend) -> Lessor {
+    Lessor::restore(backend, 2).expect("restored")
 }

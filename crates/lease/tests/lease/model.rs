@@ -1,17 +1,15 @@
-//! Makes random calls and compares the results with a simple model that looks at every lease each
-//! time.
+//! Makes random calls and compares the results with a simple model that looks at every lease each time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lease::{Error, RenewError};
-use proptest::prelude::{
-    Just, Strategy, any, prop, prop_assert, prop_assert_eq, prop_oneof, proptest,
-};
+use backend::Backend;
+use lease::{Error, Lessor, Primary};
+use proptest::prelude::{Just, Strategy, any, prop, prop_oneof, proptest};
 
 use crate::{backend, restore};
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 enum Call {
     Grant(i64, i64),
     Revoke(i64),
@@ -19,9 +17,7 @@ enum Call {
     Detach(i64, u8),
     Renew(i64),
     Promote(u64),
-    Demote,
     Wait(u64),
-    Checkpoint,
     Restart,
 }
 
@@ -31,7 +27,7 @@ fn id() -> impl Strategy<Value = i64> {
 }
 
 fn call() -> impl Strategy<Value = Call> {
-    let ttl = prop_oneof![4 => -1..20_i64, 1 => Just(1000), 1 => 8_999_999_999..9_000_000_002_i64];
+    let ttl = prop_oneof![4 => -1..20_i64, 2 => Just(1000), 1 => 8_999_999_999..9_000_000_002_i64];
     prop_oneof![
         4 => (id(), ttl).prop_map(|(id, ttl)| Call::Grant(id, ttl)),
         2 => id().prop_map(Call::Revoke),
@@ -39,9 +35,7 @@ fn call() -> impl Strategy<Value = Call> {
         1 => (id(), any::<u8>()).prop_map(|(id, key)| Call::Detach(id, key)),
         2 => id().prop_map(Call::Renew),
         2 => (0..3000_u64).prop_map(Call::Promote),
-        1 => Just(Call::Demote),
-        6 => (0..8000_u64).prop_map(Call::Wait),
-        1 => Just(Call::Checkpoint),
+        6 => prop_oneof![6 => 0..8000_u64, 1 => Just(300_000)].prop_map(Call::Wait),
         1 => Just(Call::Restart),
     ]
 }
@@ -51,136 +45,149 @@ struct Lease {
     ttl: i64,
     remaining: i64,
     keys: BTreeSet<u8>,
-    expiry: Option<Duration>,
-    named_at: Option<Duration>,
+    expiry: Duration,
+    /// It is not handed out again before this time.
+    retry_at: Duration,
 }
 
 impl Lease {
-    fn begin(&mut self, extend: Duration, now: Duration) {
+    fn begin(&mut self, now: Duration) {
         let ttl = if self.remaining > 0 { self.remaining } else { self.ttl };
-        self.expiry = Some(now + extend + Duration::from_secs(ttl as u64));
-        self.named_at = None;
+        self.expiry = now + Duration::from_secs(ttl as u64);
+        self.retry_at = Duration::ZERO;
+    }
+}
+
+struct Run {
+    backend: Backend,
+    lessor: Lessor,
+    primary: Primary,
+    model: BTreeMap<i64, Lease>,
+    now: Duration,
+}
+
+impl Run {
+    fn call(&mut self, call: Call) {
+        let Self { backend, lessor, primary, model, now } = self;
+        match call {
+            Call::Grant(id, ttl) => {
+                let expected = match ttl {
+                    _ if id == 0 => Err(Error::NotFound),
+                    9_000_000_001.. => Err(Error::TtlTooLarge),
+                    _ if model.contains_key(&id) => Err(Error::Exists),
+                    ttl => Ok(ttl.max(2)),
+                };
+                assert_eq!(lessor.grant(backend, id, ttl), expected);
+                primary.follow(id, &lessor.table(), *now);
+                if let Ok(ttl) = expected {
+                    model.entry(id).or_insert(Lease { ttl, ..Lease::default() }).begin(*now);
+                }
+            }
+            Call::Revoke(id) => {
+                let revoked = lessor.revoke(backend, id).ok();
+                primary.follow(id, &lessor.table(), *now);
+                let revoked = revoked.map(|keys| keys.iter().map(|key| key[0]).collect());
+                assert_eq!(revoked, model.remove(&id).map(|lease| lease.keys));
+            }
+            Call::Attach(id, key) => {
+                let lease = model.get_mut(&id);
+                assert_eq!(lessor.attach(id, &[key]), lease.is_some());
+                lease.map(|lease| lease.keys.insert(key));
+            }
+            Call::Detach(id, key) => {
+                lessor.detach(id, &[key]);
+                model.get_mut(&id).map(|lease| lease.keys.remove(&key));
+            }
+            Call::Renew(id) => {
+                primary.renew(id, *now);
+                if let Some(lease) = model.get_mut(&id) {
+                    lease.expiry = lease.expiry.max(*now + Duration::from_secs(lease.ttl as u64));
+                }
+            }
+            Call::Promote(extension) => self.promote(Duration::from_millis(extension)),
+            Call::Restart => {
+                let mut restored = restore(backend);
+                for (&id, lease) in &*model {
+                    lease.keys.iter().for_each(|&key| assert!(restored.attach(id, &[key])));
+                }
+                lessor.replace(restored);
+                self.promote(Duration::ZERO);
+            }
+            Call::Wait(millis) => self.wait(Duration::from_millis(millis)),
+        }
+    }
+
+    fn checkpoint(&mut self, now: Duration) {
+        for (id, remaining) in self.primary.take_checkpoints(now) {
+            let lease = self.model.get_mut(&id).expect("a lease that is there");
+            assert_eq!(
+                remaining.cast_unsigned(),
+                (lease.expiry - now).as_millis().div_ceil(1000) as u64
+            );
+            assert!(remaining > 0 && remaining < lease.ttl);
+            self.lessor.apply_checkpoint(&mut self.backend, id, remaining, true);
+            lease.remaining = remaining;
+        }
+    }
+
+    fn promote(&mut self, extension: Duration) {
+        self.primary = Primary::new(&self.lessor.table(), true, self.now);
+        self.primary.extend(self.now + extension);
+        self.model.values_mut().for_each(|lease| lease.begin(self.now + extension));
+    }
+
+    /// Lets the time pass, and then the time of grace for the leases that have expired.
+    fn wait(&mut self, time: Duration) {
+        let found_at = self.now + time;
+        self.checkpoint(found_at);
+        let is_due = |lease: &Lease| lease.expiry.max(lease.retry_at) <= found_at;
+        let is_in_grace = self.primary.next_due().is_some_and(|due| due <= found_at);
+        assert_eq!(self.primary.take_expired(&self.lessor.table(), found_at), [0; 0]);
+        self.now = found_at + Duration::from_millis(100);
+        let mut expected = Vec::new();
+        for (&id, lease) in self.model.iter_mut().filter(|(_, lease)| is_due(lease)) {
+            lease.retry_at = self.now + Duration::from_secs(3);
+            expected.push(id);
+        }
+        let mut expired = Vec::new();
+        if is_in_grace {
+            expired = self.primary.take_expired(&self.lessor.table(), self.now);
+        }
+        expired.sort_unstable();
+        assert_eq!(expired, expected);
+    }
+
+    fn compare(&self, reader: &lease::Reader) {
+        let table = reader.table();
+        for (&id, lease) in &self.model {
+            let found = table.get(id).expect("there");
+            assert_eq!((found.ttl, found.remaining_ttl), (lease.ttl, lease.remaining));
+            let remaining = match lease.expiry.as_millis() as i64 - self.now.as_millis() as i64 {
+                millis @ 1.. => (millis - 1) / 1000,
+                millis => millis / 1000,
+            };
+            assert_eq!(self.primary.remaining(id, self.now), Some(remaining));
+            assert!(table.keys(id).map(|key| key[0]).eq(lease.keys.iter().copied()));
+        }
+        let mut ids: Vec<i64> = table.ids().collect();
+        assert!(ids.iter().eq(self.model.keys()));
+        self.primary.sort(&mut ids);
+        assert!(ids.is_sorted_by_key(|id| (self.model[id].expiry, *id)));
     }
 }
 
 proptest! {
     #[test]
     fn agrees_with_the_model(calls in prop::collection::vec(call(), 1..60)) {
-        let mut backend = backend();
-        let mut lessor = restore(&backend, true);
-        let mut model: BTreeMap<i64, Lease> = BTreeMap::new();
-        let mut now = Duration::from_secs(1);
-        let mut is_primary = false;
+        let backend = backend();
+        let lessor = restore(&backend);
+        let reader = lessor.reader();
+        let now = Duration::from_secs(1);
+        let primary = Primary::new(&reader.table(), true, now);
+        let mut run = Run { backend, lessor, primary, model: BTreeMap::new(), now };
         for call in calls {
-            match call.clone() {
-                Call::Grant(id, ttl) => {
-                    let expected = match ttl {
-                        _ if id == 0 => Err(Error::NotFound),
-                        9_000_000_001.. => Err(Error::TtlTooLarge),
-                        _ if model.contains_key(&id) => Err(Error::Exists),
-                        ttl => Ok(ttl.max(2)),
-                    };
-                    prop_assert_eq!(lessor.grant(&mut backend, id, ttl, now), expected);
-                    if let Ok(ttl) = expected {
-                        let mut lease = Lease { ttl, ..Lease::default() };
-                        if is_primary {
-                            lease.begin(Duration::ZERO, now);
-                        }
-                        model.insert(id, lease);
-                    }
-                }
-                Call::Revoke(id) => {
-                    let expected = model.remove(&id).map(|lease| lease.keys);
-                    let revoked = lessor.revoke(&mut backend, id).ok();
-                    let revoked = revoked.map(|keys| keys.iter().map(|key| key[0]).collect());
-                    prop_assert_eq!(revoked, expected);
-                }
-                Call::Attach(id, key) => {
-                    let lease = model.get_mut(&id);
-                    prop_assert_eq!(lessor.attach(id, &[key]), lease.is_some());
-                    lease.map(|lease| lease.keys.insert(key));
-                }
-                Call::Detach(id, key) => {
-                    lessor.detach(id, &[key]);
-                    model.get_mut(&id).map(|lease| lease.keys.remove(&key));
-                }
-                Call::Renew(id) => {
-                    let renewed = lessor.renew(id, now);
-                    let expected = match model.get_mut(&id) {
-                        _ if !is_primary => Err(RenewError::NotPrimary),
-                        None => Err(RenewError::NotFound),
-                        Some(lease) if lease.expiry <= Some(now) => Err(RenewError::Expired),
-                        Some(lease) if lease.remaining > 0 => Err(RenewError::Checkpointed),
-                        Some(lease) => {
-                            lease.begin(Duration::ZERO, now);
-                            Ok(lease.ttl)
-                        }
-                    };
-                    prop_assert_eq!(renewed, expected);
-                }
-                Call::Promote(extend) => {
-                    let extend = Duration::from_millis(extend);
-                    lessor.promote(extend, now);
-                    is_primary = true;
-                    model.values_mut().for_each(|lease| lease.begin(extend, now));
-                }
-                Call::Demote | Call::Restart => {
-                    lessor.demote();
-                    if matches!(call, Call::Restart) {
-                        lessor = restore(&backend, true);
-                        for (&id, lease) in &model {
-                            for &key in &lease.keys {
-                                prop_assert!(lessor.attach(id, &[key]));
-                            }
-                        }
-                    }
-                    is_primary = false;
-                    model.values_mut().for_each(|lease| lease.expiry = None);
-                }
-                Call::Wait(millis) => {
-                    // Longer than the interval between two searches for expired leases, so that
-                    // each call searches.
-                    now += Duration::from_millis(500 + millis);
-                    let mut named = lessor.tick(now);
-                    named.sort_unstable();
-                    let retry = Duration::from_secs(3);
-                    let mut expected = Vec::new();
-                    for (&id, lease) in &mut model {
-                        let is_expired = lease.expiry.is_some_and(|expiry| expiry <= now);
-                        if is_expired && lease.named_at.is_none_or(|at| at + retry <= now) {
-                            lease.named_at = Some(now);
-                            expected.push(id);
-                        }
-                    }
-                    prop_assert_eq!(named, expected);
-                }
-                Call::Checkpoint => {
-                    for (id, remaining) in lessor.checkpoint(now) {
-                        let lease = model.get_mut(&id).expect("a lease that is there");
-                        let left = lease.expiry.expect("only on the primary") - now;
-                        prop_assert_eq!(remaining, left.as_secs_f64().ceil() as i64);
-                        prop_assert!(remaining > 0 && remaining < lease.ttl);
-                        lessor.apply_checkpoint(&mut backend, id, remaining, true, now);
-                        lease.remaining = remaining;
-                    }
-                }
-            }
-            for (&id, lease) in &model {
-                let ttl = lessor.time_to_live(id, now).expect("there");
-                prop_assert_eq!(ttl.granted, lease.ttl);
-                let remaining = lease.expiry.map(|expiry| match expiry.checked_sub(now) {
-                    Some(left) => left.as_secs() as i64,
-                    None => -((now - expiry).as_secs() as i64),
-                });
-                prop_assert_eq!(ttl.remaining, remaining);
-                let keys: Vec<u8> = lessor.keys(id).map(|key| key[0]).collect();
-                prop_assert_eq!(keys, lease.keys.iter().copied().collect::<Vec<_>>());
-            }
-            prop_assert_eq!(lessor.len(), model.len());
-            let mut order = lessor.leases();
-            prop_assert!(order.is_sorted_by_key(|id| (model[id].expiry, *id)));
-            order.sort_unstable();
-            prop_assert!(order.iter().eq(model.keys()));
+            run.call(call);
+            run.compare(&reader);
         }
     }
 }

@@ -1,11 +1,10 @@
 //! The rows that the lessor writes and reads: `leasepb.Lease`, with the same bytes as etcd's.
 
 use std::ops::ControlFlow;
-use std::time::Duration;
 
 use api::leasepb;
 use backend::{Backend, Bucket};
-use lease::{Lessor, Options, RestoreError};
+use lease::{Lessor, RestoreError};
 use proptest::prelude::{any, prop_assert_eq, proptest};
 use prost::Message;
 
@@ -22,11 +21,10 @@ fn rows(backend: &Backend) -> Vec<(Vec<u8>, Vec<u8>)> {
 #[test]
 fn bytes_of_etcd() {
     let mut backend = crate::backend();
-    let mut lessor = crate::restore(&backend, false);
-    let now = Duration::ZERO;
-    lessor.grant(&mut backend, 0x32695, 60, now).expect("granted");
-    lessor.grant(&mut backend, -1, 2, now).expect("granted");
-    lessor.apply_checkpoint(&mut backend, -1, 1, true, now);
+    let mut lessor = crate::restore(&backend);
+    lessor.grant(&mut backend, 0x32695, 60).expect("granted");
+    lessor.grant(&mut backend, -1, 2).expect("granted");
+    lessor.apply_checkpoint(&mut backend, -1, 1, true);
     let (key, negative_key) = (vec![0, 0, 0, 0, 0, 3, 0x26, 0x95], vec![255; 8]);
     let row = vec![0x08, 0x95, 0xcd, 0x0c, 0x10, 0x3c];
     let negative = vec![0x08, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1, 0x10, 2, 0x18, 1];
@@ -36,7 +34,7 @@ fn bytes_of_etcd() {
 fn restore_row(row: &[u8]) -> Result<Lessor, RestoreError> {
     let mut backend = crate::backend();
     backend.put(Bucket::Lease, &[0; 8], row.to_vec().into());
-    Lessor::restore(&backend, Options::default())
+    Lessor::restore(&backend, 2)
 }
 
 #[test]
@@ -46,7 +44,7 @@ fn malformed() {
     }
     // Unknown fields of every wire type.
     let unknown = [0x20, 1, 0x29, 0, 0, 0, 0, 0, 0, 0, 0, 0x32, 1, 0, 0x3d, 0, 0, 0, 0, 0x08, 7];
-    assert_eq!(restore_row(&unknown).expect("restored").leases(), [7]);
+    assert!(restore_row(&unknown).expect("restored").table().ids().eq([7]));
 }
 
 /// Writes a message as the rules of protocol buffers say: a tag and a varint for each field that is not zero.

@@ -62,7 +62,7 @@ impl Replica {
                 proposal.id != FORWARDED
             });
         }
-        // Renewals of leases wait for the leader's apply, so the writes of other members must not bury it.
+        // The leader's reads and writes wait for its apply, so the writes of other members must not bury it.
         if leads && self.applying.is_overloaded() {
             return backlog.end_turn();
         }

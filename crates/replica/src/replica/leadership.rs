@@ -1,10 +1,29 @@
 //! Who leads: following changes of the leader, and handing the leadership over.
 
+use raft::{Message, MessageType};
+
 use super::Replica;
 use crate::message::{Effect, ReadDelay};
 
 /// When the leader is gone, each voter in turn tries to become leader for this number of ticks.
 const CANDIDACY_TICKS: u32 = 2;
+
+/// The `reject_hint` in the requests of a candidate that would outwait a former leader before it ends leases. etcd ignores it.
+const OUTWAITS_FORMER_LEADER: u64 = 1;
+
+pub(super) fn mark_candidacy(request: Message) -> Message {
+    Message { reject_hint: OUTWAITS_FORMER_LEADER, ..request }
+}
+
+/// Whether a message asks for a vote that must wait for an election timeout after the leader has gone, as in etcd.
+///
+/// A leader of etcd that is only cut off acknowledges renewals for up to two election timeouts. A successor of etcd covers
+/// that only if its election takes one of them. A transfer of leadership, which has a context, never waits.
+pub(super) fn is_too_early(message: &Message) -> bool {
+    matches!(message.msg_type, MessageType::PreVote | MessageType::Vote)
+        && message.reject_hint != OUTWAITS_FORMER_LEADER
+        && message.context.is_empty()
+}
 
 /// The term and its leader, as far as this member knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,6 +85,7 @@ impl Replica {
         });
         // This can only fail on a leader, and this member is not the leader.
         let _ = self.node.forget_leader();
+        self.former_leader_ticks = self.options.election_ticks;
         if is_voter {
             let first = before * CANDIDACY_TICKS;
             self.candidacy = Some(first..first + CANDIDACY_TICKS);
@@ -154,6 +174,7 @@ impl Replica {
             out.push(Effect::ReadDelayed(ReadDelay::LeaderChanged));
         }
         self.reads.reissue();
+        self.demote(out);
         let is_leader = leader == self.options.id;
         if is_leader {
             self.begin_tenure();

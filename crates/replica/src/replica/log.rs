@@ -71,6 +71,9 @@ impl Replica {
             out.push(Effect::InDoubt(self.forwarded.clear()));
         }
         self.node.storage_mut().append(&message.entries);
+        if let Some(leases) = &mut self.leases {
+            leases.handle_appended(&message.entries);
+        }
         if let Some(backlog) = &mut self.backlog {
             if let Some(snapshot) = &snapshot {
                 backlog.replace(snapshot.metadata.index);

@@ -1,7 +1,6 @@
 //! Proposals: requests and membership changes, which wait here until there is a leader.
 
 use bytes::Bytes;
-use known_bugs::known_bug;
 use raft::{Entry, Message, MessageType, Storage};
 
 use super::Replica;
@@ -20,7 +19,7 @@ impl Replica {
     pub(super) fn propose_as_leader(&mut self, term: u64, data: Vec<Bytes>) {
         let status = self.node.basic_status();
         let leads = status.soft_state.lead == status.id && status.hard_state.term == term;
-        if leads || known_bug!("12528") {
+        if leads {
             let entries = data.into_iter().map(|data| Entry { data, ..Entry::default() }).collect();
             // If raft refuses, the proposer will propose again if it still matters.
             let _ = self.node.propose_entries(entries);

@@ -54,6 +54,10 @@ pub struct Options {
     pub inflight_messages_max: usize,
     /// The number of ticks that a client's request waits for a leader. After this time, a membership change is dropped.
     pub change_ticks: u32,
+    /// The leases that apply has, whose time this member counts while it leads.
+    pub leases: lease::Reader,
+    /// Whether the leader replicates the remaining time of long leases.
+    pub lease_checkpoint: bool,
     /// Seed for the randomized election timeouts, and the number at which the contexts of reads
     /// begin. The seeds of two starts of a member must be further apart than the number of reads
     /// made in between. Nanoseconds since the epoch are suitable.
@@ -172,6 +176,7 @@ impl Replica {
                 options.change_ticks,
             ),
             forwarded: Forwarded::new(options.change_ticks),
+            leases: None,
             writes: Writes::default(),
             backlog,
             options,
@@ -192,6 +197,7 @@ impl Replica {
             placement: Placement::default(),
             committed: 0,
             candidacy: None,
+            former_leader_ticks: 0,
             is_stopping: false,
         };
         replica.campaign_alone();

@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod forwarding;
+mod leases;
 mod messages;
 mod placement;
 
@@ -30,6 +31,8 @@ fn options(id: u64, seed: u64) -> Options {
         log_bytes: Some(100),
         inflight_messages_max: INFLIGHT_MESSAGES_MAX,
         seed,
+        leases: lease::Reader::default(),
+        lease_checkpoint: false,
         log_level: None,
     }
 }

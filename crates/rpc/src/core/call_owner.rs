@@ -6,6 +6,7 @@ use mvcc::watch::Response;
 use crate::call::CallInfo;
 use crate::core_state::{CoreState, PendingRead};
 use crate::observe::KeptMessage;
+use crate::service::keep_alive::Renewed;
 use crate::service::maintenance::respond_with_snapshot;
 use crate::service::{CallState, CallStream, Next, StreamProgress};
 use crate::task::Job;
@@ -119,10 +120,8 @@ pub(crate) trait CallOwner {
                 self.start_job(id, job, core);
             }
             Ok(Next::Answer) if info.is_unary() => self.answer(id, core),
-            Ok(Next::Answer) => {
-                self.send(id, core);
-                self.on_lease_renewed(id, core);
-            }
+            Ok(Next::Answer) => self.send(id, core),
+            Ok(Next::Renewed(position, result)) => self.on_renewed(id, position, result, core),
             Ok(Next::Stream(stream)) => {
                 *state = CallState::Stream(stream);
                 self.send_stream(id, core);
@@ -130,17 +129,23 @@ pub(crate) trait CallOwner {
         }
     }
 
-    /// Updates a LeaseKeepAlive stream after the response to a renewal. The stream ends if that was the last one.
-    fn on_lease_renewed(&mut self, id: Self::Id, core: &mut CoreState) {
-        let Some((info, CallState::Stream(CallStream::LeaseKeepAlive(keep_alive)))) = self.call(id)
-        else {
-            return;
-        };
-        core.observer.end_renewal(info.key);
-        match keep_alive.on_answer(core, info) {
-            Err(status) => self.finish(id, status, core),
-            Ok(()) if keep_alive.is_over() => self.finish(id, Status::OK, core),
-            Ok(()) => self.allow_requests(id, core),
+    /// Takes the result of a renewal, and sends the responses whose turn has come.
+    fn on_renewed(&mut self, id: Self::Id, position: u64, result: Renewed, core: &mut CoreState) {
+        let mut result = Some(result);
+        while let Some((info, CallState::Stream(CallStream::LeaseKeepAlive(stream)))) =
+            self.call(id)
+        {
+            if let Some(result) = result.take()
+                && let Err(status) = stream.on_result(core, info, position, result)
+            {
+                return self.finish(id, status, core);
+            }
+            match stream.respond(core, info) {
+                Ok(true) => self.send(id, core),
+                Ok(false) if stream.is_over() => return self.finish(id, Status::OK, core),
+                Ok(false) => return self.allow_requests(id, core),
+                Err(status) => return self.finish(id, status, core),
+            }
         }
     }
 

@@ -165,7 +165,7 @@ impl EventLoop {
     /// Passes the apply thread's answer to a command on to the handler.
     fn on_answer(&mut self, token: u64, answer: apply::Answer) {
         let Some(waiter) = self.take_pending_command(token) else { return };
-        let PendingCommand { call, lease: id, attachment, .. } = waiter;
+        let PendingCommand { call, attachment, .. } = waiter;
         let is_open = self.is_open(call.key);
         let core = &mut self.core;
         let result = match answer {
@@ -173,41 +173,37 @@ impl EventLoop {
             apply::Answer::Defragmented(result) => {
                 service::maintenance::on_defragmented(core, result)
             }
-            apply::Answer::Renewed { revision, ttl } => {
-                service::lease::on_renewed(core, id, revision, ttl)
-            }
-            apply::Answer::LeaseTtl { revision, lease } => {
-                service::lease::on_time_to_live(core, id, revision, lease)
-            }
-            apply::Answer::Leases { revision, ids } => {
-                service::lease::on_leases(core, revision, ids)
-            }
-            apply::Answer::Checked(result) => service::lease::on_checked(core, &call, id, result),
+            apply::Answer::Leases(ids) => service::lease::on_listed(core, &call, ids),
             // The client has given up, and the access log has its call as one without an effect.
             apply::Answer::Prepared(_) if !is_open => return,
             apply::Answer::Prepared(draft) => service::on_prepared(core, &call, draft, attachment),
             apply::Answer::LeasedKeys(_) => unreachable!("only pages ask for leased keys"),
-            apply::Answer::Tables { .. } => {
-                unreachable!("only audits ask for the hash of the tables")
+            apply::Answer::Tables { .. } | apply::Answer::KeysOfLease(_) => {
+                unreachable!("no core asks for these")
             }
-            apply::Answer::NotPrimary => service::lease::on_not_primary(core, &call, id),
         };
         self.complete(call.key, result, None);
     }
 
-    /// The same for the answer of the leader, which is another member.
+    /// The same for the answer of the leader.
     fn on_leader_answer(&mut self, token: u64, result: Result<LeaderAnswer, Error>) {
         let Some(waiter) = self.take_pending_command(token) else { return };
-        let PendingCommand { call, lease: id, .. } = waiter;
+        let PendingCommand { call, lease: id, renewal, .. } = waiter;
         let core = &mut self.core;
-        let revision = core.link.reader.current_revision();
-        let result = match result {
-            Ok(LeaderAnswer::Renewed(ttl)) => service::lease::on_renewed(core, id, revision, ttl),
-            Ok(LeaderAnswer::LeaseTtl(lease)) => {
-                service::lease::on_time_to_live(core, id, revision, lease)
+        let result = match (result, renewal) {
+            (Ok(LeaderAnswer::Renewed(ttl)), Some(position)) => {
+                Ok(Next::Renewed(position, Ok(ttl)))
             }
-            Ok(LeaderAnswer::Members(members)) => service::cluster::on_promoted(core, &members),
-            Err(error) => Err(error.into()),
+            (Ok(LeaderAnswer::Renewed(_)), None) => unreachable!("a renewal has a position"),
+            (Ok(LeaderAnswer::LeaseTtl(lease)), _) => {
+                service::lease::on_time_to_live(core, id, lease)
+            }
+            (Ok(LeaderAnswer::Leases(ids)), _) => service::lease::on_sorted(core, ids),
+            (Ok(LeaderAnswer::Members(members)), _) => {
+                service::cluster::on_promoted(core, &members)
+            }
+            (Err(error), Some(position)) => Ok(Next::Renewed(position, Err(error))),
+            (Err(error), None) => Err(error.into()),
         };
         self.complete(call.key, result, None);
     }

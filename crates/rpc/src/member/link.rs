@@ -19,11 +19,13 @@ pub struct Link {
     pub apply: SyncSender<apply::Input>,
     /// To the watch hub. If this queue is full, watch requests wait in the core.
     pub watch: SyncSender<WatchInput>,
-    /// To the task that asks the leader over the peer port. If this queue is full, requests are refused with "too
+    /// To the task that asks the leader, which may be this member. If this queue is full, requests are refused with "too
     /// many requests".
     pub leader: tokio::sync::mpsc::Sender<AskLeader>,
     /// Reads the key space with everything that was applied.
     pub reader: mvcc::Reader,
+    /// Reads the leases and their keys.
+    pub leases: lease::Reader,
     /// The member's state.
     pub state: Arc<State>,
     /// Limits of requests.
@@ -68,7 +70,7 @@ pub enum WatchInput {
     },
 }
 
-/// A question for the leader if that is another member. The answer always comes back as [`crate::CoreMessage::Leader`].
+/// A question for the leader. The answer always comes back as [`crate::CoreMessage::Leader`].
 #[derive(Debug)]
 pub struct AskLeader {
     /// Identifies the question; a [`crate::Token`], which names the core.
@@ -104,6 +106,8 @@ pub enum LeaderAnswer {
     Renewed(Option<i64>),
     /// The lease's time to live; `None` if the lease does not exist.
     LeaseTtl(Option<apply::LeaseTtl>),
+    /// The leases of a [`replica::LeaseQuestion::Sort`], the next to expire first.
+    Leases(Vec<i64>),
     /// The members after the promotion.
     Members(Vec<cluster::Member>),
 }

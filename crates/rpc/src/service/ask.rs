@@ -54,7 +54,7 @@ pub(super) fn prepare_now(
     attachment: Attachment,
 ) -> Result<Next> {
     draft.user = core.users.proposer(call.credentials)?;
-    let waiter = PendingCommand { call: *call, lease: 0, checked_at: None, attachment };
+    let waiter = PendingCommand { attachment, ..PendingCommand::of(call) };
     core.pending.commands.add(waiter, apply::Command::Prepare(draft))?;
     Ok(Next::Wait)
 }
@@ -116,55 +116,28 @@ pub(super) fn read_request(
     read(core, call, op(part))
 }
 
-/// Sends a command to the apply thread, which owns the state. `lease` is the lease that it is about, or 0.
+/// Sends a command to the apply thread, which owns the state.
 pub(super) fn command(
     core: &mut CoreState,
     call: &CallInfo,
     command: apply::Command,
-    lease: i64,
 ) -> Result<Next> {
-    command_checked(core, call, command, lease, None)
-}
-
-/// As [`command`]. `checked_at` is the revision of users and roles at which the user's permissions were checked.
-pub(super) fn command_checked(
-    core: &mut CoreState,
-    call: &CallInfo,
-    command: apply::Command,
-    lease: i64,
-    checked_at: Option<u64>,
-) -> Result<Next> {
-    let waiter = PendingCommand { call: *call, lease, checked_at, attachment: Attachment::None };
-    core.pending.commands.add(waiter, command)?;
+    core.pending.commands.add(PendingCommand::of(call), command)?;
     Ok(Next::Wait)
 }
 
-/// Sends a question to the leader, which is another member.
+/// Sends a question to the leader.
 pub(super) fn leader(
     core: &mut CoreState,
-    call: &CallInfo,
+    waiter: PendingCommand,
     request: LeaderRequest,
 ) -> Result<Next> {
-    leader_checked(core, call, request, None)
-}
-
-/// As [`leader`]. `checked_at` is the revision of users and roles at which the user's permissions were checked.
-pub(super) fn leader_checked(
-    core: &mut CoreState,
-    call: &CallInfo,
-    request: LeaderRequest,
-    checked_at: Option<u64>,
-) -> Result<Next> {
-    let lease = match request {
-        LeaderRequest::LeaseRenew(id) | LeaderRequest::LeaseTimeToLive { id, .. } => id,
-        LeaderRequest::Promote(_) => 0,
-    };
+    let call = waiter.call;
     let is_promotion = matches!(request, LeaderRequest::Promote(_));
     let user = if is_promotion { core.users.token(call.credentials) } else { None };
-    let waiter = PendingCommand { call: *call, lease, checked_at, attachment: Attachment::None };
     core.pending.commands.ask_leader(waiter, request, user, &core.link, core.now)?;
     if is_promotion {
-        core.observer.on_change_requested(call, &mut core.users);
+        core.observer.on_change_requested(&call, &mut core.users);
     }
     Ok(Next::Wait)
 }

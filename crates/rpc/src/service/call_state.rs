@@ -5,8 +5,9 @@ use api::service::Rpc;
 
 #[cfg(feature = "interop")]
 use super::interop;
+use super::keep_alive::{KeepAlive, Renewed};
 use super::spawn::TaskStream;
-use super::{health, lease, maintenance, range_stream, reflection, watch};
+use super::{health, maintenance, range_stream, reflection, watch};
 use crate::call::{CallInfo, CallKey};
 use crate::core_state::CoreState;
 use crate::observe::Stage;
@@ -19,6 +20,8 @@ pub(crate) enum Next {
     Answer,
     /// The response comes later, through the core.
     Wait,
+    /// The renewal at this position of a LeaseKeepAlive stream has its result.
+    Renewed(u64, Renewed),
     /// The call goes on as a stream of responses.
     Stream(CallStream),
     /// A task computes the response.
@@ -51,7 +54,7 @@ impl CallState {
             Rpc::Watch => {
                 CallStream::Watch(watch::WatchStream::new(core.pending.watches.open(call)))
             }
-            Rpc::LeaseKeepAlive => CallStream::LeaseKeepAlive(lease::KeepAlive::default()),
+            Rpc::LeaseKeepAlive => CallStream::LeaseKeepAlive(KeepAlive::default()),
             Rpc::ServerReflectionInfo => CallStream::Reflection(reflection::Reflection::default()),
             #[cfg(feature = "interop")]
             Rpc::TestServiceStreamingInputCall | Rpc::TestServiceFullDuplexCall => {
@@ -76,7 +79,7 @@ impl CallState {
 #[derive(Debug)]
 pub(crate) enum CallStream {
     Watch(watch::WatchStream),
-    LeaseKeepAlive(lease::KeepAlive),
+    LeaseKeepAlive(KeepAlive),
     Range(Box<range_stream::RangeStream>),
     Snapshot(maintenance::SnapshotStream),
     HealthWatch(health::HealthWatch),

@@ -15,7 +15,7 @@ use tracing::{info, warn};
 
 use super::{Next, Result, answer, ask, decode_for_voter};
 use crate::call::CallInfo;
-use crate::core_state::{Attachment, CoreState, PendingProposal, ReadOp};
+use crate::core_state::{Attachment, CoreState, PendingCommand, PendingProposal, ReadOp};
 use crate::{LeaderRequest, State};
 
 /// How long a member must have been connected to count as healthy, as in etcd.
@@ -177,7 +177,7 @@ pub(crate) fn member_promote(
 ) -> Result<Next> {
     let pb::MemberPromoteRequest { id } = decode_for_voter(core, request)?;
     if !core.link.state.is_leader() {
-        return ask::leader(core, call, LeaderRequest::Promote(id));
+        return ask::leader(core, PendingCommand::of(call), LeaderRequest::Promote(id));
     }
     promote(core, call, id)
 }

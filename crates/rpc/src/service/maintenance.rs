@@ -106,7 +106,7 @@ pub(crate) fn status(core: &mut CoreState, request: &[u8]) -> Result<Next> {
 // DIFF(etcd): etcd's learners refuse it, so their files never shrink.
 pub(crate) fn defragment(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let _: pb::DefragmentRequest = decode(request)?;
-    let next = ask::command(core, call, apply::Command::Defragment, 0)?;
+    let next = ask::command(core, call, apply::Command::Defragment)?;
     core.observer.on_change_requested(call, &mut core.users);
     Ok(next)
 }
@@ -138,7 +138,7 @@ pub(crate) fn on_leader_moved(core: &mut CoreState) -> Result<Next> {
 /// `Hash`: the hash of the whole backend.
 pub(crate) fn hash(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let _: pb::HashRequest = decode_for_voter(core, request)?;
-    ask::command(core, call, apply::Command::View, 0)
+    ask::command(core, call, apply::Command::View)
 }
 
 /// `HashKV`: computed on another thread, because it reads every row.
@@ -165,7 +165,7 @@ pub(crate) fn hash_kv(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> 
 /// `Snapshot`: needs a view of the backend, which the apply thread provides.
 pub(crate) fn snapshot(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let _: pb::SnapshotRequest = decode(request)?;
-    ask::command(core, call, apply::Command::View, 0)
+    ask::command(core, call, apply::Command::View)
 }
 
 /// Continues a `Snapshot` or `Hash`, which has waited for a view of the backend.

@@ -20,6 +20,7 @@ mod pages;
 mod pings;
 mod range_memory;
 mod reflection;
+mod renewals;
 mod shares;
 mod streams;
 mod unary;

@@ -47,6 +47,7 @@ struct Inner {
     state: Arc<State>,
     /// The requests to the leader if that is another member, and its answer.
     leader_asked: Vec<LeaderRequest>,
+    reversed_answers: usize,
     leader_answer: Result<LeaderAnswer, Error>,
     /// The result of a promotion, which raft would derive from the learner's progress.
     learner: Result<(), Error>,
@@ -118,12 +119,14 @@ impl Member {
         let (watch, watches) = sync_channel(QUEUE_MAX);
         let (leader, questions) = tokio::sync::mpsc::channel(QUEUE_MAX);
         let metrics = Arc::new(Metrics::new());
+        let leases = machine.lock().applier.leases();
         let link = Link {
             consensus,
             apply,
             watch,
             leader,
             reader: machine.lock().applier.reader(),
+            leases,
             state: Arc::clone(&state),
             limits: Arc::new(limits),
             metrics: Arc::clone(&metrics),
@@ -317,6 +320,7 @@ impl Machine {
             state,
             leader_asked: Vec::new(),
             leader_answer: Err(Error::NoLeader),
+            reversed_answers: 1,
             learner: Ok(()),
             transfers: Vec::new(),
             applier,
@@ -456,6 +460,11 @@ impl Machine {
         self.lock().leader_answer = answer;
     }
 
+    /// Makes the leader wait for so many questions, and answer the last one first.
+    pub(crate) fn reverse_answers(&self, count: usize) {
+        self.lock().reversed_answers = count;
+    }
+
     /// Takes the requests that the leader has received since the last call.
     pub(crate) fn leader_asked(&self) -> Vec<LeaderRequest> {
         std::mem::take(&mut self.lock().leader_asked)
@@ -467,10 +476,14 @@ impl Machine {
     }
 
     fn questions(&self, mut questions: tokio::sync::mpsc::Receiver<AskLeader>, inbox: &Inbox) {
+        let mut held = Vec::new();
         while let Some(AskLeader { token, request, .. }) = questions.blocking_recv() {
             let mut inner = self.lock();
             inner.leader_asked.push(request);
-            inbox.push(CoreMessage::Leader { token, result: inner.leader_answer.clone() });
+            held.push(CoreMessage::Leader { token, result: inner.answer_as_leader(request) });
+            if held.len() >= inner.reversed_answers {
+                held.drain(..).rev().for_each(|answer| inbox.push(answer));
+            }
         }
     }
 
@@ -498,6 +511,23 @@ impl Machine {
 }
 
 impl Inner {
+    /// While this member leads, its leases have lived for less than a second.
+    fn answer_as_leader(&self, request: LeaderRequest) -> Result<LeaderAnswer, Error> {
+        let leases = self.applier.leases();
+        let table = leases.table();
+        match request {
+            LeaderRequest::LeaseRenew(id) if self.state.is_leader() => {
+                Ok(LeaderAnswer::Renewed(table.get(id).map(|lease| lease.ttl)))
+            }
+            LeaderRequest::LeaseTimeToLive { id, keys } if self.state.is_leader() => {
+                let keys = table.keys(id).filter(|_| keys).map(|key| key.to_vec().into()).collect();
+                let ttl = |ttl| apply::LeaseTtl { ttl: ttl - 1, granted_ttl: ttl, keys };
+                Ok(LeaderAnswer::LeaseTtl(table.get(id).map(|lease| lease.ttl).map(ttl)))
+            }
+            _ => self.leader_answer.clone(),
+        }
+    }
+
     fn propose(&mut self, proposals: Vec<Proposal>, inbox: &Inbox) {
         let entries = proposals
             .into_iter()

@@ -66,6 +66,7 @@ pub(crate) fn replica(
     extra: &ExtraSettings,
     resources: Resources,
     member_id: u64,
+    leases: lease::Reader,
     clock: OsClock,
 ) -> replica::Options {
     replica::Options {
@@ -80,6 +81,8 @@ pub(crate) fn replica(
         cache_bytes: log_bytes(resources).min(LOG_CACHE_BYTES_MAX),
         log_bytes: Some(log_bytes(resources)),
         inflight_messages_max: replica::INFLIGHT_MESSAGES_MAX,
+        leases,
+        lease_checkpoint: config.feature_gates.lease_checkpoint,
         seed: clock.unix_time().as_nanos() as u64,
         // Raft does not format lines below this level.
         log_level: Some(if tracing::enabled!(tracing::Level::DEBUG) {
@@ -99,7 +102,6 @@ pub(crate) fn apply(
     cluster_version: Version,
     clock: OsClock,
 ) -> apply::Options {
-    let election_timeout = Duration::from_millis(config.election_ms);
     apply::Options {
         member_id,
         settings: apply_settings(config),
@@ -107,8 +109,6 @@ pub(crate) fn apply(
         snapshot_bytes: log_bytes(resources),
         defers_long_ranges: true,
         lease_ttl_min: lease::ttl_min(config.heartbeat_ms, config.election_ms),
-        election_timeout,
-        lease_checkpoint: config.feature_gates.lease_checkpoint,
         lease_checkpoint_persist: config.feature_gates.lease_checkpoint_persist,
         attributes: cluster::Attributes {
             name: config.name.clone(),

@@ -1,5 +1,6 @@
 //! Lets the tasks that talk to other members make requests to the threads of this one.
 
+mod leases;
 mod waiting;
 
 use std::sync::Arc;
@@ -20,16 +21,14 @@ use prost::Message as _;
 use replica::heal::Testimony;
 use replica::{ConfProposal, Event};
 use rpc::{AccessLog, PEER_CORE, RequestIds, State};
-use transport::{LeaseRefusal, Tls};
+use tokio::sync::Semaphore;
+use transport::Tls;
 
 use self::waiting::Waiting;
 use crate::shared::Shared;
-use crate::shared::failpoint::reach_in_task;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::own_request_durations::OwnRequestDurations;
-
-/// How long a request about a lease waits until the state is up to date, as in etcd.
-const FRESH_TIMEOUT: Duration = Duration::from_secs(1);
+use crate::shared::queues::LEASE_QUESTIONS_MAX;
 
 /// Requests between members: those of this member that take part in the log, and those of other members that this one
 /// answers. Each is a task on the thread `peers`, and waits here for the threads of the member.
@@ -46,6 +45,7 @@ pub(crate) struct PeerRequests {
     apply: SyncSender<apply::Input>,
     reader: Mutex<mvcc::Reader>,
     waiting: Mutex<Waiting>,
+    lease_questions: Semaphore,
 }
 
 impl PeerRequests {
@@ -67,6 +67,7 @@ impl PeerRequests {
             consensus: shared.consensus.clone(),
             apply: shared.apply.clone(),
             reader: Mutex::new(reader),
+            lease_questions: Semaphore::new(LEASE_QUESTIONS_MAX),
             waiting: Mutex::new(Waiting::new(
                 ids,
                 OwnRequestDurations::new(&shared.metrics, timeout),
@@ -128,18 +129,6 @@ impl PeerRequests {
         self.propose(OpRef::Alarm(&request.encode_to_vec()), None);
     }
 
-    /// Waits until everything that is committed now is applied, for a request about a lease. Fails if this member does
-    /// not lead.
-    async fn wait_as_leader(&self) -> Result<(), LeaseRefusal> {
-        if !self.state.is_leader() {
-            return Err(LeaseRefusal::NotPrimary);
-        }
-        match tokio::time::timeout(FRESH_TIMEOUT, self.wait_for_read()).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(LeaseRefusal::Timeout),
-        }
-    }
-
     /// Waits for a linearizable read, as long as a proposal may take.
     pub(crate) async fn linearizable_read(&self) -> Result<(), Error> {
         tokio::time::timeout(self.timeout, self.wait_for_read())
@@ -184,34 +173,6 @@ impl PeerRequests {
         let history = record.history.lock().clone();
         let is_sound = record.is_sound.load(Ordering::SeqCst);
         Some(Testimony { index, history, is_sound, tables: hash })
-    }
-
-    /// Renews a lease. Returns its new time to live.
-    pub(crate) async fn renew(&self, id: i64) -> Result<i64, LeaseRefusal> {
-        self.wait_as_leader().await?;
-        reach_in_task!(beforeServeHTTPLeaseRenew);
-        match self.command(apply::Command::LeaseRenew(id)).await {
-            Some(apply::Answer::Renewed { ttl: Some(ttl), .. }) => Ok(ttl),
-            Some(apply::Answer::Renewed { ttl: None, .. }) => Err(LeaseRefusal::NotFound),
-            Some(apply::Answer::NotPrimary) => Err(LeaseRefusal::NotPrimary),
-            _ => Err(LeaseRefusal::Timeout),
-        }
-    }
-
-    /// The remaining time to live of a lease, with its keys if they are wanted.
-    pub(crate) async fn time_to_live(
-        &self,
-        id: i64,
-        keys: bool,
-    ) -> Result<apply::LeaseTtl, LeaseRefusal> {
-        self.wait_as_leader().await?;
-        reach_in_task!(beforeLookupWhenForwardLeaseTimeToLive);
-        match self.command(apply::Command::LeaseTimeToLive(id, keys)).await {
-            Some(apply::Answer::LeaseTtl { lease: Some(lease), .. }) => Ok(lease),
-            Some(apply::Answer::LeaseTtl { lease: None, .. }) => Err(LeaseRefusal::NotFound),
-            Some(apply::Answer::NotPrimary) => Err(LeaseRefusal::NotPrimary),
-            _ => Err(LeaseRefusal::Timeout),
-        }
     }
 
     /// Makes a learner a voter, if this member leads. Only the leader counts promotions, as in etcd.

@@ -40,13 +40,11 @@ impl OwnRequestDurations {
 
     /// Counts requests as failed that were lost, because this member stopped leading or there was no leader.
     fn count_lost(&mut self) {
-        let mut lost = Vec::new();
-        self.under_way.retain(|_, (op, since)| {
-            let is_late = since.elapsed() > self.timeout;
-            lost.extend(is_late.then_some((*op, *since)));
-            !is_late
-        });
-        for (op, since) in lost {
+        // Ids ascend with time.
+        while let Some(oldest) = self.under_way.first_entry()
+            && oldest.get().1.elapsed() > self.timeout
+        {
+            let (op, since) = oldest.remove();
             self.observe(op, "false", since);
         }
     }

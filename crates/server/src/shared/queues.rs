@@ -26,6 +26,9 @@ pub(crate) const WATCH_INPUTS_MAX: usize = 1024;
 /// requests". There is room for a renewal of each lease of a large cluster; memory is taken only for questions that wait.
 pub(crate) const LEADER_QUESTIONS_MAX: usize = 1 << 17;
 
+/// Questions about leases that consensus has at a time. Further ones wait, so that a burst leaves room in its queue.
+pub(crate) const LEASE_QUESTIONS_MAX: usize = CONSENSUS_EVENTS_MAX / 2;
+
 /// The most appends that share one sync.
 pub(crate) const DISK_BATCH_MAX: usize = 256;
 

@@ -75,7 +75,7 @@ pub(crate) fn restore<D: Disk>(
     }
     info!("current-rev" = reader.current_revision(), "kvstore restored");
     announce::quota(config);
-    let options = options::replica(config, extra, resources, member_id, clock);
+    let options = options::replica(config, extra, resources, member_id, applier.leases(), clock);
     let replica = match Replica::new(options, boot) {
         Ok(replica) => replica,
         Err(source) => return Err(StartError::Boot { wal_dir, db, source }),

@@ -205,7 +205,10 @@ impl<C: Clock> ApplyThread<C> {
         self.send_events();
         self.tell_peers(out);
         let leader_proposals = out.leader_proposals.iter().map(|(_, request)| request);
-        for request in out.proposals.iter().chain(leader_proposals) {
+        let lease_requests = out.lease_requests.iter().flat_map(|requests| {
+            requests.revocations.iter().map(|(_, request)| request).chain(&requests.checkpoints)
+        });
+        for request in out.proposals.iter().chain(leader_proposals).chain(lease_requests) {
             self.own_requests.on_proposed(request);
         }
         if !out.conf_changes.is_empty() {
@@ -361,30 +364,18 @@ fn close(
 /// Reaches the failpoints before an input is applied.
 #[cfg(feature = "failpoints")]
 fn reach_input(input: &Input) {
-    match input {
-        Input::Entries(entries) => {
-            for entry in entries {
-                match entry.entry_type {
-                    raft::EntryType::Normal => {
-                        reach!(beforeApplyOneEntryNormal);
-                    }
-                    _ => {
-                        reach!(beforeApplyOneConfChange);
-                    }
-                }
+    let Input::Entries(entries) = input else { return };
+    for entry in entries {
+        match entry.entry_type {
+            raft::EntryType::Normal => {
+                reach!(beforeApplyOneEntryNormal);
             }
-            reach!(beforeWritebackBuf);
+            _ => {
+                reach!(beforeApplyOneConfChange);
+            }
         }
-        Input::Command { command: apply::Command::LeaseRenew(_), .. } => {
-            reach!(beforeCheckpointInLeaseRenew);
-        }
-        Input::Command { token, command: apply::Command::LeaseTimeToLive(..) }
-            if Token(*token).core() != PEER_CORE =>
-        {
-            reach!(beforeLookupWhenLeaseTimeToLive);
-        }
-        _ => {}
     }
+    reach!(beforeWritebackBuf);
 }
 
 #[cfg(test)]

@@ -22,8 +22,8 @@ use parking_lot::Mutex;
 use platform::Clock;
 use replica::heal::Loss;
 use replica::lazy::{self, Unwritten};
-use replica::{Effect, Event, Promoter, Replica};
-use rpc::{CoreMessage, Inbox, PEER_CORE, State, Token};
+use replica::{Effect, Event, LeaseAnswer, Promoter, Replica};
+use rpc::{CoreMessage, Inbox, LeaderAnswer, PEER_CORE, State, Token};
 use tokio::runtime::Handle;
 use tokio::time::Sleep;
 use tracing::{debug, error, info, warn};
@@ -167,6 +167,7 @@ impl<C: Clock> Consensus<C> {
         let mut timer = Timer { sleep: Box::pin(tokio::time::sleep(self.tick)), due: next_tick };
         loop {
             let due = self.replica.pace_due().map_or(next_tick, |due| due.min(next_tick));
+            let due = self.replica.leases_due().map_or(due, |leases| leases.min(due));
             timer.set(due, &self.clock);
             self.receive(&mut timer, &mut batch).await;
             for event in batch.drain(..) {
@@ -194,6 +195,7 @@ impl<C: Clock> Consensus<C> {
             }
             self.replica.check_pace(now, &mut effects);
             self.replica.flush(&mut effects);
+            self.replica.keep_leases(now, &mut effects);
             self.dispatch(&mut effects, &mut observer).await;
             if stop_at.is_some_and(|at| now >= at || !self.replica.is_handing_over()) {
                 return self.write_unwritten();
@@ -337,6 +339,12 @@ impl<C: Clock> Consensus<C> {
                     }
                 }
             }
+            Effect::LeaseAnswers(answers) => {
+                for (token, answer) in answers {
+                    self.deliver_lease_answer(token, answer);
+                }
+            }
+            Effect::LeasesDue(due) => self.tell_apply(apply::Input::LeasesDue(due)).await,
             Effect::Refused(ids, refusal) => {
                 for id in ids {
                     match rpc::core_of(id) {
@@ -377,6 +385,17 @@ impl<C: Clock> Consensus<C> {
 
     fn deliver(&self, core: u8, message: CoreMessage) {
         deliver(&self.inboxes, core, message);
+    }
+
+    /// A core asks only for the order of leases. All other questions come through the task that finds the leader.
+    fn deliver_lease_answer(&self, token: u64, answer: LeaseAnswer) {
+        match answer {
+            LeaseAnswer::Sorted(ids) => {
+                let result = Ok(LeaderAnswer::Leases(ids));
+                self.deliver(Token(token).core(), CoreMessage::Leader { token, result });
+            }
+            answer => self.peers.requests.on_lease_answer(token, answer),
+        }
     }
 
     fn on_leader_changed(&self, term: u64, leader: u64, is_leader: bool) {

@@ -79,7 +79,6 @@ impl Publisher {
         metrics.mvcc_delete_total.inc_by(now.deletes - last.deletes);
         metrics.mvcc_txn_total.inc_by(now.txns - last.txns);
         metrics.debugging_lease_granted_total.inc_by(now.leases_granted - last.leases_granted);
-        metrics.debugging_lease_renewed_total.inc_by(now.leases_renewed - last.leases_renewed);
         metrics.debugging_lease_revoked_total.inc_by(now.leases_revoked - last.leases_revoked);
         metrics
             .debugging_server_lease_expired_total

@@ -509,6 +509,7 @@ impl Scene {
                 }
                 Output::ReadReady(_)
                 | Output::Answer(..)
+                | Output::LeaseAnswer(..)
                 | Output::WatchResponse(_)
                 | Output::Removed => {}
             }

@@ -59,14 +59,6 @@ impl Process {
                         rest = later;
                     }
                 }
-                Input::Command { token, command: command @ apply::Command::CheckLease { .. } } => {
-                    let expected = observer.expected_check(&self.applier, &command);
-                    let input = Input::Command { token, command };
-                    self.applier.handle(input, now, &mut output);
-                    if let Some((_, apply::Answer::Checked(found))) = output.answers.last() {
-                        observer.judge(self.id, None, expected, Some(*found));
-                    }
-                }
                 other => self.applier.handle(other, now, &mut output),
             }
             self.hand_to_commit(&mut output);
@@ -131,6 +123,7 @@ impl Process {
         for (term, data) in output.leader_proposals.drain(..) {
             self.events.push_back(Event::ProposeAsLeader { term, data: vec![data] });
         }
+        self.events.extend(output.lease_requests.drain(..).map(Event::LeaseRequests));
         if output.is_removed {
             out.push(Output::Removed);
         }

@@ -13,6 +13,7 @@ use replica::{Boot, LogWriter, Replica, boot};
 use wal::Wal;
 use wal::snap::Snapshotter;
 
+use super::renewals::Renewals;
 use super::{Death, Leadership, Process, SERVER_CORE, disk_error};
 
 /// The identity of a member, which stays the same from its first start on.
@@ -189,6 +190,8 @@ impl Process {
             cache_bytes: settings.cache_bytes,
             log_bytes: settings.log_bytes,
             inflight_messages_max: settings.inflight_messages,
+            leases: applier.leases(),
+            lease_checkpoint: settings.lease_checkpoint,
             seed,
             log_level: None,
         };
@@ -214,6 +217,7 @@ impl Process {
             committer,
             hub,
             settings: settings.clone(),
+            renewals: Renewals::default(),
             events: VecDeque::new(),
             writes: VecDeque::new(),
             inputs: VecDeque::new(),
@@ -269,8 +273,6 @@ fn apply_options(identity: &Identity, settings: &Settings, seed: u64) -> apply::
         defers_long_ranges: true,
         snapshot_bytes: settings.log_bytes.unwrap_or(apply::Options::default().snapshot_bytes),
         lease_ttl_min: (3 * election_timeout.as_millis()).div_ceil(2 * 1000) as i64,
-        election_timeout,
-        lease_checkpoint: settings.lease_checkpoint,
         lease_checkpoint_persist: settings.lease_checkpoint,
         attributes: cluster::Attributes {
             name: identity.name.clone(),

@@ -33,10 +33,14 @@ impl Process {
             lazy::add_applied(&mut events, self.published);
         }
         for event in events {
+            self.renewals.note(&event, now);
             self.replica.handle(event, &mut effects);
         }
         self.replica.check_pace(now, &mut effects);
         self.replica.flush(&mut effects);
+        let flushed = effects.len();
+        self.replica.keep_leases(now, &mut effects);
+        self.check_expiries(&effects[flushed..], now, observer);
         self.awaits_applied = self.replica.awaits_applied();
         effects.into_iter().try_for_each(|effect| self.perform(effect, out, observer))
     }
@@ -77,6 +81,10 @@ impl Process {
                 self.inputs.push_back(Input::Install(snapshot));
             }
             Effect::ReadReady(ids) => out.extend(ids.into_iter().map(Output::ReadReady)),
+            Effect::LeaseAnswers(answers) => {
+                out.extend(answers.into_iter().map(|(id, answer)| Output::LeaseAnswer(id, answer)));
+            }
+            Effect::LeasesDue(due) => self.inputs.push_back(Input::LeasesDue(due)),
             Effect::Refused(ids, error) => {
                 out.extend(ids.into_iter().map(|id| Output::Refused(id, error)));
             }

@@ -1,5 +1,4 @@
-//! Commands to the apply thread, which owns the state, questions to the leader if that is another member, and the calls that
-//! wait for an answer.
+//! Commands to the apply thread, which owns the state, questions to the leader, and the calls that wait for an answer.
 
 use std::collections::VecDeque;
 use std::sync::mpsc::TrySendError;
@@ -23,12 +22,22 @@ const COMMAND_BACKLOG_MAX: usize = 10_000;
 #[derive(Debug)]
 pub(crate) struct PendingCommand {
     pub(crate) call: CallInfo,
-    /// The lease to renew or to look up; 0 if the call is about something else.
+    /// The lease to look up; 0 if the call is about something else.
     pub(crate) lease: i64,
+    /// The position of a renewal in its stream; `None` if the call is about something else.
+    pub(crate) renewal: Option<u64>,
     /// The revision of users and roles at which the user's permissions were checked, if the response shows keys.
     pub(crate) checked_at: Option<u64>,
     /// What the call needs with its proposal, if that is being prepared.
     pub(crate) attachment: Attachment,
+}
+
+impl PendingCommand {
+    /// A call that needs nothing but the answer.
+    pub(crate) fn of(call: &CallInfo) -> Self {
+        let attachment = Attachment::None;
+        Self { call: *call, lease: 0, renewal: None, checked_at: None, attachment }
+    }
 }
 
 /// The commands and questions of a core, from their handlers until their answers.
@@ -84,6 +93,20 @@ impl Commands {
             mpsc::error::TrySendError::Closed(_) => Error::Stopped,
         })?;
         self.waiting.insert(token, waiter);
+        Ok(())
+    }
+
+    /// Has consensus sort leases by their expiry.
+    pub(crate) fn sort_leases(
+        &mut self,
+        call: &CallInfo,
+        ids: Vec<i64>,
+        link: &Link,
+    ) -> Result<(), Error> {
+        let token = self.last_token.advance();
+        let question = replica::LeaseQuestion::Sort(ids);
+        link.tell_consensus(replica::Event::Lease { token, question })?;
+        self.waiting.insert(token, PendingCommand::of(call));
         Ok(())
     }
 

@@ -33,14 +33,10 @@ pub(crate) enum ReadOp {
     Downgrade(Downgrade),
     /// Have the apply thread take the precautions for a change.
     Prepare(Box<Draft>, Attachment),
-    LeaseTimeToLive {
-        id: i64,
-        keys: bool,
-    },
-    /// Renew a lease, for a message of a LeaseKeepAlive stream.
-    LeaseRenew(i64),
-    /// Check the user's permissions for the keys of a lease, which is to be renewed or whose keys are to be shown.
-    LeaseCheck(i64),
+    /// Check again whether the user may renew this lease, for the renewal at this position of its stream.
+    LeaseRenew(i64, u64),
+    /// Check whether the user may see the keys of this lease, and ask for its time to live.
+    LeaseKeys(i64),
     /// Check a user's password.
     Authenticate(Box<LoginAttempt>),
     /// Handle the request in the batch's arena again: this member did not know its token the first time.
@@ -52,7 +48,7 @@ pub(crate) enum ReadOp {
 impl ReadOp {
     #[inline]
     fn is_for_lease(&self) -> bool {
-        matches!(self, Self::LeaseTimeToLive { .. } | Self::LeaseRenew(_) | Self::LeaseCheck(_))
+        matches!(self, Self::LeaseRenew(..) | Self::LeaseKeys(_))
     }
 }
 

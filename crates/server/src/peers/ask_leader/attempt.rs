@@ -62,7 +62,7 @@ impl Attempt {
         }
     }
 
-    /// Handles the requests here, because this member has become the leader.
+    /// Handles the requests here, because this member leads.
     async fn ask_here(&self) {
         let mut asking = JoinSet::new();
         for (position, request) in self.asked.iter().copied().enumerate() {

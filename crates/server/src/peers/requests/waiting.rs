@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::Error;
+use replica::LeaseAnswer;
 use rpc::{PEER_CORE, RequestIds, Token};
 use tokio::sync::oneshot;
 
@@ -14,6 +15,7 @@ pub(super) struct Waiting {
     last_token: Token,
     pub(super) reads: Waiters<Result<(), Error>>,
     pub(super) answers: Waiters<apply::Answer>,
+    pub(super) leases: Waiters<LeaseAnswer>,
     pub(super) proposals: Waiters<Result<(), Error>>,
     pub(super) own_requests: OwnRequestDurations,
 }
@@ -25,6 +27,7 @@ impl Waiting {
             last_token: Token::start(PEER_CORE),
             reads: Waiters::default(),
             answers: Waiters::default(),
+            leases: Waiters::default(),
             proposals: Waiters::default(),
             own_requests,
         }
@@ -47,6 +50,12 @@ impl Waiting {
         (token, self.answers.add(token))
     }
 
+    /// Adds a task that waits for the answer of consensus about a lease. Returns the question's token.
+    pub(super) fn add_lease_question(&mut self) -> (u64, oneshot::Receiver<LeaseAnswer>) {
+        let token = self.next_token();
+        (token, self.leases.add(token))
+    }
+
     /// Adds a task that waits until its proposal is applied. Returns the proposal's id.
     pub(super) fn add_proposal(&mut self) -> (u64, oneshot::Receiver<Result<(), Error>>) {
         let id = self.ids.next_id();
@@ -65,8 +74,10 @@ impl<T> Default for Waiters<T> {
 
 impl<T> Waiters<T> {
     fn add(&mut self, id: u64) -> oneshot::Receiver<T> {
-        // Removes tasks that have given up.
-        self.0.retain(|_, sender| !sender.is_closed());
+        // Ids ascend, and each task gives up after a while, so those that have are soon the first.
+        while let Some(oldest) = self.0.first_entry().filter(|it| it.get().is_closed()) {
+            oldest.remove();
+        }
         let (sender, receiver) = oneshot::channel();
         self.0.insert(id, sender);
         receiver

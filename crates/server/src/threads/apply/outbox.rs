@@ -1,5 +1,6 @@
 //! What apply has to tell consensus.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,8 @@ pub(super) struct ConsensusOutbox {
     conf_changes: Vec<(u64, ConfChangeV2)>,
     snapshot: Option<raft::Snapshot>,
     proposals: Vec<Bytes>,
-    leader_proposals: Vec<(u64, Bytes)>,
+    /// Requests that only a leader may make.
+    leader_events: VecDeque<Event>,
 }
 
 impl ConsensusOutbox {
@@ -38,7 +40,7 @@ impl ConsensusOutbox {
             conf_changes: Vec::new(),
             snapshot: None,
             proposals: Vec::new(),
-            leader_proposals: Vec::new(),
+            leader_events: VecDeque::new(),
         }
     }
 
@@ -47,7 +49,7 @@ impl ConsensusOutbox {
             && self.conf_changes.is_empty()
             && self.snapshot.is_none()
             && self.proposals.is_empty()
-            && self.leader_proposals.is_empty()
+            && self.leader_events.is_empty()
     }
 
     /// Takes from the output what is for consensus. `applied` is the applied index.
@@ -60,7 +62,10 @@ impl ConsensusOutbox {
             self.snapshot = out.snapshot.take();
         }
         self.proposals.append(&mut out.proposals);
-        self.leader_proposals.append(&mut out.leader_proposals);
+        for (term, data) in out.leader_proposals.drain(..) {
+            self.leader_events.push_back(Event::ProposeAsLeader { term, data: vec![data] });
+        }
+        self.leader_events.extend(out.lease_requests.drain(..).map(Event::LeaseRequests));
     }
 
     /// Sends as much as the queue takes.
@@ -87,12 +92,10 @@ impl ConsensusOutbox {
             }
             self.told = index;
         }
-        while let Some((term, data)) = self.leader_proposals.first() {
-            let event = Event::ProposeAsLeader { term: *term, data: vec![data.clone()] };
-            if matches!(self.queue.try_send(event), Err(TrySendError::Full(_))) {
-                return;
+        while let Some(event) = self.leader_events.pop_front() {
+            if let Err(TrySendError::Full(event)) = self.queue.try_send(event) {
+                return self.leader_events.push_front(event);
             }
-            self.leader_proposals.remove(0);
         }
         if self.proposals.is_empty() {
             return;

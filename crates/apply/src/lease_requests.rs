@@ -1,0 +1,78 @@
+//! What consensus needs from apply to count the time of leases, because only apply knows the format of requests.
+
+use api::etcdserverpb as pb;
+use api::internal::{InternalRequestRef, OpRef};
+use bytes::Bytes;
+use prost::Message as _;
+use raft::{Entry, EntryType};
+
+/// The tags with which the entries of a put, a delete and a transaction begin. An entry with two operations is skipped.
+const KEY_TAGS: [u8; 3] = [4 << 3 | 2, 5 << 3 | 2, 6 << 3 | 2];
+
+/// What the leader of `term` has found due.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct LeasesDue {
+    /// The leader's term.
+    pub term: u64,
+    /// The leases to revoke.
+    pub expired: Vec<i64>,
+    /// The remaining times to replicate.
+    pub checkpoints: Vec<pb::LeaseCheckpoint>,
+}
+
+/// The encoded `InternalRaftRequest`s for [`LeasesDue`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeaseRequests {
+    /// The leader's term.
+    pub term: u64,
+    /// One for each expired lease, with its id. There are none while an alarm makes them unsafe.
+    pub revocations: Vec<(i64, Bytes)>,
+    /// One for all checkpoints, if there are any.
+    pub checkpoints: Option<Bytes>,
+}
+
+/// What an entry does to a lease, unless apply refuses it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseChange {
+    /// It grants the lease.
+    Grant,
+    /// It revokes the lease.
+    Revoke,
+    /// It sets or clears the remaining TTL.
+    Checkpoint,
+}
+
+impl LeaseChange {
+    /// The change in an entry, with the ids of its leases; `None` if it is about something else.
+    #[inline]
+    #[must_use]
+    pub fn of(entry: &Entry) -> Option<(Self, Vec<i64>)> {
+        let is_other = entry.data.first().is_none_or(|tag| KEY_TAGS.contains(tag));
+        if is_other || entry.entry_type != EntryType::Normal {
+            return None;
+        }
+        Self::read(&entry.data)
+    }
+
+    /// Reads a request as apply does, which makes a second attempt without the unknown fields.
+    fn read(data: &[u8]) -> Option<(Self, Vec<i64>)> {
+        let again = |_| Self::decode(&api::unknown_fields::blank(data)?).ok()?;
+        Self::decode(data).unwrap_or_else(again)
+    }
+
+    fn decode(data: &[u8]) -> Result<Option<(Self, Vec<i64>)>, prost::DecodeError> {
+        Ok(match InternalRequestRef::decode(data).ok().and_then(|request| request.op) {
+            Some(OpRef::LeaseGrant(message)) => {
+                Some((Self::Grant, vec![pb::LeaseGrantRequest::decode(message)?.id]))
+            }
+            Some(OpRef::LeaseRevoke(message)) => {
+                Some((Self::Revoke, vec![pb::LeaseRevokeRequest::decode(message)?.id]))
+            }
+            Some(OpRef::LeaseCheckpoint(message)) => {
+                let checkpoints = pb::LeaseCheckpointRequest::decode(message)?.checkpoints;
+                Some((Self::Checkpoint, checkpoints.iter().map(|it| it.id).collect()))
+            }
+            _ => None,
+        })
+    }
+}

@@ -1,0 +1,89 @@
+//! The entries about leases that are in the leader's log, and not applied yet.
+//!
+//! Only these can make the primary's view of a lease wrong. So a question about any other lease need not wait for apply.
+
+use std::collections::btree_map::Entry as Slot;
+use std::collections::{BTreeMap, VecDeque};
+
+use apply::LeaseChange;
+use raft::Entry;
+
+/// The entries, by index and by lease.
+#[derive(Debug, Default)]
+pub(super) struct Unapplied {
+    /// Index and lease, in the order of the log.
+    entries: VecDeque<(u64, i64)>,
+    leases: BTreeMap<i64, Changes>,
+}
+
+/// The indexes of the last entries about a lease; 0 for none.
+#[derive(Clone, Copy, Debug, Default)]
+struct Changes {
+    any: u64,
+    /// A revocation or a checkpoint.
+    shortening: u64,
+    /// A grant after a revocation, or a checkpoint, which may clear an earlier one.
+    prolonging: u64,
+}
+
+impl Unapplied {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Notes the next entries of the log.
+    #[inline]
+    pub(super) fn append(&mut self, entries: &[Entry]) {
+        for entry in entries {
+            if let Some((change, ids)) = LeaseChange::of(entry) {
+                self.add(entry.index, change, ids);
+            }
+        }
+    }
+
+    fn add(&mut self, index: u64, change: LeaseChange, ids: Vec<i64>) {
+        for id in ids {
+            self.entries.push_back((index, id));
+            let changes = self.leases.entry(id).or_default();
+            changes.any = index;
+            match change {
+                // A lease that exists refuses a grant.
+                LeaseChange::Grant if changes.shortening == 0 => {}
+                LeaseChange::Grant => changes.prolonging = index,
+                LeaseChange::Revoke => changes.shortening = index,
+                LeaseChange::Checkpoint => {
+                    changes.shortening = index;
+                    changes.prolonging = index;
+                }
+            }
+        }
+    }
+
+    /// Takes the index and the lease of the next entry up to the index `applied`.
+    pub(super) fn take_applied(&mut self, applied: u64) -> Option<(u64, i64)> {
+        let &(index, id) = self.entries.front().filter(|(index, _)| *index <= applied)?;
+        self.entries.pop_front();
+        if let Slot::Occupied(mut slot) = self.leases.entry(id) {
+            let Changes { any, shortening, prolonging } = slot.get_mut();
+            for last in [shortening, prolonging].into_iter().filter(|last| **last == index) {
+                *last = 0;
+            }
+            if *any == index {
+                slot.remove();
+            }
+        }
+        Some((index, id))
+    }
+
+    /// The index that must be applied before a question about a lease is answered. `exists` says whether it does so far.
+    pub(super) fn awaited_index(&self, id: i64, exists: bool) -> u64 {
+        let changes = self.leases.get(&id).filter(|changes| !exists || changes.shortening > 0);
+        changes.map_or(0, |changes| changes.any)
+    }
+
+    /// Whether a revocation that is appended now could end a lease that has time left by then.
+    pub(super) fn may_prolong(&self, id: i64) -> bool {
+        self.leases.get(&id).is_some_and(|changes| changes.prolonging > 0)
+    }
+}

@@ -1,0 +1,117 @@
+//! Connects the leader's [`Leases`] with raft.
+
+use std::time::Duration;
+
+use apply::LeaseRequests;
+use known_bugs::known_bug;
+use raft::Storage;
+
+use super::Replica;
+use crate::leases::Leases;
+use crate::message::{Effect, LeaseAnswer, LeaseQuestion};
+
+impl Replica {
+    /// When [`Replica::keep_leases`] is due without an event.
+    #[must_use]
+    pub fn leases_due(&self) -> Option<Duration> {
+        self.leases.as_ref()?.next_due()
+    }
+
+    /// Counts the time of leases, if this member leads. Call it right after each [`Replica::flush`], because it needs the
+    /// whole log. `now` must never go back.
+    #[inline]
+    pub fn keep_leases(&mut self, now: Duration, out: &mut Vec<Effect>) {
+        if self.leases.is_none() && self.leadership.leader == Some(self.options.id) {
+            self.promote_to_primary(now);
+        }
+        while self.leases.as_ref().is_some_and(|leases| leases.is_due(self.applied, now)) {
+            self.advance_leases(now, out);
+            self.flush(out);
+        }
+    }
+
+    fn promote_to_primary(&mut self, now: Duration) {
+        let log = self.node.storage();
+        let first = self.applied + 1;
+        // Apply is still installing a snapshot, and has the leases from before it.
+        if first < log.first_index() {
+            return;
+        }
+        let unapplied = match log.last_index() + 1 {
+            end if end > first => log.entries(first, end, u64::MAX),
+            _ => Ok(Vec::new()),
+        };
+        let unapplied = unapplied.expect("entries stay in memory until they are applied");
+        let term = self.leadership.term;
+        let leases = Leases::new(&self.options, term, self.applied, &unapplied, now);
+        self.leases = Some(Box::new(leases));
+    }
+
+    /// Stops counting, because the term or the leader has changed.
+    pub(super) fn demote(&mut self, out: &mut Vec<Effect>) {
+        if known_bug!("12528") && self.leadership.leader != Some(self.options.id) {
+            return;
+        }
+        let tokens = self.leases.take().into_iter().flat_map(|leases| leases.into_tokens());
+        answer(tokens.map(|token| (token, LeaseAnswer::NotPrimary)).collect(), out);
+    }
+
+    fn advance_leases(&mut self, now: Duration, out: &mut Vec<Effect>) {
+        let Some(mut leases) = self.leases.take() else { return };
+        leases.advance(self.applied, now);
+        // A leader of etcd that is cut off acknowledges renewals for up to two election timeouts, and any voter may be one.
+        // DIFF(etcd): there leases are extended once, and the election itself is expected to take the other timeout.
+        if leases.take_extension_end(now) && self.has_silent_voter() {
+            leases.extend(now + self.options.tick * self.options.election_ticks);
+        }
+        // The entries are in the log only after the next flush, so no answer may be decided after them.
+        answer(leases.take_answers(self.committed, now), out);
+        if let Some(entries) = leases.take_entries(self.node.storage().last_index(), now)
+            && self.node.propose_entries(entries).is_err()
+        {
+            leases.end_round();
+        }
+        out.extend(leases.begin_round(now).map(Effect::LeasesDue));
+        if let Some(context) = leases.next_confirmation() {
+            self.node.read_index(context);
+        }
+        self.leases = Some(leases);
+    }
+
+    /// Whether another voter has stored nothing of this leader's term.
+    fn has_silent_voter(&self) -> bool {
+        let mut is_silent = false;
+        self.node.with_progress(|id, progress| {
+            is_silent |= id != self.options.id && !progress.is_learner && progress.match_index == 0;
+        });
+        is_silent
+    }
+
+    pub(super) fn ask_about_lease(
+        &mut self,
+        token: u64,
+        question: LeaseQuestion,
+        out: &mut Vec<Effect>,
+    ) {
+        let found = match (&mut self.leases, question) {
+            (Some(leases), question) => leases.ask(token, question),
+            (None, LeaseQuestion::Sort(ids)) => Some(LeaseAnswer::Sorted(ids)),
+            (None, _) => Some(LeaseAnswer::NotPrimary),
+        };
+        answer(found.map(|found| (token, found)).into_iter().collect(), out);
+    }
+
+    /// Only the leader of their term proposes the requests. A deposed one could revoke a lease that its successor has renewed.
+    // DIFF(etcd): there a revocation counts in any term.
+    pub(super) fn handle_lease_requests(&mut self, requests: LeaseRequests) {
+        if let Some(leases) = &mut self.leases {
+            leases.handle_requests(requests);
+        }
+    }
+}
+
+fn answer(answers: Vec<(u64, LeaseAnswer)>, out: &mut Vec<Effect>) {
+    if !answers.is_empty() {
+        out.push(Effect::LeaseAnswers(answers));
+    }
+}

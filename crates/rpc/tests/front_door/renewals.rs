@@ -1,0 +1,67 @@
+//! Tests the order of a stream's renewals, and that they do not wait for this member's state.
+
+use api::etcdserverpb as pb;
+
+use crate::client::{Call, PUT};
+use crate::logins::{Users, put};
+use crate::member::Member;
+
+const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+
+async fn next(stream: &mut Call) -> (i64, i64, Option<i64>) {
+    let response: pb::LeaseKeepAliveResponse = stream.next().await.expect("an answer");
+    (response.id, response.ttl, response.header.map(|header| header.revision))
+}
+
+#[tokio::test]
+async fn responses_come_in_the_order_of_the_requests() {
+    let (member, client) = Member::start_with_client().await;
+    let grant = pb::LeaseGrantRequest { id: 5, ttl: 60 };
+    let _: pb::LeaseGrantResponse = client.call(GRANT, &grant).await.ok();
+    member.machine.reverse_answers(200);
+    let mut stream = client.open(KEEP_ALIVE, &[]).await;
+    for id in 0..1000 {
+        stream.send(&pb::LeaseKeepAliveRequest { id: id % 7 });
+    }
+    for id in (0..1000).map(|id| id % 7) {
+        assert_eq!(next(&mut stream).await, (id, if id == 5 { 60 } else { 0 }, Some(1)));
+    }
+}
+
+/// With a later revision, a client could see its lease alive at a revision after the deletion of its keys.
+#[tokio::test]
+async fn a_response_has_the_revision_from_before_the_renewal() {
+    let (member, client) = Member::start_with_client().await;
+    member.machine.reverse_answers(2);
+    let mut stream = client.open(KEEP_ALIVE, &[]).await;
+    stream.send(&pb::LeaseKeepAliveRequest { id: 1 });
+    while member.machine.leader_asked().is_empty() {
+        tokio::task::yield_now().await;
+    }
+    let _: pb::PutResponse = client.call(PUT, &put("k")).await.ok();
+    stream.send(&pb::LeaseKeepAliveRequest { id: 2 });
+    assert_eq!(next(&mut stream).await, (1, 0, Some(1)));
+    assert_eq!(next(&mut stream).await, (2, 0, Some(2)));
+}
+
+#[tokio::test]
+async fn only_a_refused_renewal_waits_for_this_member_to_catch_up() {
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    for (id, key) in [(1, "k"), (2, "a")] {
+        users.root(GRANT, &pb::LeaseGrantRequest { id, ttl: 60 }).await;
+        users.root(PUT, &pb::PutRequest { lease: id, ..put(key) }).await;
+    }
+    let mut stream = users.client.open(KEEP_ALIVE, &[("token", users.bob.as_str())]).await;
+    member.machine.pause();
+    for id in [1, 2, 1] {
+        stream.send(&pb::LeaseKeepAliveRequest { id });
+    }
+    assert_eq!(next(&mut stream).await, (1, 60, Some(3)));
+    member.machine.resume();
+    let end = stream.next_bytes().await.expect_err("the end");
+    assert_eq!(end.message, "etcdserver: permission denied");
+    let asked = member.machine.leader_asked();
+    assert!(asked.iter().all(|it| *it == rpc::LeaderRequest::LeaseRenew(1)), "{asked:?}");
+}

@@ -1,0 +1,55 @@
+//! Checks that a leader ends no lease within its TTL of a renewal that has reached it, whether that was answered or not.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::internal::InternalRequestRef;
+use apply::LeaseChange;
+use replica::{Effect, Event, LeaseQuestion};
+
+use super::{Process, SERVER_CORE};
+use crate::observer::Observer;
+
+/// When the last renewal of each lease has reached the consensus stage, on the member's own clock.
+#[derive(Debug, Default)]
+pub(super) struct Renewals(BTreeMap<i64, Duration>);
+
+impl Renewals {
+    pub(super) fn note(&mut self, event: &Event, now: Duration) {
+        if let Event::Lease { question: LeaseQuestion::Renew(id), .. } = event {
+            self.0.insert(*id, now);
+        }
+    }
+}
+
+impl Process {
+    /// Judges the effects of [`replica::Replica::keep_leases`], which hold the revocations of expired leases.
+    pub(super) fn check_expiries(
+        &self,
+        effects: &[Effect],
+        now: Duration,
+        observer: &mut Observer,
+    ) {
+        let entries = effects.iter().flat_map(|effect| match effect {
+            Effect::Persist(persist) => &persist.entries[..],
+            _ => &[],
+        });
+        for entry in entries {
+            let Some((LeaseChange::Revoke, ids)) = LeaseChange::of(entry) else { continue };
+            let id = ids[0];
+            let request = InternalRequestRef::decode(&entry.data).map_or(0, |request| request.id);
+            if (request >> 44) & 0xf == SERVER_CORE
+                && let Some(lease) = self.applier.leases().table().get(id)
+                && let Some(&renewed_at) = self.renewals.0.get(&id)
+                && now < renewed_at + Duration::from_secs(lease.ttl.cast_unsigned())
+            {
+                let after = now - renewed_at;
+                let ttl = lease.ttl;
+                observer.violation(format!(
+                    "{:x} ends lease {id} of {ttl} s, although a renewal has reached it {after:?} ago",
+                    self.id
+                ));
+            }
+        }
+    }
+}
