@@ -3,6 +3,7 @@
 mod answer;
 pub(crate) mod ask_leader;
 pub(crate) mod members;
+pub(crate) mod promotion;
 mod promotion_line;
 pub(crate) mod requests;
 pub(crate) mod snapshot;

@@ -5,7 +5,7 @@ use std::io::Read as _;
 use api::authpb::Permission;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
-use testkit::etcd::{Client, Cluster, Failure, Launch, Server};
+use testkit::etcd::{Authority, Client, Cluster, Failure, Launch, Server, with};
 use testkit::{Scratch, eventually, http};
 
 pub(crate) const PASSWORD: &str = "correct-horse-battery-staple";
@@ -241,4 +241,45 @@ fn a_signed_token_outlives_the_member() {
     assert_eq!(client.get(b"secret"), Err(denied()));
     let log = server.terminate().log();
     assert!(!log.contains(&alice) && !log.contains("a secret of the members"), "{log}");
+}
+
+#[test]
+fn a_follower_promotes_for_a_user_with_a_certificate() {
+    let mut cluster = Cluster::start("promote-by-certificate", 3, &FLAGS);
+    let authority = Authority::new(&cluster.scratch);
+    for (serial, name) in (1..).zip(["server", "root", "alice"]) {
+        authority.sign(name, serial);
+    }
+    // The others have a leader while this member is away, so it returns as a follower.
+    cluster.stop(0);
+    cluster.put(1, "k");
+    let secure = cluster.host.address(1001);
+    let urls = format!("--listen-client-urls={},https://{secure}", cluster.endpoint(0));
+    let launch = with(cluster.launch(0, 3, "existing"), &authority.flags(""));
+    cluster.insert(0, launch.flags(&[&urls]).start());
+    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(3)], is_learner: true };
+    let added: pb::MemberAddResponse = cluster.change(1, "Cluster/MemberAdd", &request);
+    let id = added.member.expect("the member").id;
+    let client = cluster.server(0).client();
+    add_users(&client);
+    enable(&client);
+
+    let promote = |user: &str, id: u64| {
+        let client = authority.client(Some(user), "h2").connect(&secure).expect("served");
+        client.call::<pb::MemberPromoteResponse>(
+            "Cluster/MemberPromote",
+            &pb::MemberPromoteRequest { id },
+        )
+    };
+    let refused = |error: api::Error| Err(Failure::Status(error.code() as _, error.to_string()));
+    assert_eq!(promote("root", id), refused(api::Error::LearnerNotReady));
+    cluster.run(3, 4);
+    assert_eq!(promote("alice", id), Err(denied()));
+    let promoted = eventually("the promotion", || {
+        let result = promote("root", id);
+        (result != refused(api::Error::LearnerNotReady)).then_some(result)
+    });
+    assert!(promoted.expect("promoted").members.iter().all(|member| !member.is_learner));
+    assert_eq!(promote("root", id), refused(api::Error::MemberNotLearner));
+    assert_eq!(promote("root", id ^ 1), refused(api::Error::MemberNotFound));
 }

@@ -22,6 +22,7 @@ use transport::{Call, Connections, PeerUrl, Refusal};
 
 use self::attempt::{Attempt, Progress};
 use self::backlog::Backlog;
+use super::promotion::OwnPromotions;
 use super::requests::PeerRequests;
 use crate::shared::inboxes::deliver;
 
@@ -36,11 +37,12 @@ const PROMOTIONS_MAX: usize = 4;
 pub(crate) async fn run(
     mut questions: mpsc::Receiver<AskLeader>,
     requests: Arc<PeerRequests>,
+    own_promotions: OwnPromotions,
     inboxes: Arc<[Arc<Inbox>]>,
 ) {
     // It holds at most one message for each question that is under way, and one for each attempt.
     let (progress_sender, mut progress) = mpsc::unbounded_channel();
-    let mut asker = Asker::new(requests, inboxes, progress_sender);
+    let mut asker = Asker::new(requests, own_promotions, inboxes, progress_sender);
     let mut timer = std::pin::pin!(sleep(Duration::ZERO));
     loop {
         let now = Instant::now();
@@ -86,11 +88,13 @@ struct Asker {
     attempts: JoinSet<()>,
     progress: mpsc::UnboundedSender<Progress>,
     promotions: Arc<Semaphore>,
+    own_promotions: Arc<OwnPromotions>,
 }
 
 impl Asker {
     fn new(
         requests: Arc<PeerRequests>,
+        own_promotions: OwnPromotions,
         inboxes: Arc<[Arc<Inbox>]>,
         progress: mpsc::UnboundedSender<Progress>,
     ) -> Self {
@@ -106,6 +110,7 @@ impl Asker {
             attempts: JoinSet::new(),
             progress,
             promotions: Arc::new(Semaphore::new(PROMOTIONS_MAX)),
+            own_promotions: Arc::new(own_promotions),
         }
     }
 
@@ -160,9 +165,9 @@ impl Asker {
                     answer(&self.inboxes, token, Ok(result));
                 }
             }
-            Progress::End { attempt, url_index, learned } => {
-                let has_failed = self.backlog.on_end(attempt, learned, Instant::now());
-                if has_failed && url_index == self.url_index {
+            Progress::End { attempt, failed_url, learned } => {
+                self.backlog.on_end(attempt, learned, Instant::now());
+                if failed_url == Some(self.url_index) {
                     self.url_index += 1;
                 }
             }
@@ -173,9 +178,17 @@ impl Asker {
         let requests = Arc::clone(&self.requests);
         let inboxes = Arc::clone(&self.inboxes);
         let promotions = Arc::clone(&self.promotions);
+        let own_promotions = Arc::clone(&self.own_promotions);
         tokio::spawn(async move {
             let user = question.user.as_ref().map(auth::Token::as_str);
             let result = match timeout_at(question.deadline, promotions.acquire()).await {
+                // The front door has checked the user, who has shown a certificate.
+                Ok(_permit) if user.is_none() && requests.state.auth.read().is_enabled() => {
+                    let promoting = Box::pin(own_promotions.promote(id));
+                    timeout_at(question.deadline, promoting)
+                        .await
+                        .unwrap_or_else(|_| Err(too_late(&requests)))
+                }
                 Ok(_permit) => {
                     Box::pin(ask_to_promote(id, user, question.deadline, &requests)).await
                 }
@@ -285,7 +298,8 @@ async fn promote_there(
             token.set_sensitive(true);
             call.headers.push((AUTHORIZATION, token));
         }
-        match call.with_tls(Some(&requests.tls)).send().await {
+        // Without the box, the task of every request on the peer port would have room for a handshake.
+        match Box::pin(call.with_tls(Some(&requests.tls)).send()).await {
             Ok(answer) => {
                 if let Some(result) = read_promoted(answer.status, &answer.body) {
                     return Some(result);

@@ -17,6 +17,7 @@ use crate::StartError;
 use crate::config::version_hold::VersionHold;
 use crate::monitors::defrag_turns::TurnTaker;
 use crate::monitors::{cluster_version, corruption, peer_releases};
+use crate::peers::promotion::OwnPromotions;
 use crate::peers::requests::PeerRequests;
 use crate::peers::{Peers, ask_leader, members};
 use crate::shared::Shared;
@@ -46,7 +47,13 @@ pub(crate) fn start<D: Disk>(
     let (leader, questions) = mpsc::channel(LEADER_QUESTIONS_MAX);
     let inboxes = Arc::clone(&shared.inboxes);
     let intervals = corruption::Intervals::new(shared.config);
-    transport.handle().spawn(ask_leader::run(questions, Arc::clone(&requests), inboxes));
+    let promotions = OwnPromotions::new(shared, Arc::clone(&requests));
+    transport.handle().spawn(ask_leader::run(
+        questions,
+        Arc::clone(&requests),
+        promotions,
+        inboxes,
+    ));
     transport.handle().spawn(cluster_version::run(Arc::clone(&requests), hold));
     let metrics = Arc::clone(&shared.metrics);
     transport.handle().spawn(peer_releases::run(Arc::clone(&requests), metrics));

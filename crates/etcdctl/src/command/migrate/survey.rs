@@ -29,7 +29,7 @@ pub(super) struct Node {
     pub(super) member: Member,
     /// Its status when it was reached.
     pub(super) status: StatusResponse,
-    /// Connected to this member alone, unless it is a learner. A learner does not let users log in.
+    /// Connected to this member alone, unless it is a learner. A learner of etcd does not let users log in.
     pub(super) client: Client,
     endpoint: String,
     metrics_url: String,

@@ -25,8 +25,8 @@ const ANSWER_BYTES_MAX: usize = 512 << 20;
 pub(super) enum Progress {
     /// The conclusive answer to the request at `position`.
     Answer { attempt: u64, position: usize, answer: LeaderAnswer },
-    /// No more answers will come. `url_index` is that of [`Attempt`].
-    End { attempt: u64, url_index: usize, learned: Option<LeasesPerRequest> },
+    /// No more answers will come. `failed_url` is [`Attempt::url_index`], if the request as a whole has failed.
+    End { attempt: u64, failed_url: Option<usize>, learned: Option<LeasesPerRequest> },
 }
 
 /// See the module.
@@ -44,15 +44,15 @@ pub(super) struct Attempt {
 
 impl Attempt {
     pub(super) async fn run(self) {
-        let learned = if self.leader == self.requests.state.member_id {
+        let result = if self.leader == self.requests.state.member_id {
             // Whatever has no answer by then is asked again.
             let _ = tokio::time::timeout(self.timeout(), self.ask_here()).await;
-            None
+            Ok(None)
         } else {
-            let result = self.ask_there().await;
-            result.inspect_err(|error| debug!(%error, "failed to ask the leader")).ok().flatten()
+            self.ask_there().await.inspect_err(|error| debug!(%error, "failed to ask the leader"))
         };
-        self.report(Progress::End { attempt: self.id, url_index: self.url_index, learned });
+        let failed_url = result.is_err().then_some(self.url_index);
+        self.report(Progress::End { attempt: self.id, failed_url, learned: result.ok().flatten() });
     }
 
     fn timeout(&self) -> Duration {

@@ -150,14 +150,8 @@ impl Backlog {
     }
 
     /// Ends an attempt; its open questions are asked again. `learned` is what the leader's answer has shown, if anything.
-    /// Returns whether the attempt has failed.
-    pub(super) fn on_end(
-        &mut self,
-        id: u64,
-        learned: Option<LeasesPerRequest>,
-        now: Instant,
-    ) -> bool {
-        let Some(Attempt { kind, questions, .. }) = self.attempts.remove(&id) else { return false };
+    pub(super) fn on_end(&mut self, id: u64, learned: Option<LeasesPerRequest>, now: Instant) {
+        let Some(Attempt { kind, questions, .. }) = self.attempts.remove(&id) else { return };
         self.leases_per_request = learned.unwrap_or(self.leases_per_request);
         let open: Vec<AskLeader> = questions.into_iter().flatten().collect();
         let queue = &mut self.queues[kind as usize];
@@ -165,10 +159,10 @@ impl Backlog {
         if learned == Some(LeasesPerRequest::One) {
             // The leader has not looked at the others.
             open.into_iter().rev().for_each(|question| queue.waiting.push_front(question));
-            return false;
+            return;
         }
         if open.is_empty() {
-            return false;
+            return;
         }
         queue.resume_at = now + RETRY_INTERVAL;
         let next_kind = if kind == Kind::Renewal { Kind::RepeatedRenewal } else { kind };
@@ -177,7 +171,6 @@ impl Backlog {
             next.resume_at = now + RETRY_INTERVAL;
         }
         next.waiting.extend(open);
-        true
     }
 
     /// Gives up all attempts, because the leader has changed. Their questions go to the new one first.

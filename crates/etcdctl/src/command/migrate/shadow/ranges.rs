@@ -17,7 +17,7 @@ const RANGES: usize = 8;
 /// The keys of one range. They are few, since each may have a value of megabytes.
 const RANGE_KEYS: i64 = 25;
 
-/// How this command becomes a user of the shadow, which has the cluster's users but, as a learner, no login.
+/// How this command becomes a user of the shadow, which has the cluster's users. The shadow itself is asked for no login.
 pub(super) enum Login {
     /// Authentication is off.
     Unneeded,

@@ -56,7 +56,7 @@ impl Follower {
 
     fn answer_all(&mut self, id: u64, count: usize, learned: Option<LeasesPerRequest>) -> Vec<u64> {
         let tokens = (0..count).filter_map(|at| self.backlog.on_answer(id, at)).collect();
-        assert!(!self.backlog.on_end(id, learned, self.now));
+        self.backlog.on_end(id, learned, self.now);
         tokens
     }
 }
@@ -117,7 +117,7 @@ fn etcd_gets_the_rest_of_a_batch_one_by_one() {
     follower.renew(0..100);
     let (attempt, _) = follower.begin().expect("a batch");
     assert_eq!(follower.backlog.on_answer(attempt, 99), Some(99));
-    assert!(!follower.backlog.on_end(attempt, ONE, follower.now));
+    follower.backlog.on_end(attempt, ONE, follower.now);
     follower.now += GATHER_TIME;
     let attempts = follower.begin_all();
     assert_eq!(attempts.len(), Kind::Renewal.attempts_max());
@@ -129,7 +129,7 @@ fn questions_that_get_no_answer_leave_connections_for_new_renewals() {
     let mut follower = Follower::of_etcd();
     follower.renew(0..16);
     for (attempt, _) in follower.begin_all() {
-        assert!(follower.backlog.on_end(attempt, None, follower.now));
+        follower.backlog.on_end(attempt, None, follower.now);
     }
     assert_eq!(follower.begin(), None);
     (100..200)

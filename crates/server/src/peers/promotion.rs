@@ -1,0 +1,103 @@
+//! Promotes a learner for a client that has logged in with a certificate, at a member that does not lead.
+//!
+//! The leader's peer port promotes only for a token, and such a client has none. So this member proposes the change
+//! itself, like any other change of the members. It cannot see how much of the log the learner has, and instead has it
+//! make a linearizable read, which succeeds only when the learner has applied everything that is committed.
+// DIFF(etcd): etcd asks the leader without a token until the call times out.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::Error;
+use cluster::Member;
+use metrics::Metrics;
+use replica::{ConfProposal, Event};
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use transport::{Answer, Call, PeerUrl};
+
+use super::requests::PeerRequests;
+use crate::shared::Shared;
+
+/// How long a learner that is ready may take for a linearizable read.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the members are looked at until the promotion is applied.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Makes the promotions that cannot be forwarded to the leader.
+pub(crate) struct OwnPromotions {
+    requests: Arc<PeerRequests>,
+    consensus: mpsc::Sender<Event>,
+    metrics: Arc<Metrics>,
+    is_strict: bool,
+}
+
+impl OwnPromotions {
+    pub(crate) fn new(shared: &Shared<'_>, requests: Arc<PeerRequests>) -> Self {
+        Self {
+            requests,
+            consensus: shared.consensus.clone(),
+            metrics: Arc::clone(&shared.metrics),
+            is_strict: shared.config.strict_reconfig_check,
+        }
+    }
+
+    /// Makes a learner a voter, and returns all members. The caller must limit the time, because the proposal may be lost.
+    pub(super) async fn promote(&self, id: u64) -> Result<Vec<Member>, Error> {
+        let result = self.check_and_propose(id).await;
+        match &result {
+            Ok(_) => self.metrics.server_learner_promote_successes.inc(),
+            Err(error) => {
+                let failures = &self.metrics.server_learner_promote_failures;
+                failures.with_label_values(&[error.internal_message()]).inc();
+            }
+        }
+        result
+    }
+
+    async fn check_and_propose(&self, id: u64) -> Result<Vec<Member>, Error> {
+        let state = &self.requests.state;
+        self.requests.linearizable_read().await?;
+        let learner = state.cluster().member(id).cloned().ok_or(Error::MemberNotFound)?;
+        if !learner.is_learner {
+            return Err(Error::MemberNotLearner);
+        }
+        if !self.is_ready(&learner).await {
+            return Err(Error::LearnerNotReady);
+        }
+        rpc::may_promote(state, self.is_strict, id)?;
+        let proposal =
+            ConfProposal { needs_ready_learner: false, ..ConfProposal::promotion(id, 0) };
+        self.consensus
+            .try_send(Event::ProposeConfChange(proposal))
+            .map_err(|_| Error::TooManyRequests)?;
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let cluster = state.cluster();
+            if !cluster.member(id).ok_or(Error::MemberNotFound)?.is_learner {
+                return Ok(cluster.members().cloned().collect());
+            }
+        }
+    }
+
+    /// Whether a learner runs and has caught up.
+    async fn is_ready(&self, learner: &Member) -> bool {
+        // Until a learner has published its name, it may be another server that answers at its URLs.
+        if learner.name.is_empty() {
+            return false;
+        }
+        let cluster_id = cluster::hex(self.requests.state.cluster_id);
+        let has_read = |answer: Answer| {
+            answer.status == 200
+                && answer.headers.get("x-etcd-cluster-id").is_some_and(|id| *id == *cluster_id)
+        };
+        for url in PeerUrl::parse_all(&learner.peer_urls).unwrap_or_default() {
+            // This is the one page of the peer port that makes a linearizable read.
+            let call = Call::get(url, "/downgrade/enabled", READ_TIMEOUT);
+            if call.with_tls(Some(&self.requests.tls)).send().await.is_ok_and(has_read) {
+                return true;
+            }
+        }
+        false
+    }
+}
