@@ -31,8 +31,11 @@ pub(crate) struct Forwarded {
     ticks: u64,
     /// The number of ticks after which clients give up.
     timeout_ticks: u64,
-    /// No probe is sent before this tick, because overdue proposals are still being committed: the leader is only slow.
+    /// Overdue proposals are still being committed, so the leader is only slow. Until this tick, only an overtaken proposal
+    /// causes a probe.
     patient_until: u64,
+    /// The latest tick in which a proposal was sent that is committed. Those of earlier ticks have been overtaken.
+    committed_tick: u64,
     /// The oldest answer to a probe that has not been looked into.
     answer: Option<Answer>,
 }
@@ -67,6 +70,7 @@ impl Forwarded {
             ticks: 0,
             timeout_ticks: timeout_ticks.max(1).into(),
             patient_until: 0,
+            committed_tick: 0,
             answer: None,
         }
     }
@@ -102,7 +106,9 @@ impl Forwarded {
     pub(crate) fn settle(&mut self, entries: &[Entry]) -> Vec<u64> {
         // If another member's request has the same id, ours is never reported. That is safe.
         for id in entries.iter().filter_map(|entry| request_id(&entry.data)) {
-            if self.sent.remove(&id).is_some_and(|sent| sent.tick + OVERDUE_TICKS <= self.ticks) {
+            let Some(sent) = self.sent.remove(&id) else { continue };
+            self.committed_tick = self.committed_tick.max(sent.tick);
+            if sent.tick + OVERDUE_TICKS <= self.ticks {
                 self.patient_until = self.ticks + OVERDUE_TICKS;
             }
         }
@@ -135,8 +141,10 @@ impl Forwarded {
 
     /// The context of the probe that `member` must send in this tick, if any.
     pub(crate) fn probe(&self, member: u64) -> Option<Vec<u8>> {
-        let is_due = self.ticks >= self.patient_until
-            && self.sent.values().any(|sent| sent.needs_probe(self.ticks));
+        let is_patient = self.ticks < self.patient_until;
+        let is_due = self.sent.values().any(|sent| {
+            sent.needs_probe(self.ticks) && (!is_patient || sent.tick < self.committed_tick)
+        });
         is_due.then(|| [PROBE_TAG, member.to_be_bytes(), self.ticks.to_be_bytes()].concat())
     }
 

@@ -161,7 +161,8 @@ fn a_proposal_is_in_doubt_once_a_later_message_has_reached_the_leader_and_the_lo
     step(&mut follower, propose(&[14]));
     assert_eq!(doubts_after(&mut follower, answer(probe, 2)).0, [0; 0], "the follower is behind");
     assert_eq!(doubts_after(&mut follower, appended(&[11, 12], 2)).0, [13]);
-    assert_eq!(lost_after(&mut follower, takeover(&[(2, 11), (3, 0)], 3)), [12, 13, 14]);
+    let message = Message { from: 3, log_term: 2, ..append(2, 3, 3) };
+    assert_eq!(lost_after(&mut follower, Event::Peer(message)), [12, 13, 14]);
 }
 
 #[test]
@@ -169,13 +170,27 @@ fn no_probe_is_sent_while_a_slow_leader_commits_overdue_proposals() {
     let mut follower = follower();
     probe_after_tick(&mut follower);
     probe_after_tick(&mut follower);
-    for count in 1..=2 {
-        doubts_after(&mut follower, appended(&[11, 12][..count], 1 + count as u64));
+    doubts_after(&mut follower, appended(&[11, 12], 1));
+    for commit in 2..=3 {
+        let heartbeat = Message { commit, ..from(2, MessageType::Heartbeat, 2) };
+        doubts_after(&mut follower, Event::Peer(heartbeat));
         assert_eq!(probe_after_tick(&mut follower), None);
     }
     let probe = probe_after_tick(&mut follower).expect("a probe");
     assert_eq!(doubts_after(&mut follower, answer(probe, 3)).0, [13]);
     assert_eq!(probe_after_tick(&mut follower), None, "one report is enough");
+}
+
+#[test]
+fn an_overtaken_proposal_is_probed_however_slow_the_leader_is() {
+    let mut follower = follower();
+    probe_after_tick(&mut follower);
+    step(&mut follower, propose(&[14]));
+    probe_after_tick(&mut follower);
+    probe_after_tick(&mut follower);
+    doubts_after(&mut follower, appended(&[14], 2));
+    let probe = probe_after_tick(&mut follower).expect("a probe");
+    assert_eq!(doubts_after(&mut follower, answer(probe, 2)).0, [11, 12, 13]);
 }
 
 #[test]
