@@ -1,7 +1,7 @@
 //! The limits of the queues between threads, and what happens when a queue is full.
 //!
-//! Threads can't deadlock: the disk thread may wait for consensus, consensus and the commit thread may wait for apply,
-//! and apply waits for none of them (see `threads::apply`).
+//! Threads can't deadlock: the disk thread may wait for consensus, the commit thread may wait for apply,
+//! and neither consensus nor apply waits for another thread (see `threads::apply`).
 
 /// Events for consensus. When it is full, the front door answers "too many requests", and the disk thread waits.
 pub(crate) const CONSENSUS_EVENTS_MAX: usize = 8192;
@@ -9,7 +9,7 @@ pub(crate) const CONSENSUS_EVENTS_MAX: usize = 8192;
 /// About how many events consensus takes before it performs their effects.
 pub(crate) const CONSENSUS_BATCH_MAX: usize = 512;
 
-/// Inputs for apply. When it is full, the front door answers "too many requests", and consensus waits.
+/// Inputs for apply. When it is full, the front door answers "too many requests", and consensus keeps its inputs.
 pub(crate) const APPLY_INPUTS_MAX: usize = 4096;
 
 /// How many inputs apply takes before it passes its output on.

@@ -2,6 +2,7 @@
 //!
 //! In a cluster it is a task on the thread `peers`, so a message between it and a peer's socket wakes no thread. It must therefore never block.
 
+mod apply_outbox;
 mod heartbeats;
 mod log_reader;
 mod observer;
@@ -12,7 +13,7 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{self, Sender, SyncSender, TrySendError};
+use std::sync::mpsc::{self, Sender};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -28,6 +29,7 @@ use tokio::runtime::Handle;
 use tokio::time::Sleep;
 use tracing::{debug, error, info, warn};
 
+use self::apply_outbox::ApplyOutbox;
 use self::log_reader::LogReader;
 use self::observer::Observer;
 use super::disk::DiskInput;
@@ -86,7 +88,7 @@ pub(crate) fn start(
         disk,
         log_reader: LogReader { wal_dir, consensus: shared.consensus.clone() },
         unwritten: Unwritten::default(),
-        apply: shared.apply.clone(),
+        apply: ApplyOutbox::new(shared.apply.clone()),
         inboxes: Arc::clone(&shared.inboxes),
         peers: peers.clone(),
         monitor,
@@ -136,7 +138,7 @@ struct Consensus<C> {
     disk: Sender<DiskInput>,
     log_reader: LogReader,
     unwritten: Unwritten,
-    apply: SyncSender<apply::Input>,
+    apply: ApplyOutbox,
     inboxes: Arc<[Arc<Inbox>]>,
     peers: Peers,
     /// The queue of the thread `self-heal`, if it runs.
@@ -169,6 +171,10 @@ impl<C: Clock> Consensus<C> {
             let due = self.replica.pace_due().map_or(next_tick, |due| due.min(next_tick));
             let due = self.replica.leases_due().map_or(due, |leases| leases.min(due));
             timer.set(due, &self.clock);
+            if !self.apply.is_empty() {
+                self.apply.retry();
+                timer.set(self.clock.monotonic() + APPLY_RETRY, &self.clock);
+            }
             self.receive(&mut timer, &mut batch).await;
             for event in batch.drain(..) {
                 if matches!(event, Event::Stop) {
@@ -303,6 +309,10 @@ impl<C: Clock> Consensus<C> {
         }
     }
 
+    #[cfg_attr(
+        not(feature = "failpoints"),
+        expect(clippy::unused_async, reason = "only a failpoint waits")
+    )]
     async fn perform(&mut self, effect: Effect) {
         match effect {
             // The receiving threads end only after this one. A closed queue means that one of them has failed, and has
@@ -317,16 +327,16 @@ impl<C: Clock> Consensus<C> {
                 self.write_unwritten();
                 drop(self.disk.send(DiskInput::SaveSnapshot { snapshot, keep_from }));
             }
-            Effect::Apply(entries) => self.tell_apply(apply::Input::Entries(entries)).await,
+            Effect::Apply(entries) => self.apply.send(apply::Input::Entries(entries)),
             Effect::Send(message) => self.peers.transport.send([message]),
             Effect::SendSnapshot(message) => match &self.monitor {
                 Some(monitor) => drop(monitor.send(MonitorInput::SendSnapshot(message))),
-                None => self.tell_apply(apply::Input::SendSnapshot(message)).await,
+                None => self.apply.send(apply::Input::SendSnapshot(message)),
             },
             Effect::Install(snapshot) => {
                 // `Publisher::publish_all` sets this to 0 again when it publishes the state of the snapshot.
                 self.metrics.server_snapshot_apply_in_progress_total.set(1);
-                self.tell_apply(apply::Input::Install(snapshot)).await;
+                self.apply.send(apply::Input::Install(snapshot));
             }
             Effect::Fatal(err) => {
                 self.on_damage.exit_with(Loss::Entries, "this member cannot continue safely", &err)
@@ -344,7 +354,7 @@ impl<C: Clock> Consensus<C> {
                     self.deliver_lease_answer(token, answer);
                 }
             }
-            Effect::LeasesDue(due) => self.tell_apply(apply::Input::LeasesDue(due)).await,
+            Effect::LeasesDue(due) => self.apply.send(apply::Input::LeasesDue(due)),
             Effect::Refused(ids, refusal) => {
                 for id in ids {
                     match rpc::core_of(id) {
@@ -364,18 +374,10 @@ impl<C: Clock> Consensus<C> {
             }
             Effect::LeaderChanged { term, leader, is_leader } => {
                 self.on_leader_changed(term, leader, is_leader);
-                self.tell_apply(apply::Input::LeaderChanged { term, leader }).await;
+                self.apply.send(apply::Input::LeaderChanged { term, leader });
             }
             Effect::ReadDelayed(_) => {}
             Effect::Log(lines) => lines.into_iter().for_each(log_line),
-        }
-    }
-
-    /// Waits for room in the queue of apply, while the other tasks of the thread go on.
-    async fn tell_apply(&mut self, mut input: apply::Input) {
-        while let Err(TrySendError::Full(unsent)) = self.apply.try_send(input) {
-            input = unsent;
-            tokio::time::sleep(APPLY_RETRY).await;
         }
     }
 
