@@ -165,7 +165,7 @@ impl Balancer {
     pub(crate) async fn never_connected(&self, timeout: Duration) -> String {
         let mut connectivity = self.shared.connectivity.subscribe();
         let first = connectivity.wait_for(|now| now.connections > 0 || now.is_refused);
-        let first = tokio::time::timeout(timeout, first).await;
+        let first = dial::timeout_awake(timeout, first).await;
         if first.is_ok_and(|now| now.is_ok_and(|now| now.connections > 0)) {
             std::future::pending::<()>().await;
         }

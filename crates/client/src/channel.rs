@@ -150,7 +150,7 @@ impl Channel {
                 if address.is_empty() { String::new() } else { format!("address {address}: ") };
             return Err(ConnectError::temporary(format!("{address}{why}")));
         }
-        tokio::time::timeout(CONNECT_TIMEOUT, driver::open(target, tls, options))
+        dial::timeout_awake(CONNECT_TIMEOUT, Box::pin(driver::open(target, tls, options)))
             .await
             .unwrap_or_else(|_| Err(ConnectError::temporary("timed out")))
             .map_err(|ConnectError { reason, is_permanent }| {

@@ -144,11 +144,12 @@ fn request(
 }
 
 async fn connect(target: &Target, tls: Option<&tls::Connector>) -> Result<Socket> {
-    let reason = match timeout(CONNECT_TIMEOUT, Socket::connect(target, tls)).await {
-        Ok(Ok(socket)) => return Ok(socket),
-        Ok(Err(error)) => error.reason,
-        Err(_) => "timed out".to_owned(),
-    };
+    let reason =
+        match dial::timeout_awake(CONNECT_TIMEOUT, Box::pin(Socket::connect(target, tls))).await {
+            Ok(Ok(socket)) => return Ok(socket),
+            Ok(Err(error)) => error.reason,
+            Err(_) => "timed out".to_owned(),
+        };
     Err(Error::unreachable(&format!("{}: {reason}", target.shown())))
 }
 

@@ -13,6 +13,7 @@
 //! ```
 
 mod address;
+mod awake;
 mod background;
 mod connect;
 mod dns;
@@ -28,6 +29,7 @@ pub mod srv;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+pub use awake::{TIMEOUT_STEPS, timeout_awake};
 pub use background::wait;
 pub use connect::{connect, connect_from};
 pub use error::{Error, Reason};

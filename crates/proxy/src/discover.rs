@@ -56,5 +56,5 @@ async fn validate(endpoint: &Endpoint, connector: &Connector) -> io::Result<()> 
         let socket = dial::connect(&endpoint.address(), VALIDATE_TIMEOUT).await?;
         connector.connect(&endpoint.record.target, socket).await.map(drop)
     };
-    tokio::time::timeout(VALIDATE_TIMEOUT, handshake).await?
+    dial::timeout_awake(VALIDATE_TIMEOUT, Box::pin(handshake)).await?
 }

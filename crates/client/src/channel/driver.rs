@@ -56,12 +56,7 @@ pub(super) async fn open(
         unwritten: BytesMut::new(),
         has_yielded: false,
         begun: now,
-        pings: options.keep_alive.map(|settings| Pings {
-            settings,
-            last_read: now,
-            unanswered_since: None,
-            timer: Box::pin(tokio::time::sleep_until(now)),
-        }),
+        pings: options.keep_alive.map(|settings| Pings::new(settings, now)),
         options,
     });
     Ok(Channel { handle: Arc::new(Handle(shared)), options })
@@ -133,11 +128,42 @@ struct Driver {
 #[derive(Debug)]
 struct Pings {
     settings: KeepAlive,
-    /// When the server was heard from, or did not have to be heard from.
-    last_read: Instant,
-    /// When the ping was sent that is not answered yet.
-    unanswered_since: Option<Instant>,
+    /// When the server was heard from or did not have to be, or when the current step of waiting for it began.
+    since: Instant,
+    /// The steps that the wait for the answer to a ping has begun, as in [`dial::timeout_awake`]; 0 without a ping.
+    steps: u32,
     timer: Pin<Box<Sleep>>,
+}
+
+impl Pings {
+    fn new(settings: KeepAlive, now: Instant) -> Self {
+        Self { settings, since: now, steps: 0, timer: Box::pin(tokio::time::sleep_until(now)) }
+    }
+
+    /// Ready when a ping was not answered in time. `ping` is called when one is due, and returns whether it has sent one.
+    fn poll_silence(
+        &mut self,
+        context: &mut Context<'_>,
+        mut ping: impl FnMut() -> bool,
+    ) -> Poll<()> {
+        let KeepAlive { time, timeout } = self.settings;
+        loop {
+            let due =
+                self.since + if self.steps == 0 { time } else { timeout / dial::TIMEOUT_STEPS };
+            if self.timer.deadline() != due {
+                self.timer.as_mut().reset(due);
+            }
+            ready!(self.timer.as_mut().poll(context));
+            if self.steps == dial::TIMEOUT_STEPS {
+                return Poll::Ready(());
+            }
+            // This process may have stood still since the timer was due.
+            self.since = Instant::now();
+            if self.steps > 0 || ping() {
+                self.steps += 1;
+            }
+        }
+    }
 }
 
 impl Future for Driver {
@@ -178,7 +204,8 @@ impl Driver {
             };
             let now = Instant::now();
             if let Some(pings) = &mut self.pings {
-                (pings.last_read, pings.unanswered_since) = (now, None);
+                pings.since = now;
+                pings.steps = 0;
             }
             let now_ms = now.duration_since(self.begun).as_millis();
             let now_ms = u64::try_from(now_ms).unwrap_or(u64::MAX);
@@ -191,25 +218,15 @@ impl Driver {
     /// Sends a ping if the server has been silent for too long. Returns a reason if the ping is not answered in time.
     fn check_alive(&mut self, context: &mut Context<'_>) -> Poll<String> {
         let Some(pings) = &mut self.pings else { return Poll::Pending };
-        let KeepAlive { time, timeout } = pings.settings;
-        loop {
-            let due = pings.unanswered_since.map_or(pings.last_read + time, |sent| sent + timeout);
-            if pings.timer.deadline() != due {
-                pings.timer.as_mut().reset(due);
-            }
-            ready!(pings.timer.as_mut().poll(context));
-            if pings.unanswered_since.is_some() {
-                let text = "keepalive ping failed to receive ACK within timeout";
-                return Poll::Ready(text.to_owned());
-            }
+        ready!(pings.poll_silence(context, || {
             let mut state = self.shared.state();
-            if self.options.keep_alive_while_idle || !state.connection.is_idle() {
+            let is_wanted = self.options.keep_alive_while_idle || !state.connection.is_idle();
+            if is_wanted {
                 state.connection.ping();
-                pings.unanswered_since = Some(due);
-            } else {
-                pings.last_read = due;
             }
-        }
+            is_wanted
+        }));
+        Poll::Ready("keepalive ping failed to receive ACK within timeout".to_owned())
     }
 
     /// Writes the queued output, after other tasks had a chance to add to it.
@@ -312,4 +329,29 @@ fn receive(shared: &Shared, now_ms: u64, mut input: &[u8]) -> Result<(), String>
         shared.closed.send_replace(true);
     }
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn pauses_of_the_client_are_not_taken_for_the_silence_of_the_server() {
+        let second = Duration::from_secs(1);
+        let pause = 3600 * second;
+        let mut pings =
+            Pings::new(KeepAlive { time: 2 * second, timeout: 10 * second }, Instant::now());
+        // One pause is before the ping, and one before its answer is read.
+        for _ in 0..2 {
+            tokio::time::advance(pause).await;
+            let polled = poll_fn(|context| Poll::Ready(pings.poll_silence(context, || true))).await;
+            assert!(polled.is_pending());
+        }
+        let awake = Instant::now();
+        poll_fn(|context| pings.poll_silence(context, || panic!("a second ping"))).await;
+        assert_eq!(awake.elapsed(), 8 * second);
+    }
 }

@@ -67,7 +67,7 @@ impl Socket {
         let Some(tls) = tls else { return Ok(Self::Plain(plain)) };
         let handshake = tls.connect(target.host(), plain);
         let refused = |why: &str| format!("authentication handshake failed: {why}");
-        match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
+        match dial::timeout_awake(HANDSHAKE_TIMEOUT, Box::pin(handshake)).await {
             Ok(Ok(stream)) => Ok(Self::Tls(Box::new(stream))),
             Ok(Err(error)) => Err(ConnectError::of_tls(&error, refused(&error.to_string()))),
             Err(_) => Err(ConnectError::temporary(refused("the server did not answer in time"))),

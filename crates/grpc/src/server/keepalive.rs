@@ -26,6 +26,8 @@ pub struct Keepalive<Time> {
     last_read: Time,
     /// When the server's own PING was sent, if no byte of the client has arrived since.
     pinged_at: Option<Time>,
+    /// Whether the caller has asked since that PING.
+    has_waited: bool,
     last_client_ping: Option<Time>,
     strikes: u32,
     /// Whether something was sent since the client's last PING, which makes the next one legitimate.
@@ -50,6 +52,7 @@ impl<Time: Copy + Ord + Add<Duration, Output = Time>> Keepalive<Time> {
         Self {
             last_read: now,
             pinged_at: None,
+            has_waited: false,
             last_client_ping: None,
             strikes: 0,
             has_sent: false,
@@ -87,10 +90,17 @@ impl<Time: Copy + Ord + Add<Duration, Output = Time>> Keepalive<Time> {
             return KeepaliveAction::None;
         }
         match self.pinged_at {
-            Some(pinged_at) if now >= pinged_at + policy.timeout => KeepaliveAction::Close,
-            Some(_) => KeepaliveAction::None,
+            Some(pinged_at) if self.has_waited && now >= pinged_at + policy.timeout => {
+                KeepaliveAction::Close
+            }
+            // The first check never closes: the server itself may have stood still, and not have read the answer yet.
+            Some(_) => {
+                self.has_waited = true;
+                KeepaliveAction::None
+            }
             None if now >= self.last_read + policy.interval => {
                 self.pinged_at = Some(now);
+                self.has_waited = false;
                 KeepaliveAction::Ping
             }
             None => KeepaliveAction::None,
@@ -142,6 +152,14 @@ mod tests {
         let pings: Vec<bool> =
             (0..4).map(|n| keepalive.on_ping(at(n * 60), false, &POLICY)).collect();
         assert_eq!(pings, [false, false, false, true]);
+    }
+
+    #[test]
+    fn a_pause_of_the_server_is_not_taken_for_the_silence_of_the_client() {
+        let mut keepalive = Keepalive::new(at(0));
+        assert_eq!(keepalive.next_action(at(7200), &POLICY), KeepaliveAction::Ping);
+        assert_eq!(keepalive.next_action(at(9000), &POLICY), KeepaliveAction::None);
+        assert_eq!(keepalive.next_action(at(9001), &POLICY), KeepaliveAction::Close);
     }
 
     #[test]

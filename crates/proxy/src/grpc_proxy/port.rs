@@ -100,7 +100,7 @@ impl Port {
         remote: SocketAddr,
     ) -> io::Result<()> {
         let mut first = [0; 4];
-        tokio::time::timeout(GREETING_TIMEOUT, socket.read_exact(&mut first)).await??;
+        dial::timeout_awake(GREETING_TIMEOUT, socket.read_exact(&mut first)).await??;
         if first == *b"PRI " {
             return connection::serve(&self.proxy, self.serves_grpc, socket, remote, &first).await;
         }

@@ -13,7 +13,7 @@ use api::{Error, Status};
 use bytes::Bytes;
 use client::relay::Stream;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::call::{Call, NOT_READING, decode, encode};
 use super::members::{Members, RETRY_PAUSE};
@@ -166,7 +166,7 @@ impl Snapshots {
         let _permit = self.0.try_acquire().map_err(|_| Error::TooManyRequests)?;
         let mut stream = relay.download(Rpc::MaintenanceSnapshot, request).await?;
         while let Some(response) = stream.next().await? {
-            timeout(SNAPSHOT_STALL_MAX, call.room()).await.map_err(|_| NOT_READING)?;
+            dial::timeout_awake(SNAPSHOT_STALL_MAX, call.room()).await.map_err(|_| NOT_READING)?;
             call.send(&response)?;
         }
         Ok(())

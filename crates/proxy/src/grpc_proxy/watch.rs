@@ -32,7 +32,6 @@ use api::service::Rpc;
 use api::{Error, Status};
 use client::relay::Retry;
 use tokio::sync::Notify;
-use tokio::time::timeout;
 
 use super::call::{Call, decode, encode};
 use super::exchanges::Charge;
@@ -225,7 +224,7 @@ impl Stream<'_> {
             };
             Box::pin(relay.unary(Rpc::KvRange, Retry::IfUnavailable, encode(&request)))
         };
-        let response = match timeout(QUORUM_WAIT, count(false)).await {
+        let response = match dial::timeout_awake(QUORUM_WAIT, count(false)).await {
             Ok(result) => result?,
             Err(_) => count(true).await?,
         };
@@ -241,7 +240,7 @@ impl Stream<'_> {
         let revision = header.revision;
         self.revision_max.set(revision);
         self.watchers.borrow().values().for_each(|watcher| watcher.feed().hurry_to(revision));
-        let caught_up = timeout(PROGRESS_WAIT, async {
+        let caught_up = dial::timeout_awake(PROGRESS_WAIT, async {
             while self.watchers.borrow().values().any(|it| it.cursor().next.get() <= revision) {
                 self.idle.notified().await;
             }
