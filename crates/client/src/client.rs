@@ -1,6 +1,6 @@
 //! The `Client` handle: connecting, and handles with other settings.
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -52,6 +52,8 @@ pub struct Client {
 struct Shared {
     caller: Arc<Caller>,
     keep_alives: KeepAlives,
+    /// The bytes of events that the owners of watchers have not taken.
+    unread_bytes: Arc<AtomicUsize>,
     pending_changes: PendingChanges,
     session_keys: SessionKeysByLease,
     /// The task that updates the endpoints periodically. Behind a lock, since it is started after the client was made.
@@ -82,6 +84,7 @@ impl Client {
         let shared = Shared {
             caller,
             keep_alives: KeepAlives::default(),
+            unread_bytes: Arc::default(),
             pending_changes: PendingChanges::default(),
             session_keys: SessionKeysByLease::default(),
             sync: Mutex::default(),
@@ -164,6 +167,7 @@ impl Client {
         let shared = Shared {
             caller: Arc::new(self.caller().alone(endpoint)?),
             keep_alives: KeepAlives::default(),
+            unread_bytes: Arc::default(),
             pending_changes: PendingChanges::default(),
             session_keys: SessionKeysByLease::default(),
             sync: Mutex::default(),
@@ -269,6 +273,10 @@ impl Client {
     pub(crate) fn without_timeout(&self) -> Self {
         let options = CallOptions { timeout: None, require_leader: false, token: None };
         Self { options, ..self.clone() }
+    }
+
+    pub(crate) fn unread_bytes(&self) -> Arc<AtomicUsize> {
+        Arc::clone(&self.shared.unread_bytes)
     }
 
     /// Returns the command channel of the watch stream that this handle uses.

@@ -156,8 +156,8 @@ impl Watch {
     async fn start(mut self) -> Result<Watcher> {
         let prefix = self.client.prefix();
         namespace::add(&prefix, &mut self.request.key, &mut self.request.range_end)?;
-        let queue =
-            Arc::new(Queue::new(NEXT_KEY.fetch_add(1, Ordering::Relaxed), self.created_notify));
+        let key = NEXT_KEY.fetch_add(1, Ordering::Relaxed);
+        let queue = Arc::new(Queue::new(key, self.created_notify, self.client.unread_bytes()));
         let commands = self.client.watch_stream();
         let create = Command::Create(Arc::clone(&queue), self.request);
         commands.send(create).map_err(|_| stopped())?;

@@ -1,17 +1,21 @@
 //! The queue of responses for the owner of a watcher.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
 use super::WatchResponse;
 use crate::error::{Error, Result};
 
-/// How many bytes may wait in a queue before the watcher is paused.
+/// How many bytes may always wait in a queue.
 ///
 /// DIFF(etcd): clientv3 queues all responses, without any limit.
 const QUEUE_BYTES_MAX: usize = 8 << 20;
+/// A longer queue pauses its watcher if all queues of the client have more bytes than this. A compaction can end a paused
+/// watcher, so this must be rare.
+const ALL_BYTES_MAX: usize = 256 << 20;
 
 /// The size of an event in addition to its keys and values.
 const EVENT_BYTES: usize = 128;
@@ -23,6 +27,8 @@ pub(crate) struct Queue {
     state: Mutex<State>,
     wake: Notify,
     created_notify: bool,
+    /// The bytes in all queues of the client.
+    all_bytes: Arc<AtomicUsize>,
 }
 
 #[derive(Debug, Default)]
@@ -46,8 +52,8 @@ pub(crate) struct Popped {
 }
 
 impl Queue {
-    pub(crate) fn new(key: u64, created_notify: bool) -> Self {
-        Self { key, state: Mutex::default(), wake: Notify::new(), created_notify }
+    pub(crate) fn new(key: u64, created_notify: bool, all_bytes: Arc<AtomicUsize>) -> Self {
+        Self { key, state: Mutex::default(), wake: Notify::new(), created_notify, all_bytes }
     }
 
     /// Identifies the watcher on its stream. Later watchers have higher keys.
@@ -77,7 +83,8 @@ impl Queue {
         let bytes = cost(&response);
         state.responses.push_back((response, bytes));
         state.bytes += bytes;
-        state.is_paused = state.bytes > QUEUE_BYTES_MAX;
+        let all_bytes = self.all_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        state.is_paused = state.bytes > QUEUE_BYTES_MAX && all_bytes > ALL_BYTES_MAX;
         self.wake.notify_one();
         !state.is_paused
     }
@@ -122,6 +129,7 @@ impl Queue {
                 let mut state = self.state();
                 if let Some((response, bytes)) = state.responses.pop_front() {
                     state.bytes -= bytes;
+                    self.all_bytes.fetch_sub(bytes, Ordering::Relaxed);
                     let has_room_again = state.is_paused && state.bytes <= QUEUE_BYTES_MAX / 2;
                     state.is_paused &= !has_room_again;
                     return Some(Popped { response: Ok(response), has_room_again });
@@ -136,6 +144,12 @@ impl Queue {
             }
             self.wake.notified().await;
         }
+    }
+}
+
+impl Drop for Queue {
+    fn drop(&mut self) {
+        self.all_bytes.fetch_sub(self.state().bytes, Ordering::Relaxed);
     }
 }
 

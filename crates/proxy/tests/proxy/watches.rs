@@ -76,18 +76,37 @@ fn a_client_that_does_not_read_holds_up_no_other_and_loses_nothing() {
         let (mut stalled, _) =
             Watches::open(&connect(&address).await, None, watch_of("k", 0)).await?;
         let (mut reading, _) = Watches::open(&client, None, watch_of("k", 0)).await?;
-        for revision in 2..=41 {
-            client.put("k", vec![0; 400_000]).await?;
-            reading.expect([revision]).await?;
+        for first in (2..1502).step_by(50) {
+            let put = |_| tokio::spawn(client.put("k", vec![0; 20_000]).into_future());
+            for put in (0..50).map(put).collect::<Vec<_>>() {
+                put.await.expect("a task")?;
+            }
+            reading.expect(first..first + 50).await?;
         }
         // With the last reader gone, the proxy stops taking events from the member.
         drop(reading);
-        for _ in 42..=50 {
-            client.put("k", vec![0; 400_000]).await?;
+        for _ in 1502..=1510 {
+            client.put("k", vec![0; 20_000]).await?;
         }
         setup.expect_watches(0).await?;
-        stalled.expect(2..=50).await?;
+        stalled.expect(2..=1510).await?;
         setup.expect_watches(1).await
+    });
+}
+
+#[test]
+fn a_client_that_pauses_survives_a_compaction() {
+    run(async |setup| {
+        let (address, client) = proxy(&setup.member, &[]).await?;
+        let (mut paused, _) =
+            Watches::open(&connect(&address).await, None, watch_of("k", 0)).await?;
+        let (mut reading, _) = Watches::open(&client, None, watch_of("k", 0)).await?;
+        for revision in 2..=50 {
+            client.put("k", vec![0; 400_000]).await?;
+            reading.expect([revision]).await?;
+        }
+        client.compact(50, true).await?;
+        paused.expect(2..=50).await
     });
 }
 

@@ -20,7 +20,7 @@ struct Played {
 
 impl Played {
     fn watch(&mut self, key: &'static str, start_revision: i64) {
-        let queue = Arc::new(Queue::new(self.queues.len() as u64, false));
+        let queue = Arc::new(Queue::new(self.queues.len() as u64, false, Arc::default()));
         let request =
             WatchCreateRequest { key: key.into(), start_revision, ..WatchCreateRequest::default() };
         self.queues.push(Arc::clone(&queue));
@@ -255,10 +255,12 @@ fn a_slow_watcher_is_suspended_and_resumed() {
     let mut played = Played::default();
     played.watch("a", 1);
     played.created(0, 10);
-    let value = bytes::Bytes::from(vec![0; 5 << 20]);
+    // Each response has 130 MiB.
+    let value = bytes::Bytes::from(vec![0; 65 << 20]);
     let large = |mod_revision| WatchResponse {
         events: vec![Event {
             kv: Some(KeyValue { mod_revision, value: value.clone(), ..KeyValue::default() }),
+            prev_kv: Some(KeyValue { value: value.clone(), ..KeyValue::default() }),
             ..Event::default()
         }],
         ..response(0, mod_revision)

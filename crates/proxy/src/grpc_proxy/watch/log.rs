@@ -11,6 +11,11 @@ use prost::Message as _;
 const KEPT_BYTES: usize = 16 << 10;
 /// What a log keeps for its slower watchers.
 const LOG_BYTES_MAX: usize = 4 << 20;
+/// It keeps this many revisions even if they are larger, as etcd's proxy does, because a compaction ends the watchers whose
+/// events must be fetched again.
+const REVISIONS_MAX: usize = 1024;
+/// That holds until all logs together have this size.
+const PLENTY_BYTES_MAX: usize = 192 << 20;
 /// While all logs together are larger, each keeps only the events that came last.
 const ALL_BYTES_MAX: usize = 256 << 20;
 
@@ -58,6 +63,8 @@ pub(super) struct Log {
     dropped: usize,
     /// The revision at which the events of the last append begin.
     newest: i64,
+    /// The number of revisions with events.
+    revisions: usize,
     bytes: usize,
     /// The size of all logs of the proxy.
     all_bytes: Rc<Cell<usize>>,
@@ -71,6 +78,7 @@ impl Log {
             events: Vec::new(),
             dropped: 0,
             newest: first,
+            revisions: 0,
             bytes: 0,
             all_bytes,
         }
@@ -89,6 +97,7 @@ impl Log {
         let first_new = self.next;
         for event in events.filter(|event| event.revision >= first_new) {
             self.newest = first_new;
+            self.revisions += usize::from(event.revision >= self.next);
             self.advance_past(event.revision);
             self.resize(self.bytes + event.size());
             self.events.push(event);
@@ -107,7 +116,9 @@ impl Log {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.bytes > LOG_BYTES_MAX || self.all_bytes.get() > ALL_BYTES_MAX
+        let all_bytes = self.all_bytes.get();
+        let may_grow = self.revisions <= REVISIONS_MAX && all_bytes <= PLENTY_BYTES_MAX;
+        self.bytes > LOG_BYTES_MAX && !may_grow || all_bytes > ALL_BYTES_MAX
     }
 
     /// Drops old events, given the cursors of the slowest and the fastest watcher. The fastest never loses one.
@@ -120,6 +131,7 @@ impl Log {
             }
             let event = std::mem::take(&mut self.events[self.dropped]);
             self.dropped += 1;
+            self.revisions -= usize::from(revision >= self.first);
             self.first = revision + 1;
             self.resize(self.bytes - event.size());
         }

@@ -107,7 +107,13 @@ impl Watcher {
         let unread = log.since(cursor.next.get());
         let (events, later) = unread.split_at(self.response_len(unread, limit));
         if let Some(last) = events.last() {
-            self.append_events(call, frames, &last.header, events)?;
+            // Some clients resume after the header's revision, so it must not cover events that are still to come.
+            let is_cut =
+                later.first().is_some_and(|next| next.header.as_ptr() == last.header.as_ptr());
+            let own = is_cut.then(|| {
+                encode(&ResponseHeader { revision: last.revision, ..self.feed().header.get() })
+            });
+            self.append_events(call, frames, own.as_ref().unwrap_or(&last.header), events)?;
         }
         let to = later.first().map_or(log.next(), |event| event.revision);
         let to = to.min(limit).max(cursor.next.get());
