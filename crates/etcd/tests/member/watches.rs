@@ -1,10 +1,13 @@
-//! Tests watches on a member that has had no watch stream for a while, and so has not passed its events to the hub.
+//! Tests what the watch thread learns from the other threads of a member.
 
 use api::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use testkit::etcd::Launch;
 use testkit::{Scratch, eventually};
 
+use crate::auth::{add_users, enable, login};
+
+/// A member without watch streams passes no events to the hub.
 #[test]
 fn a_first_watcher_gets_earlier_and_later_writes_once() {
     let scratch = Scratch::new("first-watcher");
@@ -32,4 +35,27 @@ fn a_first_watcher_gets_earlier_and_later_writes_once() {
         let later = writer.put(b"key", b"later").expect("a put");
         assert_eq!(revisions(), [later]);
     }
+}
+
+#[test]
+fn the_watch_of_a_deleted_user_ends_before_the_next_event() {
+    let scratch = Scratch::new("deleted-watcher");
+    let server = Launch::new(&scratch.data()).start();
+    add_users(&server.client());
+    enable(&server.client());
+    let root = server.client().with(&login(&server, "root"));
+    let alice = server.client().with(&login(&server, "alice"));
+    let create = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
+    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut stream = alice.stream("Watch/Watch", &request);
+    let mut next = || stream.next::<pb::WatchResponse>().expect("a response");
+    assert!(next().created);
+    root.put(b"a", b"before").expect("a put");
+    assert_eq!(next().events.len(), 1);
+    let delete = pb::AuthUserDeleteRequest { name: "alice".to_owned() };
+    let _: pb::AuthUserDeleteResponse = root.call("Auth/UserDelete", &delete).expect("deleted");
+    root.put(b"a", b"after").expect("a put");
+    let last = next();
+    assert!(last.canceled && last.events.is_empty(), "{last:?}");
+    assert_eq!(last.cancel_reason, api::Status::from(api::Error::PermissionDenied).to_string());
 }

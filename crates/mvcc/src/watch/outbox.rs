@@ -13,9 +13,11 @@ const WATCH_BACKLOG_MAX: usize = 10_000;
 const HELD_RESPONSES_MAX: usize = 128;
 const HELD_BYTES_MAX: usize = 128 << 10;
 
-/// With more unsent bytes than this on all watch streams of a connection, they get no responses. Other calls do not count, or a
-/// large range would stop the events.
-const UNSENT_TOTAL_MAX: usize = 4 << 20;
+/// With more unsent bytes than this on all watch streams of a connection, only those without unsent bytes get responses. So
+/// streams that the client does not read hold up no others. Other calls do not count, or a large range would stop the events.
+const UNSENT_SHARED_MAX: usize = 4 << 20;
+/// With more than this, none of them gets a response.
+const UNSENT_TOTAL_MAX: usize = 16 << 20;
 
 /// The bytes of encoded responses that a client has not taken.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,9 +39,12 @@ impl Unsent {
         self.connection > UNSENT_TOTAL_MAX
     }
 
+    /// Whether the stream gets responses.
+    #[must_use]
     #[inline]
-    fn has_room(self) -> bool {
-        self.stream <= Self::STREAM_MAX && !self.is_connection_full()
+    pub fn has_room(self) -> bool {
+        let max = if self.connection > UNSENT_SHARED_MAX { 0 } else { Self::STREAM_MAX };
+        self.stream <= max && !self.is_connection_full()
     }
 }
 
@@ -178,7 +183,7 @@ mod tests {
     use super::*;
     use crate::watch::Kind;
 
-    const ROOM: Unsent = Unsent { stream: Unsent::STREAM_MAX, connection: UNSENT_TOTAL_MAX };
+    const ROOM: Unsent = Unsent { stream: Unsent::STREAM_MAX, connection: UNSENT_SHARED_MAX };
 
     fn progress(revision: i64) -> Response {
         Response { stream: 1, watch_id: 0, revision, kind: Kind::Progress }
@@ -199,8 +204,9 @@ mod tests {
     #[test]
     fn responses_wait_in_order_and_unacknowledged_while_there_is_no_room() {
         let full_stream = Unsent { stream: ROOM.stream + 1, ..ROOM };
-        let full_connection = Unsent { connection: ROOM.connection + 1, ..ROOM };
-        for full in [full_stream, full_connection] {
+        let crowded = Unsent { stream: 1, connection: ROOM.connection + 1 };
+        let full_connection = Unsent { stream: 0, connection: UNSENT_TOTAL_MAX + 1 };
+        for full in [full_stream, crowded, full_connection] {
             let mut outbox = Outbox::new(1);
             let mut commands = Commands::default();
             assert!(outbox.offer(&progress(1), ROOM));

@@ -231,6 +231,23 @@ async fn what_waits_for_a_slow_client_comes_in_order_on_each_stream() {
 }
 
 #[tokio::test]
+async fn streams_that_are_not_read_hold_up_no_other_of_their_connection() {
+    let (member, client) = Member::start_with_client().await;
+    let writer = Client::connect(member.address).await;
+    let mut unread = Vec::new();
+    for _ in 0..8 {
+        unread.push(watch_a(&client).await);
+    }
+    let mut watch = watch_a(&client).await;
+    let value = "x".repeat(1 << 20);
+    for _ in 0..3 {
+        let revision = put(&writer, "a", &value).await;
+        let response: pb::WatchResponse = watch.next().await.expect("events");
+        assert_eq!(response.header.map(|header| header.revision), Some(revision));
+    }
+}
+
+#[tokio::test]
 async fn many_watches_on_one_stream() {
     let (_member, client) = Member::start_with_client().await;
     let mut watch = client.open(WATCH, &[]).await;

@@ -34,9 +34,9 @@ impl Http2 {
             self.send_events(stream, &[], core);
             let unsent = self.unsent_events(stream);
             let Some(watch) = self.watch(stream) else { continue };
-            watch.outbox.acknowledge(unsent, &mut core.pending.watches.commands);
-            // The engine reports when a stream has room again, but not when the connection has.
-            watch.is_listed = unsent.is_connection_full();
+            let has_room = watch.outbox.acknowledge(unsent, &mut core.pending.watches.commands);
+            // The engine reports when a stream is below its own limit again, but not when the connection is.
+            watch.is_listed = !has_room && unsent.stream <= Unsent::STREAM_MAX;
             if watch.is_listed {
                 self.ready_watch_streams.push(stream);
             }
