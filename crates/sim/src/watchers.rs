@@ -301,6 +301,11 @@ impl World {
             stream.send(response);
         }
         self.serve_stream(number);
+        // With low limits no batch of acknowledgements gets full, and a long history would take a tick for each response.
+        let is_hurried = !self.is_hostile && self.plan.settings.watch_outstanding < 100;
+        if is_hurried && let Some(stream) = &mut self.watchers.list[number].stream {
+            stream.commands.tick();
+        }
         self.hand_over(number);
     }
 
