@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use client::{Client, Config, Tls};
 use harness::certificates::Certificates;
+use harness::grpc::Address;
 use harness::process::KillOnDrop;
 use harness::server::{Member, Server, initial_cluster};
 use rustix::process::{Pid, Signal, kill_process};
@@ -28,6 +29,8 @@ pub(crate) struct Cluster {
     servers: Vec<Server>,
     flags: Vec<String>,
     tls: Option<Tls>,
+    /// The TLS settings for [`Cluster::address`], which has no place yet.
+    address: Address,
 }
 
 impl Cluster {
@@ -50,13 +53,16 @@ impl Cluster {
         let flags = [certificates.server_flags(), certificates.peer_flags(), flags].concat();
         let [authority, certificate, key] = certificates.etcdctl("root").map(|(_, path)| path);
         let tls = Tls::new().authorities(authority).certificate(certificate, key);
-        Self::start(side, &members, &flags, Some(tls))
+        let mut cluster = Self::start(side, &members, &flags, Some(tls))?;
+        cluster.address.tls = Some(certificates.connector("root")?);
+        Ok(cluster)
     }
 
     fn start(side: &Side, members: &[Member], flags: &[String], tls: Option<Tls>) -> Result<Self> {
         let list = format!("--initial-cluster={}", initial_cluster(members));
         let flags = [&FLAGS.map(str::to_owned), flags, &[list]].concat();
-        let mut cluster = Self { guards: Vec::new(), servers: Vec::new(), flags, tls };
+        let address = Address::from(String::new());
+        let mut cluster = Self { guards: Vec::new(), servers: Vec::new(), flags, tls, address };
         cluster.launch(side, members, 2 * PATIENCE)?;
         Ok(cluster)
     }
@@ -104,6 +110,11 @@ impl Cluster {
         let client = Client::connect(config).await?;
         client.status(&self.url(member)).await?;
         Ok(client)
+    }
+
+    /// The address of a member for the client of `harness`, which leaves streams and retries to its caller.
+    pub(crate) fn address(&self, member: usize) -> Address {
+        Address { place: self.servers[member].endpoint(), ..self.address.clone() }
     }
 
     fn url(&self, member: usize) -> String {

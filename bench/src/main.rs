@@ -5,7 +5,7 @@
 //! times of a first start and of a restart after SIGKILL. `tls` adds certificates and users, `echo`
 //! compares the front door alone with tonic, `proxy` compares the gRPC proxies, and `limit` puts the limits of the
 //! machine beside both servers. The [`SCENARIOS`] have clients of their own: the load of a Kubernetes cluster, long lists,
-//! heavy neighbours, failing leaders, overload and a large database.
+//! heavy neighbours, failing leaders, overload, a large database and many leases.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -17,6 +17,7 @@ mod failures;
 mod filled;
 mod kubernetes;
 mod large;
+mod leases;
 mod limit;
 mod list;
 mod memory;
@@ -57,7 +58,9 @@ with --only kubernetes or nodes:
   --nodes N    the size of the Kubernetes cluster, or where the search begins (3000)
   --seconds N  the length of a run (45)
 with --only overload or large, which run only our server and take --seconds, too (300, 45):
-  --gigabytes N  the size of the large database (30)";
+  --gigabytes N  the size of the large database (30)
+with --only leases, which takes --rounds (1) and --seconds (300), too:
+  --leases N   the number of leases (100000)";
 /// The profile of `Cargo.toml` with which our programs are measured: that of the packages.
 const PROFILE: &str = "dist";
 
@@ -76,7 +79,7 @@ const LONG_RUNS: [(&str, LongRun); 4] = [
 type Scenario = fn(&Setup, &mut Outcome) -> rounds::Result<Vec<Row>>;
 
 /// These, too, run only if they are named.
-const SCENARIOS: [(&str, Scenario); 7] = [
+const SCENARIOS: [(&str, Scenario); 8] = [
     ("kubernetes", kubernetes::run),
     ("nodes", nodes::run),
     ("pages", pages::run),
@@ -84,6 +87,7 @@ const SCENARIOS: [(&str, Scenario); 7] = [
     ("failures", failures::run),
     ("overload", overload::run),
     ("large", large::run),
+    ("leases", leases::run),
 ];
 
 #[derive(Default)]
@@ -94,6 +98,7 @@ struct Options {
     nodes: Option<u64>,
     seconds: Option<u64>,
     gigabytes: Option<u64>,
+    leases: Option<u64>,
     markdown: Option<PathBuf>,
     only: Vec<String>,
     quick: bool,
@@ -297,13 +302,14 @@ fn prepare(tools: &Tools, options: &Options) -> Result<([Side; 2], PathBuf), Str
 fn setup(tools: &Tools, options: &Options, name: &str) -> Result<Setup, String> {
     let (sides, work) = prepare(tools, options)?;
     let quick = options.quick;
-    let rounds = options.rounds.unwrap_or(if quick { 1 } else { 3 }) as usize;
+    let rounds = options.rounds.unwrap_or(if quick || name == "leases" { 1 } else { 3 }) as usize;
     let nodes = options.nodes.unwrap_or(if quick { 200 } else { 3000 });
-    let seconds = if name == "overload" { 300 } else { 45 };
+    let seconds = if matches!(name, "overload" | "leases") { 300 } else { 45 };
     let duration = Duration::from_secs(options.seconds.unwrap_or(if quick { 6 } else { seconds }));
     let large_bytes =
         options.gigabytes.map_or(if quick { 1e8 } else { 3e10 } as u64, |it| it * 1_000_000_000);
-    Ok(Setup { sides, work, quick, rounds, nodes, duration, large_bytes })
+    let leases = options.leases.unwrap_or(if quick { 2000 } else { 100_000 });
+    Ok(Setup { sides, work, quick, rounds, nodes, duration, large_bytes, leases })
 }
 
 /// The given server, or a build with [`PROFILE`].
@@ -353,6 +359,7 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             Long("rounds") => options.rounds = Some(number(&mut args, "rounds", 1..=99)?),
             Long("nodes") => options.nodes = Some(number(&mut args, "nodes", kubernetes::NODES)?),
             Long("seconds") => options.seconds = Some(number(&mut args, "seconds", 6..=3600)?),
+            Long("leases") => options.leases = Some(number(&mut args, "leases", 1..=1_000_000)?),
             Long("gigabytes") => {
                 options.gigabytes = Some(number(&mut args, "gigabytes", 1..=1000)?)
             }

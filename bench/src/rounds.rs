@@ -23,6 +23,8 @@ pub(crate) struct Setup {
     pub(crate) duration: Duration,
     /// The size of the large database.
     pub(crate) large_bytes: u64,
+    /// The number of leases that are kept alive.
+    pub(crate) leases: u64,
 }
 
 impl Setup {

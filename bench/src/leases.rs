@@ -1,0 +1,227 @@
+//! `--only leases`: three members with mutual TLS keep many leases alive, also while their leader is killed.
+//!
+//! Streams to all members renew each lease at a third of its time to live, as etcd's client does. The renewals are spread evenly.
+//! A stream that breaks moves to the next member, and renews all its leases at once.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use harness::Outcome;
+use harness::grpc::{Address, Channel, Failure};
+use rustix::process::Signal;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until, timeout};
+
+use crate::cluster::{Cluster, PATIENCE};
+use crate::pace::block_on;
+use crate::rounds::{Figure, Result, Setup, figure};
+use crate::{Row, Side};
+
+const MEMBERS: usize = 3;
+/// etcd handles the renewals of a stream one after another, so it needs many streams.
+const STREAMS: u32 = 24;
+/// The time between two sends of a stream.
+const TICK: Duration = Duration::from_millis(50);
+const GRANTS_AT_ONCE: i64 = 512;
+const TTL: Duration = Duration::from_secs(60);
+const TTL_QUICK: Duration = Duration::from_secs(12);
+/// How long the leases may take to go before the run is given up. etcd revokes 1,000 a second.
+const EXPIRY_PATIENCE: Duration = Duration::from_secs(300);
+
+const EXPIRED: &str = "leases that expired while they were renewed";
+const CPU: &str = "CPU of all members for a renewal, whole run";
+const GONE: &str = "last lease gone after its end";
+/// The most CPU time for a renewal, as a fraction of etcd's.
+const CPU_MAX: f64 = 0.5;
+const GONE_SECONDS_MAX: f64 = 10.0;
+
+/// What all streams share. The leases have the ids from 1 on.
+struct Renewals {
+    addresses: Vec<Address>,
+    leases: i64,
+    ttl: Duration,
+    begun: Instant,
+    /// The leases up to this id exist.
+    granted: Cell<i64>,
+    is_over: Cell<bool>,
+    answered: Cell<u64>,
+    last_answer: Cell<Instant>,
+    broken_streams: Cell<u32>,
+}
+
+pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
+    // A median would hide a lease that expires in only one round.
+    let mut expired = 0.0;
+    let rows = setup.alternate("leases", |side| {
+        let figures = measure(setup, side)?;
+        if side.name == setup.sides[1].name {
+            expired += figures.iter().filter(|it| it.0 == EXPIRED).map(|it| it.2).sum::<f64>();
+        }
+        Ok(figures)
+    })?;
+    let row = |what: &str| rows.iter().find(|row| row.what == what).ok_or("no such figure");
+    let mut judge = |name: &str, value: f64, max: f64| {
+        let too_high = || Err(format!("{value:.2}, and the bound is {max}"));
+        outcome.case(name, if value <= max { Ok(()) } else { too_high() });
+    };
+    judge("no renewed lease expires", expired, 0.0);
+    judge("abandoned leases are gone in time", row(GONE)?.ours, GONE_SECONDS_MAX);
+    // In a quick run, most of the CPU time is that of an idle cluster.
+    if !setup.quick {
+        judge("a renewal costs little of etcd's CPU", row(CPU)?.ours / row(CPU)?.etcd, CPU_MAX);
+    }
+    Ok(rows)
+}
+
+fn measure(setup: &Setup, side: &Side) -> Result<Vec<Figure>> {
+    let cluster = Cluster::secured(side, &setup.work, MEMBERS, &[])?;
+    let renewals = Rc::new(Renewals {
+        addresses: (0..MEMBERS).map(|member| cluster.address(member)).collect(),
+        leases: i64::try_from(setup.leases)?,
+        ttl: if setup.quick { TTL_QUICK } else { TTL },
+        begun: Instant::now(),
+        granted: Cell::new(0),
+        is_over: Cell::new(false),
+        answered: Cell::new(0),
+        last_answer: Cell::new(Instant::now()),
+        broken_streams: Cell::new(0),
+    });
+    block_on(async {
+        // The streams begin at once, because the grants may take longer than a time to live.
+        let mut streams = JoinSet::new();
+        for number in 0..STREAMS {
+            streams.spawn_local(Rc::clone(&renewals).keep_alive(number));
+        }
+        renewals.grant_all().await?;
+        eprintln!("bench:   {} leases granted", renewals.leases);
+
+        let sample = || cluster.cpu_seconds().map(|cpu| (cpu, renewals.answered.get() as f64));
+        let (first_cpu, first_count) = sample()?;
+        sleep(setup.duration / 2).await;
+        let leader = cluster.leader().await?;
+        let (middle_cpu, middle_count) = sample()?;
+        eprintln!("bench:   the leader is killed");
+        // The process is not waited for, so its CPU time can still be read.
+        cluster.signal(leader, Signal::KILL)?;
+        sleep(setup.duration / 2).await;
+        let (last_cpu, last_count) = sample()?;
+
+        renewals.is_over.set(true);
+        timeout(PATIENCE, streams.join_all()).await.map_err(|_| "renewals get no answer")?;
+        let survivor = &renewals.addresses[(leader + 1) % MEMBERS];
+        let channel = Channel::connect_to(survivor).await.map_err(|err| err.to_string())?;
+        let expired = renewals.leases - count_leases(&channel).await?;
+        eprintln!("bench:   the renewals have stopped");
+        let gone = wait_for_expiry(&channel, renewals.last_answer.get() + renewals.ttl).await?;
+
+        let cost = |cpu: f64, count: f64| (cpu - first_cpu) * 1e6 / (count - first_count);
+        Ok(vec![
+            figure("renewals", "1/s", (last_count - first_count) / setup.duration.as_secs_f64()),
+            figure(CPU, "us", cost(last_cpu, last_count)),
+            figure("the same until the leader is killed", "us", cost(middle_cpu, middle_count)),
+            figure("streams that broke", "", renewals.broken_streams.get().into()),
+            figure(EXPIRED, "", expired as f64),
+            figure(GONE, "s", gone),
+        ])
+    })
+}
+
+impl Renewals {
+    async fn grant_all(&self) -> Result {
+        let channel = Channel::connect_to(&self.addresses[0]).await;
+        let channel = Rc::new(channel.map_err(|err| err.to_string())?);
+        let ttl = self.ttl.as_secs() as i64;
+        while self.granted.get() < self.leases {
+            let last = self.leases.min(self.granted.get() + GRANTS_AT_ONCE);
+            let mut grants = JoinSet::new();
+            for id in self.granted.get() + 1..=last {
+                let channel = Rc::clone(&channel);
+                grants.spawn_local(async move {
+                    let request = pb::LeaseGrantRequest { id, ttl };
+                    channel.unary("/etcdserverpb.Lease/LeaseGrant", &request).await
+                });
+            }
+            for result in grants.join_all().await {
+                let _: pb::LeaseGrantResponse = result.map_err(|err| format!("a grant: {err}"))?;
+            }
+            self.granted.set(last);
+        }
+        Ok(())
+    }
+
+    /// Renews the leases of the stream `number` until the run is over.
+    async fn keep_alive(self: Rc<Self>, number: u32) {
+        for moves in 0.. {
+            let address = &self.addresses[(number as usize + moves) % MEMBERS];
+            let Err(failure) = self.renew(number, address, moves > 0).await else { return };
+            eprintln!("bench:   stream {number} leaves {}: {failure}", address.place);
+            self.broken_streams.update(|count| count + 1);
+            sleep(TICK).await;
+        }
+    }
+
+    /// Renews over one stream, until the run is over and all renewals are answered.
+    async fn renew(
+        &self,
+        number: u32,
+        address: &Address,
+        has_moved: bool,
+    ) -> std::result::Result<(), Failure> {
+        let channel = Channel::connect_to(address).await?;
+        let path = "/etcdserverpb.Lease/LeaseKeepAlive";
+        let mut stream = channel.stream::<_, pb::LeaseKeepAliveResponse>(path).await?;
+        let ids: Vec<i64> =
+            (i64::from(number) + 1..=self.leases).step_by(STREAMS as usize).collect();
+        let mut ticks = interval_at(Instant::now() + TICK * number / STREAMS, TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        // Counts the renewals since the beginning, with one round ahead for the burst after a move.
+        let due = || {
+            let rounds = 1.0 + self.begun.elapsed().div_duration_f64(self.ttl / 3);
+            (rounds * ids.len() as f64) as usize
+        };
+        let mut next = if has_moved { due() - ids.len() } else { due() };
+        let mut open = 0_usize;
+        while open > 0 || !self.is_over.get() {
+            tokio::select! {
+                answer = stream.next() => {
+                    answer?;
+                    open = open.saturating_sub(1);
+                    self.answered.update(|count| count + 1);
+                    self.last_answer.set(Instant::now());
+                }
+                _ = ticks.tick(), if !self.is_over.get() => {
+                    let end = due();
+                    for id in (next..end).map(|turn| ids[turn % ids.len()]) {
+                        if id <= self.granted.get() {
+                            stream.send(&pb::LeaseKeepAliveRequest { id }, false)?;
+                            open += 1;
+                        }
+                    }
+                    next = end;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn count_leases(channel: &Channel) -> Result<i64> {
+    let request = pb::LeaseLeasesRequest::default();
+    let answer = timeout(PATIENCE, channel.unary("/etcdserverpb.Lease/LeaseLeases", &request));
+    let answer: pb::LeaseLeasesResponse = answer.await?.map_err(|err| err.to_string())?;
+    Ok(answer.leases.len() as i64)
+}
+
+/// How many seconds after `end` no lease is left; NaN if some remain.
+async fn wait_for_expiry(channel: &Channel, end: Instant) -> Result<f64> {
+    sleep_until(end).await;
+    while count_leases(channel).await? > 0 {
+        if end.elapsed() > EXPIRY_PATIENCE {
+            return Ok(f64::NAN);
+        }
+        sleep(5 * TICK).await;
+    }
+    Ok(end.elapsed().as_secs_f64())
+}
