@@ -9,6 +9,7 @@ use pb::request_op::Request;
 use pb::response_op::Response;
 use prost::Message;
 
+use super::history::leases::OTHER_KEYS;
 use super::history::{Answer, Change, Keys, Operation};
 
 /// How a call ended.
@@ -39,10 +40,18 @@ fn read_text(bytes: &[u8]) -> Result<u64, String> {
 
 /// Reads a row or a deletion that the store has returned.
 pub(super) fn row(kv: &mvccpb::KeyValue, is_deletion: bool) -> Result<Change, String> {
+    let key = String::from_utf8_lossy(&kv.key).into_owned();
+    let value = if is_deletion {
+        None
+    } else if key.starts_with(OTHER_KEYS) {
+        Some(kv.lease.unsigned_abs())
+    } else {
+        Some(read_text(&kv.value)?)
+    };
     Ok(Change {
         revision: kv.mod_revision,
-        key: String::from_utf8_lossy(&kv.key).into_owned(),
-        value: if is_deletion { None } else { Some(read_text(&kv.value)?) },
+        key,
+        value,
         created: kv.create_revision,
         version: kv.version,
     })

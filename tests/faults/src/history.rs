@@ -7,9 +7,15 @@
 //! change REVISION KEY VALUE|- CREATED VERSION
 //! call BEGIN END|- OPERATION [-> REVISION ANSWER]
 //! heard WATCHER HEADER [REVISION KEY VALUE|- CREATED VERSION [PREVIOUS]; ...]
+//! lease ID BEGIN OPERATION [-> END TTL]
+//! steady
 //! ```
 
+pub(crate) mod leases;
+
 use std::fmt::{self, Write as _};
+
+use self::leases::LeaseCall;
 
 /// A version of a key in the store, or a deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,6 +121,9 @@ pub(crate) struct History {
     pub(crate) changes: Vec<Change>,
     pub(crate) calls: Vec<Call>,
     pub(crate) watchers: Vec<Watched>,
+    pub(crate) lease_calls: Vec<LeaseCall>,
+    /// Whether all members could reach each other all the time. Then a lease must last as long as renewals are sent.
+    pub(crate) is_steady: bool,
 }
 
 struct Value(Option<u64>);
@@ -210,6 +219,12 @@ impl History {
                 let _ = writeln!(text, "heard {} {heard}", watcher.name);
             }
         }
+        for call in &self.lease_calls {
+            let _ = writeln!(text, "lease {call}");
+        }
+        if self.is_steady {
+            text.push_str("steady\n");
+        }
         text
     }
 
@@ -227,10 +242,12 @@ impl History {
     }
 
     fn parse_line(&mut self, line: &str) -> Option<()> {
-        let (kind, rest) = line.split_once(' ')?;
+        let (kind, rest) = line.split_once(' ').unwrap_or((line, ""));
         match kind {
             "change" => self.changes.push(parse_change(&words(rest))?),
             "call" => self.calls.push(parse_call(rest)?),
+            "lease" => self.lease_calls.push(LeaseCall::parse(&words(rest))?),
+            "steady" => self.is_steady = true,
             "heard" => {
                 let (name, rest) = rest.split_once(' ')?;
                 let heard = parse_heard(rest)?;

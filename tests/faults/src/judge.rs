@@ -2,12 +2,16 @@
 //!
 //! The changes in the store at the end are the order of all writes. Every answer must fit this
 //! order at the revision in its header, and revisions must grow with time. In addition, the calls
-//! on each key must be linearizable, which is checked without the help of revisions.
+//! on each key must be linearizable, which is checked without the help of revisions. Leases and locks have checks
+//! of their own.
+
+mod leases;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sim::check::linear::{self, Did};
 
+use super::history::leases::{LeaseOperation, OTHER_KEYS};
 use super::history::{Answer, Call, Change, History, Operation, Watched};
 
 /// The result of judging a history.
@@ -19,6 +23,9 @@ pub(crate) struct Verdict {
     pub(crate) unknown: usize,
     /// The number of events that watchers have received.
     pub(crate) events: usize,
+    /// The number of renewals that were answered, and of locks that were granted.
+    pub(crate) renewals: usize,
+    pub(crate) locks: usize,
 }
 
 /// Judges a whole history, which begins with an empty store at revision 1.
@@ -35,7 +42,11 @@ pub(crate) fn judge(history: &History) -> Verdict {
         judge.check_watcher(watcher);
         events += watcher.messages.iter().map(|heard| heard.events.len()).sum::<usize>();
     }
+    judge.breaches.extend(leases::judge(history));
+    let answered = || history.lease_calls.iter().filter(|call| call.answer.is_some());
     Verdict {
+        renewals: answered().filter(|call| call.operation == LeaseOperation::Renew).count(),
+        locks: answered().filter(|call| matches!(call.operation, LeaseOperation::Lock(_))).count(),
         answered: history.calls.iter().filter(is_known).count(),
         unknown: history.calls.iter().filter(|call| call.answer.is_none()).count(),
         events,
@@ -131,6 +142,7 @@ impl<'a> Judge<'a> {
         for change in &self.history.changes {
             let key = change.key.as_str();
             match change.value {
+                _ if key.starts_with(OTHER_KEYS) => {}
                 Some(value) if !values.remove(&(key, value)) => {
                     self.breach(format!("change {change} was not asked for, or happened twice"));
                 }

@@ -44,7 +44,8 @@ pub(super) struct Record {
 }
 
 impl Record {
-    fn now(&self) -> u64 {
+    /// The time in the history.
+    pub(super) fn now(&self) -> u64 {
         self.epoch.elapsed().as_nanos() as u64
     }
 

@@ -2,7 +2,7 @@
 //! lossy links, and failing disks.
 //!
 //! Members talk to each other through proxies (`network.rs`). During the faults, clients of every member write
-//! and read, and watchers watch. Every call is recorded with its begin, its end and its answer, if there was
+//! and read, hold leases and locks, and watch. Every call is recorded with its begin, its end and its answer, if there was
 //! one. At the end all members must serve and agree, and the recorded history must be consistent (`judge.rs`).
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
@@ -14,7 +14,9 @@ mod disk;
 mod gap;
 mod healing;
 mod history;
+mod holders;
 mod judge;
+mod lease_stories;
 mod load;
 mod network;
 mod recorded;
@@ -47,9 +49,11 @@ const GAP: &str = "gap";
 const AT_A_TIME: usize = 2;
 /// The time after which a story has failed.
 const STORY_LIMIT: Duration = Duration::from_secs(240);
-/// With fewer answers or events, a story proves nothing.
+/// With fewer answers, events, renewals or locks, a story proves nothing.
 const ANSWERS_MIN: usize = 300;
 const EVENTS_MIN: usize = 800;
+const RENEWALS_MIN: usize = 10;
+const LOCKS_MIN: usize = 1;
 
 #[derive(Debug, Default)]
 struct Options {
@@ -237,7 +241,11 @@ fn tell(kind: Kind, ours: &Path, folder: &Path, options: &Options) -> Result<Rep
     let told = runtime()?.block_on(async { tokio::time::timeout(STORY_LIMIT, telling).await });
     let report = told.map_err(|_| format!("not over after {STORY_LIMIT:?}"))??;
     let verdict = &report.verdict;
-    if verdict.answered < ANSWERS_MIN || verdict.events < EVENTS_MIN {
+    if verdict.answered < ANSWERS_MIN
+        || verdict.events < EVENTS_MIN
+        || verdict.renewals < RENEWALS_MIN
+        || verdict.locks < LOCKS_MIN
+    {
         return Err(format!("too little happened to mean anything: {}", line(&report)));
     }
     Ok(report)
@@ -246,10 +254,12 @@ fn tell(kind: Kind, ours: &Path, folder: &Path, options: &Options) -> Result<Rep
 fn line(report: &Report) -> String {
     let Report { verdict, revisions } = report;
     format!(
-        "{} calls answered, {} unknown, {revisions} revisions, {} events heard, {} breaches",
+        "{} calls answered, {} unknown, {revisions} revisions, {} events heard, {} renewals, {} locks, {} breaches",
         verdict.answered,
         verdict.unknown,
         verdict.events,
+        verdict.renewals,
+        verdict.locks,
         verdict.breaches.len()
     )
 }

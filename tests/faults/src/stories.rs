@@ -8,6 +8,8 @@ use super::access::Manner;
 use super::cluster::Cluster;
 use super::disk::{Injection, SmallDisk};
 use super::healing::Loss;
+use super::holders::TTL;
+use super::lease_stories::MANY_OPERATIONS;
 use super::network::Link;
 use super::story::{FAR, Story};
 
@@ -53,7 +55,10 @@ enum Plot {
     /// The leader's disk is full, and then a follower's.
     Full,
     FailedSync(Role),
-    StalledSync,
+    /// The leader's disk stalls, and goes on doing so for this long under the next leader.
+    StalledSync(Duration),
+    /// A transaction takes longer to apply than a lease lives.
+    LongApply,
     /// This many followers need a snapshot.
     Behind(usize),
     /// Random faults follow each other and overlap.
@@ -62,6 +67,12 @@ enum Plot {
     Heal(Loss, Loss),
     /// The first member loses data and heals, twice. The others are etcd's.
     HealAmongEtcd,
+    /// Each member leads and is killed. All but the first are etcd's.
+    KillAmongEtcd,
+    /// The first member leads, is cut off, and seems dead to the others. It is etcd's if this is set.
+    Refuse {
+        is_etcd: bool,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,7 +131,12 @@ pub(super) const KINDS: &[Kind] = &[
     Kind { members: 5, ..kind("halves", Plot::Halves) },
     Kind { padding: HEAVY, ..disk("disk-full", Plot::Full) },
     users(kind("storm", Plot::Storm)),
-    disk("sync-stalls-leader", Plot::StalledSync),
+    tls(kind("kill-among-etcd", Plot::KillAmongEtcd)),
+    kind("refuse-etcd-leader", Plot::Refuse { is_etcd: true }),
+    kind("refuse-leader", Plot::Refuse { is_etcd: false }),
+    kind("long-apply", Plot::LongApply),
+    disk("sync-stalls-past-ttl", Plot::StalledSync(TTL.saturating_mul(3))),
+    disk("sync-stalls-leader", Plot::StalledSync(WHILE)),
     disk("sync-fails-leader", Plot::FailedSync(Role::Leader)),
     disk("sync-fails-follower", Plot::FailedSync(Role::Follower)),
     users(kind("heal-among-etcd", Plot::HealAmongEtcd)),
@@ -146,21 +162,33 @@ pub(super) const KINDS: &[Kind] = &[
 impl Kind {
     /// Whether some members run etcd's own binary.
     pub(super) fn needs_etcd(&self) -> bool {
-        self.plot == Plot::HealAmongEtcd
+        matches!(
+            self.plot,
+            Plot::HealAmongEtcd | Plot::KillAmongEtcd | Plot::Refuse { is_etcd: true }
+        )
     }
 
-    /// Whether the members talk through proxies. Healing opens many connections, each of which costs a proxy much time.
+    /// Whether the members reach each other all the time, so that no lease may end whose client keeps renewing it.
+    pub(super) fn is_steady(&self) -> bool {
+        matches!(self.plot, Plot::StalledSync(_) | Plot::LongApply)
+    }
+
+    /// Whether the members talk through proxies. Healing and members of etcd open many connections, each of which costs a
+    /// proxy much time.
     pub(super) fn has_proxies(&self) -> bool {
-        !matches!(self.plot, Plot::Heal(..) | Plot::HealAmongEtcd)
+        !matches!(self.plot, Plot::Heal(..) | Plot::HealAmongEtcd | Plot::KillAmongEtcd)
     }
 
     /// Chooses the programs and the flags of the members before they start.
     pub(super) fn prepare(&self, cluster: &mut Cluster) -> Result<(), String> {
+        let etcd = || harness::tools::folders().map(|tools| tools.bin("etcd"));
         for member in cluster.members() {
             match self.plot {
-                Plot::HealAmongEtcd if member > 0 => {
-                    cluster.wrap(member, harness::tools::folders()?.bin("etcd"));
+                Plot::HealAmongEtcd | Plot::KillAmongEtcd if member > 0 => {
+                    cluster.wrap(member, etcd()?)
                 }
+                Plot::Refuse { is_etcd: true } if member == 0 => cluster.wrap(member, etcd()?),
+                Plot::LongApply => cluster.add_flag(member, MANY_OPERATIONS),
                 Plot::HealAmongEtcd | Plot::Heal(..) => cluster.add_flag(member, "--self-heal"),
                 _ => {}
             }
@@ -183,7 +211,10 @@ impl Kind {
             Plot::Lossy => story.lossy().await,
             Plot::Full => story.full().await,
             Plot::FailedSync(role) => story.failed_sync(role).await,
-            Plot::StalledSync => story.stalled_sync().await,
+            Plot::StalledSync(time) => story.stalled_sync(time).await,
+            Plot::LongApply => story.long_apply().await,
+            Plot::KillAmongEtcd => story.kill_each_leader().await,
+            Plot::Refuse { .. } => story.refuse_leader(0).await,
             Plot::Behind(count) => story.behind(count).await,
             Plot::Storm => story.storm().await,
             Plot::Heal(of_leader, of_follower) => {
@@ -394,7 +425,7 @@ impl Story {
 
     /// Stalls the leader's disk. Another member must become the leader, and clients of the others
     /// must not be disturbed.
-    async fn stalled_sync(&mut self) -> Result<(), String> {
+    async fn stalled_sync(&mut self, time: Duration) -> Result<(), String> {
         let leader = self.leader().await?;
         let others = self.cluster.others(&[leader]);
         let pid = self.cluster.pid(leader).ok_or("it is down")?;
@@ -404,7 +435,7 @@ impl Story {
         self.serve(&others).await?;
         let next = self.cluster.leader(&others).await?;
         self.say(&format!("m{next} leads"));
-        sleep(WHILE).await;
+        sleep(time).await;
         self.serve(&others).await?;
         self.say("syncs work again");
         drop(injection);

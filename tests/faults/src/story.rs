@@ -13,6 +13,7 @@ use super::calls;
 use super::cluster::{Cluster, PATIENCE, PAUSE, wait_until};
 use super::disk::SmallDisk;
 use super::history::{Call, Change, Heard, History, Keys, Operation, Watched};
+use super::holders::Holders;
 use super::judge::{self, Verdict};
 use super::load::Load;
 use super::network::Network;
@@ -47,7 +48,9 @@ pub(super) struct Story {
     pub(super) disk: Option<SmallDisk>,
     /// The generator for random choices of the story.
     pub(super) rng: Rng,
+    holders: Holders,
     name: &'static str,
+    is_steady: bool,
     begun: Instant,
 }
 
@@ -74,6 +77,7 @@ impl Story {
         let habit = Habit::Moves(WATCHER_PACE);
         all.push(Watcher::start("wanderer".to_owned(), &addresses, habit, true));
         let load = Load::start(&addresses, kind.padding, seed);
+        let holders = Holders::start(&addresses, &load.record, Rng::new(!seed));
         let story = Self {
             cluster,
             load,
@@ -81,7 +85,9 @@ impl Story {
             folder: folder.to_owned(),
             disk: None,
             rng: Rng::new(seed),
+            holders,
             name: kind.name,
+            is_steady: kind.is_steady(),
             begun,
         };
         story.serve(&story.cluster.members()).await?;
@@ -132,10 +138,14 @@ impl Story {
         if is_there() { Ok(()) } else { Err(format!("no revision {wanted}")) }
     }
 
-    /// Ends the story after all faults: all members must serve and agree, all watchers must be up
-    /// to date, and the recorded history is judged.
-    pub(super) async fn end(self, keep: bool) -> Result<Report, String> {
+    /// Ends the story after all faults: all members must serve and agree, all leases must end, all watchers
+    /// must be up to date, and the recorded history is judged.
+    pub(super) async fn end(mut self, keep: bool) -> Result<Report, String> {
         self.serve(&self.cluster.members()).await?;
+        let lease_calls = self.holders.stop().await;
+        self.say("no lease is renewed any more");
+        // The load goes on, because its revisions show when the leases end.
+        wait_for_expiry(&self.cluster).await;
         let (name, begun) = (self.name, self.begun);
         let (calls, mut wrong) = self.load.stop().await;
         let revision = settle(&self.cluster).await?;
@@ -153,7 +163,8 @@ impl Story {
             heard.push(watched);
         }
         let changes = changes(heard.last(), revision);
-        let mut history = History { changes, calls, watchers: heard };
+        let mut history =
+            History { changes, calls, watchers: heard, lease_calls, is_steady: self.is_steady };
         for member in self.cluster.members() {
             history.calls.push(last_read(&self.cluster, member).await?);
         }
@@ -190,6 +201,21 @@ fn changes(teller: Option<&Watched>, revision: i64) -> Vec<Change> {
     let events = messages.iter().flat_map(|Heard { events, .. }| events);
     let changes = events.map(|(change, _)| change.clone());
     changes.filter(|change| change.revision <= revision).collect()
+}
+
+/// Waits until no member has a lease, for as long as [`PATIENCE`]. The judge finds those that remain.
+async fn wait_for_expiry(cluster: &Cluster) {
+    let deadline = Instant::now() + PATIENCE;
+    let request = pb::LeaseLeasesRequest::default();
+    for member in cluster.members() {
+        while Instant::now() < deadline {
+            let answer = cluster.ask(member, "/etcdserverpb.Lease/LeaseLeases", &request).await;
+            if answer.is_ok_and(|answer: pb::LeaseLeasesResponse| answer.leases.is_empty()) {
+                break;
+            }
+            sleep(10 * PAUSE).await;
+        }
+    }
 }
 
 /// Waits until a linearizable read of each member has the same revision. There are no more writes.

@@ -1,0 +1,65 @@
+//! The calls about leases and locks in a history.
+
+use std::fmt;
+
+/// The prefix of the keys that no recorded call writes. The value of such a key in a history is its lease, or 0.
+pub(crate) const OTHER_KEYS: &str = "x/";
+/// The prefix of the key that each lease gets. Only the end of the lease deletes it.
+pub(crate) const LEASE_KEYS: &str = "x/lease/";
+/// The prefix of the names of locks.
+pub(crate) const LOCK_KEYS: &str = "x/lock/";
+
+/// What a client does with a lease. It asks for at most one lock with each.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum LeaseOperation {
+    Grant,
+    Renew,
+    Revoke,
+    /// Waits for the lock of this name.
+    Lock(String),
+    Unlock,
+}
+
+/// A call about a lease. Times are those of the other calls.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LeaseCall {
+    pub(crate) begin: u64,
+    pub(crate) lease: i64,
+    pub(crate) operation: LeaseOperation,
+    /// When the answer came, and the time to live in it in seconds, or 0. `None` if the outcome is not known.
+    pub(crate) answer: Option<(u64, i64)>,
+}
+
+impl fmt::Display for LeaseCall {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} {} ", self.lease, self.begin)?;
+        match &self.operation {
+            LeaseOperation::Grant => out.write_str("grant"),
+            LeaseOperation::Renew => out.write_str("renew"),
+            LeaseOperation::Revoke => out.write_str("revoke"),
+            LeaseOperation::Lock(name) => write!(out, "lock {name}"),
+            LeaseOperation::Unlock => out.write_str("unlock"),
+        }?;
+        self.answer.map_or(Ok(()), |(end, ttl)| write!(out, " -> {end} {ttl}"))
+    }
+}
+
+impl LeaseCall {
+    /// Reads the words that are written for a call.
+    pub(super) fn parse(words: &[&str]) -> Option<Self> {
+        let (asked, answer) = match words {
+            [asked @ .., "->", end, ttl] => (asked, Some((end.parse().ok()?, ttl.parse().ok()?))),
+            asked => (asked, None),
+        };
+        let [lease, begin, operation @ ..] = asked else { return None };
+        let operation = match operation {
+            ["grant"] => LeaseOperation::Grant,
+            ["renew"] => LeaseOperation::Renew,
+            ["revoke"] => LeaseOperation::Revoke,
+            ["lock", name] => LeaseOperation::Lock((*name).to_owned()),
+            ["unlock"] => LeaseOperation::Unlock,
+            _ => return None,
+        };
+        Some(Self { begin: begin.parse().ok()?, lease: lease.parse().ok()?, operation, answer })
+    }
+}

@@ -1,0 +1,134 @@
+//! The stories about leases: a leader that is slow for longer than a time to live, and leaders of etcd.
+
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use harness::grpc::Channel;
+use pb::compare::{CompareResult, CompareTarget, TargetUnion};
+use pb::request_op::Request;
+use tokio::time::{Instant, sleep};
+
+use super::cluster::{PATIENCE, PAUSE};
+use super::history::leases::OTHER_KEYS;
+use super::holders::TTL;
+use super::story::Story;
+
+/// The flag that allows the transactions of [`Story::long_apply`].
+pub(super) const MANY_OPERATIONS: &str = "--max-txn-ops=40000";
+/// The most comparisons in a transaction. More would exceed the size of a request.
+const COMPARISONS_MAX: usize = 40_000;
+/// The keys that each comparison reads.
+const COMPARED_KEYS: usize = 4096;
+/// A transaction that takes this long outlasts a lease, even one that was renewed just before.
+const LONG_APPLY: Duration = TTL.saturating_add(Duration::from_secs(2));
+/// A new leader has just checked its quorum after this time. If it is cut off then, it leads for almost two more election timeouts.
+const AFTER_QUORUM_CHECK: Duration = Duration::from_millis(1100);
+
+impl Story {
+    /// Sends ever longer transactions to the leader, until one takes longer to apply than a time to live.
+    pub(super) async fn long_apply(&mut self) -> Result<(), String> {
+        let address = self.cluster.address(self.leader().await?);
+        let channel = Channel::connect_to(&address).await.map_err(|e| e.to_string())?;
+        let send = async |request: pb::TxnRequest| {
+            let answer =
+                channel.unary::<_, pb::TxnResponse>("/etcdserverpb.KV/Txn", &request).await;
+            answer.map(drop).map_err(|failure| format!("a transaction has failed: {failure}"))
+        };
+        send(transaction(0, COMPARED_KEYS)).await?;
+        let mut comparisons = 16;
+        loop {
+            let begun = Instant::now();
+            let result = send(transaction(comparisons, 1)).await;
+            let took = begun.elapsed();
+            self.say(&format!("{comparisons} comparisons took {took:.1?}"));
+            if took >= LONG_APPLY {
+                return self.serve(&self.cluster.members()).await;
+            }
+            result?;
+            if comparisons == COMPARISONS_MAX {
+                return Err("no transaction takes long enough".to_owned());
+            }
+            let factor = (1.3 * LONG_APPLY.div_duration_f64(took)).min(8.0);
+            comparisons = COMPARISONS_MAX.min((comparisons as f64 * factor) as usize);
+        }
+    }
+
+    /// Makes each member the leader, and kills it. The others must not end the leases that it has renewed last.
+    pub(super) async fn kill_each_leader(&mut self) -> Result<(), String> {
+        for member in self.cluster.members() {
+            self.make_leader(member).await?;
+            sleep(TTL / 2).await;
+            self.say(&format!("m{member} is killed"));
+            self.cluster.kill(member);
+            self.serve(&self.cluster.others(&[member])).await?;
+            sleep(TTL).await;
+            self.cluster.start(member).await?;
+            self.serve(&[member]).await?;
+        }
+        Ok(())
+    }
+
+    /// Cuts off a leader, and refuses connections to it. The others take it for dead, but it goes on renewing its clients' leases.
+    pub(super) async fn refuse_leader(&mut self, member: usize) -> Result<(), String> {
+        let others = self.cluster.others(&[member]);
+        for _ in 0..2 {
+            self.make_leader(others[0]).await?;
+            self.make_leader(member).await?;
+            sleep(AFTER_QUORUM_CHECK).await;
+            self.say(&format!("m{member} is alone, and connections to it are refused"));
+            let network = self.cluster.network.as_mut().ok_or("no network")?;
+            network.cut(&[member], &others);
+            network.close(member);
+            network.reset();
+            self.serve(&others).await?;
+            sleep(2 * TTL).await;
+            self.say("the network heals");
+            let network = self.cluster.network.as_mut().ok_or("no network")?;
+            network.heal();
+            network.open(member).await?;
+            self.serve(&[member]).await?;
+        }
+        Ok(())
+    }
+
+    async fn make_leader(&self, member: usize) -> Result<(), String> {
+        let header =
+            self.cluster.status(member).await?.header.ok_or("a status without a header")?;
+        let request = pb::MoveLeaderRequest { target_id: header.member_id };
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let leader = self.leader().await?;
+            if leader == member {
+                self.say(&format!("m{member} leads"));
+                return Ok(());
+            }
+            let moved: Result<pb::MoveLeaderResponse, _> =
+                self.cluster.ask(leader, "/etcdserverpb.Maintenance/MoveLeader", &request).await;
+            if Instant::now() > deadline {
+                return Err(format!("m{member} does not become the leader: {moved:?}"));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// A transaction that compares the values of all its kind's keys some times, and puts the first `puts` of them.
+fn transaction(comparisons: usize, puts: usize) -> pb::TxnRequest {
+    let compare = pb::Compare {
+        result: CompareResult::NotEqual.into(),
+        target: CompareTarget::Value.into(),
+        key: format!("{OTHER_KEYS}c/").into(),
+        range_end: format!("{OTHER_KEYS}c0").into(),
+        target_union: Some(TargetUnion::Value("-".into())),
+    };
+    let put = |number| {
+        let key = format!("{OTHER_KEYS}c/{number}").into();
+        let request = Request::RequestPut(pb::PutRequest { key, ..Default::default() });
+        pb::RequestOp { request: Some(request) }
+    };
+    pb::TxnRequest {
+        compare: vec![compare; comparisons],
+        success: (0..puts).map(put).collect(),
+        failure: Vec::new(),
+    }
+}
