@@ -74,7 +74,16 @@ impl World {
                 let id = *self.rng.pick(&learners);
                 (ConfChangeType::AddNode, id, promote_context(id))
             }
-            Change::Remove => (ConfChangeType::RemoveNode, *self.rng.pick(&ids), Bytes::new()),
+            Change::Remove => {
+                // The same can happen if an earlier removal takes effect that this member has not applied yet.
+                let id = *self.rng.pick(&ids);
+                let stays = |it: &&Member| it.id != id && !self.removals_asked.contains(&it.id);
+                if voters > 2 && cluster.voters().filter(stays).count() < 2 {
+                    return false;
+                }
+                self.removals_asked.insert(id);
+                (ConfChangeType::RemoveNode, id, Bytes::new())
+            }
             Change::Update => {
                 let id = *self.rng.pick(&ids);
                 let url = format!("http://u{}:2380", self.rng.below(1000));

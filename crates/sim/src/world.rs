@@ -5,7 +5,7 @@ mod lifecycle;
 mod site;
 mod stages;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -130,6 +130,8 @@ pub struct World {
     pub fault_rng: Rng,
     /// When clocks have jumped forward, and by how much.
     pub leaps: Vec<(u64, u64)>,
+    /// The ids of the members that an operator has tried to remove.
+    pub removals_asked: BTreeSet<u64>,
     /// Snapshots that are being transferred.
     streams: BTreeMap<u64, SnapshotTransfer>,
     streams_begun: u64,
@@ -189,6 +191,7 @@ impl World {
             is_hostile: true,
             fault_rng: rng.fork(),
             leaps: Vec::new(),
+            removals_asked: BTreeSet::new(),
             streams: BTreeMap::new(),
             streams_begun: 0,
             queue: Queue::default(),
