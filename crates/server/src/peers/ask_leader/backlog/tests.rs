@@ -152,7 +152,7 @@ fn a_new_leader_gets_all_open_questions_at_once_and_the_old_one_is_not_heard() {
     leases.sort_unstable();
     assert!(leases.into_iter().eq(1..40));
     for (attempt, _) in attempts {
-        assert_eq!(follower.answer_all(attempt, 1, ONE), []);
+        assert!(follower.answer_all(attempt, 1, ONE).is_empty());
     }
 }
 
@@ -169,10 +169,10 @@ fn each_question_ends_once_when_the_leader_is_silent() {
         follower.now += TIMEOUT / 20;
     }
     assert_eq!(attempts.len(), Kind::Renewal.attempts_max());
-    assert_eq!(follower.backlog.expire(deadline - GATHER_TIME), []);
+    assert!(follower.backlog.expire(deadline - GATHER_TIME).is_empty());
     assert!(follower.backlog.expire(deadline).into_iter().eq(0..count));
     for (attempt, leases) in attempts {
-        assert_eq!(follower.answer_all(attempt, leases.len(), MANY), []);
+        assert!(follower.answer_all(attempt, leases.len(), MANY).is_empty());
     }
     assert!(follower.backlog.is_empty());
 }
