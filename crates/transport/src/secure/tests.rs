@@ -3,12 +3,14 @@
 use std::fs;
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
+use crate::{Call, Connections, PeerUrl};
 
 /// A temporary folder that is deleted at the end of the test.
 struct Folder(PathBuf);
@@ -244,4 +246,47 @@ fn invalid_handshakes_are_refused() {
         });
         assert!(served.is_err(), "{bytes:?}");
     }
+}
+
+/// Asks over kept connections, and replaces the trusted authority of one side. The questions must fail after a while.
+async fn distrust_takes_effect(is_at_server: bool) {
+    const LIMIT: Duration = Duration::from_secs(60);
+    let folder = Folder::new();
+    let authority = Authority::new();
+    let load = |name, trusted: &Authority| {
+        Tls::load(&authority.files(&folder, name, &here(), trusted)).expect("valid files")
+    };
+    let server = load("server", &authority);
+    let client = load("client", &authority);
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("https://{}", listener.local_addr().expect("an address"));
+    let acceptor = server.clone();
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = listener.accept().await {
+            let Ok((mut stream, _)) = acceptor.accept(socket).await else { continue };
+            tokio::spawn(async move {
+                while stream.read(&mut [0; 1000]).await? > 0 {
+                    stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await?;
+                }
+                io::Result::Ok(())
+            });
+        }
+    });
+    let connections = Connections::new(Some(&client));
+    let call = Call::get(PeerUrl::parse(&url).expect("a URL"), "/", LIMIT);
+    connections.send(call.clone()).await.expect("an answer");
+    let changed = if is_at_server { &server } else { &client };
+    changed.replace(&load("changed", &Authority::new()));
+    let mut ticks = tokio::time::interval(Duration::from_millis(100));
+    let asking = async {
+        while connections.send(call.clone()).await.is_ok() {
+            ticks.tick().await;
+        }
+    };
+    tokio::time::timeout(LIMIT, asking).await.expect("a refusal");
+}
+
+#[tokio::test]
+async fn new_files_of_either_side_take_effect_on_kept_connections() {
+    tokio::join!(distrust_takes_effect(true), distrust_takes_effect(false));
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 use transport::{Call, Connections, LeasesPerRequest, PeerUrl, RENEWALS_PER_REQUEST_MAX};
 
@@ -30,6 +30,7 @@ struct Peer {
     accepted: Arc<AtomicUsize>,
     /// Gets a message for each connection that has ended.
     ended: mpsc::UnboundedReceiver<()>,
+    acceptor: JoinHandle<()>,
 }
 
 impl Peer {
@@ -40,7 +41,7 @@ impl Peer {
         let accepted = Arc::new(AtomicUsize::new(0));
         let (on_end, ended) = mpsc::unbounded_channel();
         let counter = Arc::clone(&accepted);
-        tokio::spawn(async move {
+        let acceptor = tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
                 counter.fetch_add(1, Ordering::Relaxed);
                 let on_end = on_end.clone();
@@ -50,7 +51,7 @@ impl Peer {
                 });
             }
         });
-        Self { url: PeerUrl::parse(&url).expect("a URL"), accepted, ended }
+        Self { url: PeerUrl::parse(&url).expect("a URL"), accepted, ended, acceptor }
     }
 
     fn call(&self) -> Call {
@@ -102,7 +103,7 @@ async fn renew(
 }
 
 #[tokio::test]
-async fn a_connection_is_used_again_until_it_is_old() {
+async fn a_connection_is_used_again_and_closed_when_it_is_not() {
     let mut peer = Peer::start(|_| Reaction::Answer(OK)).await;
     let connections = Connections::new(None);
     for _ in 0..10 {
@@ -112,6 +113,26 @@ async fn a_connection_is_used_again_until_it_is_old() {
     peer.wait_for_end().await;
     connections.send(peer.call()).await.expect("an answer");
     assert_eq!(peer.accepted(), 2);
+}
+
+#[tokio::test]
+async fn a_busy_connection_is_replaced_but_only_when_a_new_one_is_open() {
+    let mut reachable = Peer::start(|_| Reaction::Answer(OK)).await;
+    let unreachable = Peer::start(|_| Reaction::Answer(OK)).await;
+    let connections = Connections::new(None);
+    connections.send(unreachable.call()).await.expect("an answer");
+    unreachable.acceptor.abort();
+    let mut ticks = tokio::time::interval(Duration::from_millis(50));
+    let asking = async {
+        while reachable.ended.try_recv().is_err() {
+            ticks.tick().await;
+            connections.send(reachable.call()).await.expect("an answer");
+            connections.send(unreachable.call()).await.expect("an answer");
+        }
+    };
+    timeout(LIMIT, asking).await.expect("a closed connection");
+    connections.send(unreachable.call()).await.expect("an answer");
+    assert_eq!(unreachable.accepted(), 1);
 }
 
 #[tokio::test]
