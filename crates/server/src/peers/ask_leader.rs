@@ -133,7 +133,7 @@ impl Asker {
             self.url_index = 0;
             self.attempts.abort_all();
             self.connections = Connections::new(Some(&self.requests.tls));
-            self.backlog.restart(now);
+            self.backlog.restart(leader == self.requests.state.member_id, now);
         }
         if now >= self.check_at {
             self.check_at = now + CHECK_INTERVAL;

@@ -64,6 +64,8 @@ pub(super) struct Backlog {
     attempts: BTreeMap<u64, Attempt>,
     last_attempt: u64,
     leases_per_request: LeasesPerRequest,
+    /// Whether this member is the leader. Then a batch needs no request, and is not worth waiting for.
+    is_local: bool,
     gathers_until: Instant,
 }
 
@@ -76,6 +78,7 @@ impl Backlog {
             attempts: BTreeMap::new(),
             last_attempt: 0,
             leases_per_request: LeasesPerRequest::Many,
+            is_local: false,
             gathers_until: now,
         }
     }
@@ -141,7 +144,7 @@ impl Backlog {
             queue.resume_at = attempt.began;
             let overlap = attempt.questions.len() > 1 || !queue.waiting.is_empty();
             let has_room = queue.waiting.len() < RENEWALS_PER_REQUEST_MAX;
-            if attempt.kind == Kind::Renewal && overlap && has_room {
+            if attempt.kind == Kind::Renewal && overlap && has_room && !self.is_local {
                 queue.resume_at += GATHER_TIME;
                 self.gathers_until = queue.resume_at;
             }
@@ -174,8 +177,8 @@ impl Backlog {
     }
 
     /// Gives up all attempts, because the leader has changed. Their questions go to the new one first.
-    pub(super) fn restart(&mut self, now: Instant) {
-        let fresh = Self { last_attempt: self.last_attempt, ..Self::new(now) };
+    pub(super) fn restart(&mut self, is_local: bool, now: Instant) {
+        let fresh = Self { last_attempt: self.last_attempt, is_local, ..Self::new(now) };
         let old = std::mem::replace(self, fresh);
         let sent = old.attempts.into_values().flat_map(|attempt| attempt.questions).flatten();
         let waiting = old.queues.into_iter().rev().flat_map(|queue| queue.waiting);

@@ -112,6 +112,19 @@ fn a_slow_renewal_holds_up_no_other_for_long() {
 }
 
 #[test]
+fn only_a_follower_pauses_between_batches() {
+    for is_local in [false, true] {
+        let mut member = Follower::new();
+        member.backlog.restart(is_local, member.now);
+        member.renew(0..2);
+        let (attempt, _) = member.begin().expect("a batch");
+        member.answer_all(attempt, 2, None);
+        member.renew(2..4);
+        assert_eq!(member.begin().is_some(), is_local);
+    }
+}
+
+#[test]
 fn etcd_gets_the_rest_of_a_batch_one_by_one() {
     let mut follower = Follower::new();
     follower.renew(0..100);
@@ -147,7 +160,7 @@ fn a_new_leader_gets_all_open_questions_at_once_and_the_old_one_is_not_heard() {
     let attempts = follower.begin_all();
     follower.answer_all(attempts[0].0, 1, ONE);
     follower.backlog.on_end(attempts[1].0, None, follower.now);
-    follower.backlog.restart(follower.now);
+    follower.backlog.restart(false, follower.now);
     let (_, mut leases) = follower.begin().expect("a batch");
     leases.sort_unstable();
     assert!(leases.into_iter().eq(1..40));
