@@ -18,9 +18,11 @@ pub(crate) const APPLY_BATCH_MAX: usize = 256;
 /// Transactions whose long ranges wait for the thread `scans`. When it is full, apply reads the ranges itself.
 pub(crate) const SCANS_MAX: usize = 256;
 
-/// Inputs for the watch hub. When it is full, events are left out and the hub reads them from the store later; the
-/// front door keeps its requests.
+/// Inputs for the watch hub. When it is full, apply keeps its events, and the front door its requests.
 pub(crate) const WATCH_INPUTS_MAX: usize = 1024;
+
+/// The events that apply keeps then. Beyond that they are left out, and the hub reads them from the store later.
+pub(crate) const UNSENT_EVENT_BYTES_MAX: usize = 32 << 20;
 
 /// Questions for the leader. As many again wait in the task that asks it. When both are full, the front door answers "too many
 /// requests". There is room for a renewal of each lease of a large cluster; memory is taken only for questions that wait.

@@ -2,6 +2,7 @@
 
 mod outbox;
 mod slow_entries;
+mod unsent_events;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +17,7 @@ use tracing::{info, warn};
 
 use self::outbox::ConsensusOutbox;
 use self::slow_entries::Stopwatch;
+use self::unsent_events::UnsentEvents;
 use super::commit::CommitInput;
 use super::publisher::Publisher;
 use super::scans;
@@ -67,7 +69,7 @@ pub(crate) fn start(
         inputs,
         consensus: ConsensusOutbox::new(shared.consensus.clone(), Arc::clone(&shared.applied)),
         outputs,
-        unsent_events: Vec::new(),
+        unsent_events: UnsentEvents::default(),
         is_watched: Arc::clone(&shared.is_watched),
         inboxes: Arc::clone(&shared.inboxes),
         notices: shared.notices.clone(),
@@ -86,8 +88,7 @@ struct ApplyThread<C> {
     inputs: Receiver<Input>,
     consensus: ConsensusOutbox,
     outputs: Outputs,
-    /// Events that the watch thread has not taken yet.
-    unsent_events: Vec<Arc<mvcc::EventBatch>>,
+    unsent_events: UnsentEvents,
     is_watched: Arc<AtomicBool>,
     inboxes: Arc<[Arc<Inbox>]>,
     notices: Notices,
@@ -267,15 +268,7 @@ impl<C: Clock> ApplyThread<C> {
         if !self.is_watched.load(Ordering::SeqCst) {
             return self.unsent_events.clear();
         }
-        let events = std::mem::take(&mut self.unsent_events);
-        match self.outputs.watch.try_send(WatchInput::Events(events)) {
-            Ok(()) | Err(TrySendError::Disconnected(_)) => {}
-            // The hub notices the gap before the last batch of events, and reads the missing events from the store.
-            Err(TrySendError::Full(WatchInput::Events(unsent))) => {
-                self.unsent_events.extend(unsent.last().cloned());
-            }
-            Err(TrySendError::Full(_)) => unreachable!("events were sent"),
-        }
+        self.unsent_events.send(&self.outputs.watch);
     }
 
     /// Passes changes of the members and snapshots to the transport.

@@ -1,0 +1,82 @@
+//! The events that wait for room in the queue of the watch thread.
+
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, TrySendError};
+
+use mvcc::{Event, EventBatch};
+use rpc::WatchInput;
+
+use crate::shared::queues::UNSENT_EVENT_BYTES_MAX;
+
+/// Apply never waits for the hub. It keeps the events instead, because a compaction would cancel the watchers that have to read
+/// them from the store.
+#[derive(Debug, Default)]
+pub(super) struct UnsentEvents {
+    batches: Vec<Arc<EventBatch>>,
+    /// So many of the first batches have met a full queue, and have so many bytes.
+    counted: usize,
+    bytes: usize,
+}
+
+impl UnsentEvents {
+    pub(super) fn is_empty(&self) -> bool {
+        self.batches.is_empty()
+    }
+
+    pub(super) fn append(&mut self, batches: &mut Vec<Arc<EventBatch>>) {
+        self.batches.append(batches);
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.batches.clear();
+        self.counted = 0;
+        self.bytes = 0;
+    }
+
+    /// Sends all events, or keeps them if the queue is full.
+    pub(super) fn send(&mut self, watch: &SyncSender<WatchInput>) {
+        let input = WatchInput::Events(std::mem::take(&mut self.batches));
+        let Err(TrySendError::Full(WatchInput::Events(mut batches))) = watch.try_send(input) else {
+            return self.clear();
+        };
+        let new_events = batches[self.counted..].iter().flat_map(|batch| batch.events.iter());
+        self.bytes += new_events.map(memory_of).sum::<usize>();
+        if self.bytes > UNSENT_EVENT_BYTES_MAX {
+            // The hub notices the gap before the last batch, and reads the missing events from the store.
+            batches.drain(..batches.len() - 1);
+            self.bytes = 0;
+        }
+        self.counted = batches.len();
+        self.batches = batches;
+    }
+}
+
+fn memory_of(event: &Event) -> usize {
+    size_of::<Event>() + event.kv.len() + event.prev_kv.as_ref().map_or(0, |row| row.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_wait_for_a_full_queue_up_to_the_limit() {
+        let kv = bytes::Bytes::from(vec![0; UNSENT_EVENT_BYTES_MAX / 4]);
+        let event = Event { kind: mvcc::EventKind::Put, kv, prev_kv: None };
+        let events = Arc::new(vec![event]);
+        for (last, expected) in [(4, &[2, 3, 4][..]), (6, &[5, 6])] {
+            let (watch, inputs) = std::sync::mpsc::sync_channel(1);
+            let mut unsent = UnsentEvents::default();
+            for revision in 1..=last {
+                let batch = EventBatch { revision, events: Arc::clone(&events), with_prev: false };
+                unsent.append(&mut vec![Arc::new(batch)]);
+                unsent.send(&watch);
+            }
+            inputs.try_recv().expect("the first revision");
+            unsent.send(&watch);
+            let Ok(WatchInput::Events(batches)) = inputs.try_recv() else { panic!("no events") };
+            assert_eq!(batches.iter().map(|it| it.revision).collect::<Vec<_>>(), expected);
+            assert!(unsent.is_empty());
+        }
+    }
+}
