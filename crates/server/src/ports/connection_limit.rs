@@ -19,6 +19,8 @@ const PEER_CONNECTIONS_USUAL: usize = 100;
 /// The most connections from other members if descriptors are plentiful. A follower that runs etcd keeps one for each stream
 /// whose renewals it forwards at the same time, and these must not keep raft's connections waiting.
 const PEER_CONNECTIONS_MAX: usize = 4096;
+/// The peer port gets a quarter of the descriptors beyond this number. Below it, clients may need them all.
+const PLENTIFUL_FDS: usize = 30_000;
 /// The connections that are reserved for the metrics port, so that probes are answered when clients have used up their own
 /// limit.
 const METRICS_CONNECTIONS_MIN: usize = 20;
@@ -76,7 +78,8 @@ impl ConnectionLimits {
             )));
         }
         let connections = limit - own;
-        let peers_max = (connections / 16).clamp(PEER_CONNECTIONS_USUAL, PEER_CONNECTIONS_MAX);
+        let spare = connections.saturating_sub(PLENTIFUL_FDS) / 4;
+        let peers_max = (PEER_CONNECTIONS_USUAL + spare).min(PEER_CONNECTIONS_MAX);
         let peers_max = peers_max.min(connections / 3);
         let metrics_max = connections - peers_max;
         let max = metrics_max - METRICS_CONNECTIONS_MIN;
@@ -117,7 +120,8 @@ mod tests {
     fn the_peer_port_gets_more_only_of_plentiful_descriptors() {
         let peers = |limit| divide(limit, 1).expect("enough")[2];
         assert_eq!(peers(1024), PEER_CONNECTIONS_USUAL);
-        assert!(peers(20_000) > 1000);
+        assert_eq!(peers(30_000), PEER_CONNECTIONS_USUAL);
+        assert!(peers(40_000) > 2000);
         assert_eq!(peers(usize::MAX), PEER_CONNECTIONS_MAX);
     }
 
