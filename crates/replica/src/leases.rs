@@ -78,6 +78,8 @@ pub(crate) struct Leases {
     extended_until: Duration,
     /// Whether the first extension is not over yet.
     is_new: bool,
+    /// See [`Leases::next_due`]. It is kept, because consensus asks for it at every turn.
+    due: Option<Duration>,
 }
 
 impl Leases {
@@ -112,6 +114,7 @@ impl Leases {
             inherited_index: applied + unapplied.len() as u64,
             extended_until,
             is_new: true,
+            due: Some(now),
         };
         leases.handle_appended(unapplied);
         leases
@@ -130,9 +133,15 @@ impl Leases {
     }
 
     /// When [`Leases::advance`] is due although nothing has happened.
+    #[inline]
     pub(crate) fn next_due(&self) -> Option<Duration> {
+        self.due
+    }
+
+    /// Works out [`Leases::next_due`], as the last of the steps that begin with [`Leases::advance`].
+    pub(crate) fn schedule(&mut self) {
         let round = self.primary.next_due().filter(|_| matches!(self.round, Round::Over));
-        round.into_iter().chain(self.is_new.then_some(self.extended_until)).min()
+        self.due = round.into_iter().chain(self.is_new.then_some(self.extended_until)).min();
     }
 
     /// Whether there is work at this time and applied index.
@@ -142,7 +151,7 @@ impl Leases {
             || !self.arrived.is_empty()
             || !self.confirmed.is_empty()
             || matches!(self.round, Round::Encoded(_))
-            || self.next_due().is_some_and(|due| due <= now)
+            || self.due.is_some_and(|due| due <= now)
     }
 
     /// Takes a question. Returns the answer if that needs no confirmation.

@@ -12,6 +12,7 @@ use crate::message::{Effect, LeaseAnswer, LeaseQuestion};
 
 impl Replica {
     /// When [`Replica::keep_leases`] is due without an event.
+    #[inline]
     #[must_use]
     pub fn leases_due(&self) -> Option<Duration> {
         self.leases.as_ref()?.next_due()
@@ -30,6 +31,7 @@ impl Replica {
         }
     }
 
+    #[cold]
     fn promote_to_primary(&mut self, now: Duration) {
         let log = self.node.storage();
         let first = self.applied + 1;
@@ -56,6 +58,7 @@ impl Replica {
         answer(tokens.map(|token| (token, LeaseAnswer::NotPrimary)).collect(), out);
     }
 
+    #[inline(never)]
     fn advance_leases(&mut self, now: Duration, out: &mut Vec<Effect>) {
         let Some(mut leases) = self.leases.take() else { return };
         leases.advance(self.applied, now);
@@ -75,6 +78,7 @@ impl Replica {
         if let Some(context) = leases.next_confirmation() {
             self.node.read_index(context);
         }
+        leases.schedule();
         self.leases = Some(leases);
     }
 
