@@ -150,7 +150,7 @@ mod tests {
         );
         assert_eq!(
             findings("bolt", "[target.'cfg(unix)'.dependencies.rpc]\npath = \"x\"\n"),
-            "Cargo.toml:6: bolt (rank 2) must not depend on rpc (rank 8)\n"
+            "Cargo.toml:6: bolt (rank 2) must not depend on rpc (rank 9)\n"
         );
         assert_eq!(findings("mvcc", "[dev-dependencies]\nrpc.workspace = true\n"), "");
     }
@@ -159,8 +159,8 @@ mod tests {
     fn the_proxy_uses_no_part_of_a_member() {
         assert_eq!(
             findings("proxy", "rpc.workspace = true\nserver.workspace = true\n"),
-            "Cargo.toml:6: proxy (rank 8) must not depend on rpc (rank 8)\n\
-             Cargo.toml:7: proxy (rank 8) must not depend on server (rank 9)\n"
+            "Cargo.toml:6: proxy (rank 9) must not depend on rpc (rank 9)\n\
+             Cargo.toml:7: proxy (rank 9) must not depend on server (rank 10)\n"
         );
     }
 
