@@ -80,7 +80,7 @@ fn collect(history: &History) -> BTreeMap<i64, Lease<'_>> {
 }
 
 impl<'a> Lease<'a> {
-    /// When the first call of this kind began; `u64::MAX` if there is none.
+    /// Returns the time at which the first call with this operation was sent, or `u64::MAX` if the lease has none.
     fn first(&self, operation: &LeaseOperation) -> u64 {
         let call = self.calls.iter().find(|call| call.operation == *operation);
         call.map_or(u64::MAX, |call| call.begin)
