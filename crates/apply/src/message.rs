@@ -51,8 +51,6 @@ pub enum Command {
     KeysOfLease(i64),
     /// Lists all leases for this user. Answered by [`Answer::Leases`].
     LeaseLeases(auth::Identity),
-    /// Lists some keys with their leases, from the first on or after this one. Answered by [`Answer::LeasedKeys`].
-    LeasedKeys(Option<(i64, Bytes)>),
     /// Gets a committed view of the whole backend with everything applied so far, for Hash, HashKV
     /// and Snapshot. Answered by [`Answer::View`].
     View,
@@ -73,8 +71,6 @@ pub enum Answer {
     KeysOfLease(Option<Vec<Bytes>>),
     /// The ids of all leases in ascending order, or why the user may not read all of their keys.
     Leases(Result<Vec<i64>, api::Error>),
-    /// Leases with their keys, in the order of the leases; empty after the last one.
-    LeasedKeys(Vec<(i64, Bytes)>),
     /// The request that is to be proposed, or why it is refused.
     Prepared(Result<Box<Draft>, api::Error>),
     /// A committed view of the backend.

@@ -43,16 +43,11 @@ impl Tasks {
     }
 }
 
-/// Takes the content of an [`apply::Answer::LeasedKeys`].
-pub(crate) type LeasedKeysSender = oneshot::Sender<Vec<(i64, Bytes)>>;
-
 /// What tasks and worker threads of this core's runtime send to it.
 #[derive(Debug)]
 pub(crate) enum TaskMessage {
     /// An HTTP page needs a linearizable read.
     PageRead(oneshot::Sender<Result<(), Error>>),
-    /// An HTTP page needs the keys with a lease that follow this one.
-    LeasedKeys(Option<(i64, Bytes)>, LeasedKeysSender),
     /// Another thread has computed the response of a unary call.
     WorkerResult(WorkerResult),
     /// A range has proved too large for its [trial](Job::start_trial), or for the free memory. It has at least `bytes`.

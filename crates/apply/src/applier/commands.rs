@@ -8,21 +8,6 @@ use super::Applier;
 use crate::message::{Answer, Command, Output};
 
 impl Applier {
-    /// The next keys with a lease: so few that entries hardly wait for them.
-    fn leased_keys(&self, after: Option<(i64, Bytes)>) -> Vec<(i64, Bytes)> {
-        const KEYS_MAX: usize = 1000;
-        const BYTES_MAX: usize = 256 << 10;
-        let mut bytes = 0;
-        let table = self.lessor.table();
-        let keys = table.attachments(after.as_ref().map(|(id, key)| (*id, &key[..])));
-        let keys = keys.take(KEYS_MAX).take_while(|(_, key)| {
-            let has_room = bytes < BYTES_MAX;
-            bytes += key.len();
-            has_room
-        });
-        keys.map(|(id, key)| (id, Bytes::copy_from_slice(key))).collect()
-    }
-
     pub(super) fn handle_command(
         &mut self,
         token: u64,
@@ -31,7 +16,6 @@ impl Applier {
         out: &mut Output,
     ) {
         let answer = match command {
-            Command::LeasedKeys(after) => Answer::LeasedKeys(self.leased_keys(after)),
             Command::KeysOfLease(id) => {
                 let table = self.lessor.table();
                 let keys = || table.keys(id).map(Bytes::copy_from_slice).collect();

@@ -35,9 +35,6 @@ impl EventLoop {
                 }
             }
             CoreMessage::Limits(limits) => self.core.set_limits(limits),
-            CoreMessage::Answer { token, answer: apply::Answer::LeasedKeys(keys) } => {
-                self.core.pending.commands.on_leased_keys(token, keys);
-            }
             CoreMessage::Answer { token, answer } => self.on_answer(token, answer),
             CoreMessage::Restored(reader) => {
                 self.pages.handle_restore(reader.clone());
@@ -177,7 +174,6 @@ impl EventLoop {
             // The client has given up, and the access log has its call as one without an effect.
             apply::Answer::Prepared(_) if !is_open => return,
             apply::Answer::Prepared(draft) => service::on_prepared(core, &call, draft, attachment),
-            apply::Answer::LeasedKeys(_) => unreachable!("only pages ask for leased keys"),
             apply::Answer::Tables { .. } | apply::Answer::KeysOfLease(_) => {
                 unreachable!("no core asks for these")
             }
@@ -212,9 +208,6 @@ impl EventLoop {
     pub(super) fn on_task_message(&mut self, message: TaskMessage) {
         match message {
             TaskMessage::PageRead(page) => self.core.pending.reads.add_page(page),
-            TaskMessage::LeasedKeys(after, page) => {
-                self.core.pending.commands.ask_leased_keys(after, page)
-            }
             TaskMessage::WorkerResult(result) => self.on_worker_result(result),
             TaskMessage::LargeRange { call, request, bytes } => {
                 let next = service::kv::put_off(&self.core, &call, request, bytes);

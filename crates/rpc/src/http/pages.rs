@@ -67,6 +67,7 @@ struct Shared {
     metrics: Arc<Metrics>,
     /// The reader of the current state. It is replaced after a snapshot, so that the old state is not kept.
     reader: RwLock<mvcc::Reader>,
+    leases: lease::Reader,
     to_core: mpsc::UnboundedSender<TaskMessage>,
     limits: Arc<Limits>,
     gateway: Gateway,
@@ -84,6 +85,7 @@ impl Pages {
             state: Arc::clone(&link.state),
             metrics: Arc::clone(&link.metrics),
             reader: RwLock::new(link.reader.clone()),
+            leases: link.leases.clone(),
             to_core: tasks.to_core.clone(),
             gateway: Gateway { client: tasks.client.clone(), limits: Arc::clone(&limits) },
             limits,

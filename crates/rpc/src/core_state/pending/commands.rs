@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::sync::mpsc::TrySendError;
 
 use api::Error;
-use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -12,7 +11,6 @@ use tokio::time::Instant;
 use super::Failure;
 use super::proposals::Attachment;
 use crate::call::CallInfo;
-use crate::task::LeasedKeysSender;
 use crate::{AskLeader, LeaderRequest, Link, Token};
 
 /// Commands that may wait for room in the apply thread's queue before further ones are refused.
@@ -46,9 +44,8 @@ pub(crate) struct Commands {
     last_token: Token,
     /// The commands that the apply thread has not got yet, with their tokens.
     unsent: VecDeque<(u64, apply::Command)>,
-    /// The waiting calls and pages, by their tokens.
+    /// The waiting calls, by their tokens.
     waiting: FxHashMap<u64, PendingCommand>,
-    waiting_pages: FxHashMap<u64, LeasedKeysSender>,
 }
 
 impl Commands {
@@ -57,7 +54,6 @@ impl Commands {
             last_token: Token::start(core),
             unsent: VecDeque::new(),
             waiting: FxHashMap::default(),
-            waiting_pages: FxHashMap::default(),
         }
     }
 
@@ -108,21 +104,6 @@ impl Commands {
         link.tell_consensus(replica::Event::Lease { token, question })?;
         self.waiting.insert(token, PendingCommand::of(call));
         Ok(())
-    }
-
-    /// Asks the apply thread for keys with a lease, on behalf of a page.
-    pub(crate) fn ask_leased_keys(&mut self, after: Option<(i64, Bytes)>, page: LeasedKeysSender) {
-        let token = self.last_token.advance();
-        self.waiting_pages.retain(|_, page| !page.is_closed());
-        self.waiting_pages.insert(token, page);
-        self.unsent.push_back((token, apply::Command::LeasedKeys(after)));
-    }
-
-    /// Passes the answer on to the page, if that still waits.
-    pub(crate) fn on_leased_keys(&mut self, token: u64, keys: Vec<(i64, Bytes)>) {
-        if let Some(page) = self.waiting_pages.remove(&token) {
-            let _ = page.send(keys);
-        }
     }
 
     /// Removes and returns the call that waits for this answer.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::Error;
-use bytes::Bytes;
 use hotspots::{Load, Measure, Sketch, Slowest, Summary, Window};
 use http::{Method, Request, StatusCode};
 use serde_json::{Value, json};
@@ -13,7 +12,6 @@ use tokio::time::{Instant, timeout};
 
 use super::{Page, RequestBody, Shared, admin, error, method_not_allowed};
 use crate::observe::activity::name_text;
-use crate::task::TaskMessage;
 use crate::transport::Remote;
 use crate::{Activity, WatchInput};
 
@@ -47,7 +45,7 @@ async fn report(shared: &Shared) -> Result<Value, Error> {
     let activity = Arc::clone(&shared.activity);
     let hot_spots = tokio::task::spawn_blocking(move || hot_spots(&activity));
     let watchers = count_watchers(shared).await?;
-    let leases = count_leases(shared).await?;
+    let leases = count_leases(shared).await;
     let mut report = hot_spots.await.map_err(|_| Error::Stopped)?;
     report["member_id"] = cluster::hex(shared.state.member_id).into();
     report["watchers"] =
@@ -114,20 +112,22 @@ async fn count_watchers(shared: &Shared) -> Result<PrefixCounts, Error> {
     Ok(counts)
 }
 
-/// Asks the apply thread for all keys with a lease, in steps that hold up no writes.
-async fn count_leases(shared: &Shared) -> Result<PrefixCounts, Error> {
+/// Counts all keys with a lease, in steps that hold up neither apply nor this core's clients.
+async fn count_leases(shared: &Shared) -> PrefixCounts {
+    const STEP_KEYS: usize = 1000;
     let mut counts = PrefixCounts::default();
-    let mut after = None::<(i64, Bytes)>;
+    let mut after = None::<(i64, Vec<u8>)>;
     loop {
-        let (answer, answered) = oneshot::channel();
-        let asked = shared.to_core.send(TaskMessage::LeasedKeys(after, answer));
-        asked.map_err(|_| Error::Stopped)?;
-        let mut keys = answered.await.map_err(|_| Error::Stopped)?;
-        keys.iter().for_each(|(lease, key)| counts.add(*lease, key));
-        after = keys.pop();
+        after = {
+            let table = shared.leases.table();
+            let keys = table.attachments(after.as_ref().map(|(id, key)| (*id, &key[..])));
+            let counted = keys.take(STEP_KEYS).inspect(|(id, key)| counts.add(*id, key));
+            counted.last().map(|(id, key)| (id, key.to_vec()))
+        };
         if after.is_none() {
-            return Ok(counts);
+            return counts;
         }
+        tokio::task::yield_now().await;
     }
 }
 
