@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
 use sim::rng::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -283,7 +284,7 @@ async fn read(mut from: OwnedReadHalf, to: mpsc::Sender<(Instant, Bytes)>) -> io
 /// The member that has opened the connection between two ports of the loopback address. It is the
 /// one whose process has the socket.
 fn caller(from: u16, to: u16, pids: &[u32]) -> Option<usize> {
-    let inode = inode(from, to)?;
+    let inode = ask_for_inode(from, to).or_else(|| inode(from, to))?;
     let wanted = format!("socket:[{inode}]");
     pids.iter().position(|pid| {
         let Ok(entries) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
@@ -292,7 +293,46 @@ fn caller(from: u16, to: u16, pids: &[u32]) -> Option<usize> {
     })
 }
 
-/// The inode of the caller's end of a connection, from the kernel's table.
+/// The inode of the caller's end of a connection, if the kernel has `sock_diag`. Reading its whole table instead takes so long that on
+/// a busy machine members give up, and their next attempts add to the delay.
+#[expect(clippy::host_endian_bytes, reason = "the kernel of this host reads and writes them")]
+fn ask_for_inode(from: u16, to: u16) -> Option<String> {
+    const SOCK_DIAG_BY_FAMILY: u16 = 20;
+    const NLM_F_REQUEST: u16 = 1;
+    const REQUEST_BYTES: u32 = 72;
+    const LOOPBACK: [u8; 16] = [127, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+    /// Where the answer has its type, and the inode.
+    const TYPE_AT: usize = 4;
+    const INODE_AT: usize = 84;
+    let request: [&[u8]; 12] = [
+        // `nlmsghdr`, without a sequence number and a sender.
+        &REQUEST_BYTES.to_ne_bytes(),
+        &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
+        &NLM_F_REQUEST.to_ne_bytes(),
+        &[0; 8],
+        // `inet_diag_req_v2`: IPv4 and TCP, any state, both ends, any interface, no cookie.
+        &[2, 6, 0, 0],
+        &[0xff; 4],
+        &from.to_be_bytes(),
+        &to.to_be_bytes(),
+        &LOOPBACK,
+        &LOOPBACK,
+        &[0; 4],
+        &[0xff; 8],
+    ];
+    let protocol = Some(netlink::SOCK_DIAG);
+    let socket =
+        socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol);
+    let mut socket = fs::File::from(socket.ok()?);
+    io::Write::write_all(&mut socket, &request.concat()).ok()?;
+    let mut answer = [0; 512];
+    let length = io::Read::read(&mut socket, &mut answer).ok()?;
+    let inode = *answer[..length].get(INODE_AT..)?.first_chunk::<4>()?;
+    let is_found = answer[TYPE_AT..].starts_with(&SOCK_DIAG_BY_FAMILY.to_ne_bytes());
+    is_found.then(|| u32::from_ne_bytes(inode).to_string())
+}
+
+/// The same from the kernel's table.
 fn inode(from: u16, to: u16) -> Option<String> {
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
     // The columns are number, local address, remote address, state, queues, timer, retransmits,
