@@ -64,6 +64,8 @@ pub struct Options {
     pub outstanding_per_watcher: usize,
     /// The number of unacknowledged bytes of events at which a stream has used up its allowance.
     pub outstanding_bytes_max: usize,
+    /// With this many unacknowledged bytes on all streams together, each has only a small allowance, and must borrow the rest.
+    pub crowded_bytes: usize,
     /// The memory that all streams together may borrow beyond their allowances; none by default.
     pub reserve_bytes: usize,
     /// The most bytes of events in a response with several revisions, unless its watcher allows
@@ -79,6 +81,7 @@ impl Default for Options {
             outstanding_max: 1024,
             outstanding_per_watcher: 4,
             outstanding_bytes_max: 1 << 20,
+            crowded_bytes: 128 << 20,
             reserve_bytes: 0,
             // Well below gRPC's default limit of 4 MiB, and below 1 MiB also as JSON.
             response_bytes_max: 512 << 10,
@@ -157,6 +160,8 @@ pub struct Response {
     pub revision: i64,
     /// The content.
     pub kind: Kind,
+    /// Whether the stream has no allowance left, so that the acknowledgement must not wait for others.
+    pub is_ack_urgent: bool,
 }
 
 impl Response {

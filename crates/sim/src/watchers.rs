@@ -27,7 +27,13 @@ pub fn hub_options(settings: &Settings, seed: u64) -> Options {
     };
     match settings.watch_outstanding {
         ..10 => Options { outstanding_bytes_max: 64, response_bytes_max: 200, ..options },
-        10..100 => Options { reserve_bytes: 8 << 10, response_bytes_max: 1000, ..options },
+        10..100 => Options {
+            outstanding_bytes_max: 16 << 10,
+            crowded_bytes: 4 << 10,
+            reserve_bytes: 8 << 10,
+            response_bytes_max: 1000,
+            ..options
+        },
         _ => Options { reserve_bytes: 512 << 20, ..options },
     }
 }
@@ -301,11 +307,6 @@ impl World {
             stream.send(response);
         }
         self.serve_stream(number);
-        // With low limits no batch of acknowledgements gets full, and a long history would take a tick for each response.
-        let is_hurried = !self.is_hostile && self.plan.settings.watch_outstanding < 100;
-        if is_hurried && let Some(stream) = &mut self.watchers.list[number].stream {
-            stream.commands.tick();
-        }
         self.hand_over(number);
     }
 

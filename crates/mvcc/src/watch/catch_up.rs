@@ -182,7 +182,7 @@ impl<'a> Pass<'a> {
         }
         // DIFF(etcd): etcd puts up to 1,000 revisions of any size into a response, which clients with
         // gRPC's default limit cannot receive.
-        let bytes_max = match chosen.iter().all(|watcher| hub.watchers[*watcher].fragment) {
+        let wanted_bytes = match chosen.iter().all(|watcher| hub.watchers[*watcher].fragment) {
             true => FRAGMENTED_BYTES_MAX,
             false => hub.options.response_bytes_max,
         };
@@ -199,7 +199,7 @@ impl<'a> Pass<'a> {
             rows: 0,
             revisions: 0,
             bytes: 0,
-            bytes_max,
+            bytes_max: hub.reserve.affordable(wanted_bytes, &hub.options),
             earlier_events: 0,
             hit: false,
         }

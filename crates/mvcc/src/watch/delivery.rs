@@ -122,8 +122,10 @@ impl Hub {
         out: &mut Vec<Response>,
     ) {
         let stream = &mut self.streams[stream];
-        let response = Response { stream: stream.id, watch_id, revision, kind };
+        let mut response =
+            Response { stream: stream.id, watch_id, revision, kind, is_ack_urgent: false };
         self.pending_events += stream.count(&response, &self.options, &mut self.reserve);
+        response.is_ack_urgent = !stream.has_allowance(&self.options, &self.reserve, 0);
         out.push(response);
     }
 

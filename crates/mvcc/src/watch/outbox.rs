@@ -8,8 +8,8 @@ use super::{Command, Response, StreamId};
 /// With this many commands waiting for room in the hub's queue, the front door takes no more requests of watch streams.
 const WATCH_BACKLOG_MAX: usize = 10_000;
 
-/// Acknowledgements wake the hub only once they are for this many responses, or this many bytes of events. The hub lets a stream
-/// have eight times as much on its way.
+/// Acknowledgements wake the hub once they are for this many responses or bytes of events, or if one is urgent. That is an eighth
+/// of a stream's usual allowance.
 const HELD_RESPONSES_MAX: usize = 128;
 const HELD_BYTES_MAX: usize = 128 << 10;
 
@@ -58,13 +58,14 @@ pub struct Outbox {
     /// The responses that went to the connection and are not acknowledged yet, and the bytes of their events.
     sent: u32,
     sent_bytes: usize,
+    is_ack_urgent: bool,
 }
 
 impl Outbox {
     /// Creates the empty outbox of a stream.
     #[must_use]
     pub fn new(stream: StreamId) -> Self {
-        Self { stream, waiting: VecDeque::new(), sent: 0, sent_bytes: 0 }
+        Self { stream, waiting: VecDeque::new(), sent: 0, sent_bytes: 0, is_ack_urgent: false }
     }
 
     /// The stream's id at the hub.
@@ -104,6 +105,7 @@ impl Outbox {
     fn count(&mut self, response: &Response) {
         self.sent += 1;
         self.sent_bytes += response.bytes();
+        self.is_ack_urgent |= response.is_ack_urgent;
     }
 
     /// Acknowledges the responses that were sent. Returns false, and does nothing, while the client does not keep up.
@@ -112,6 +114,7 @@ impl Outbox {
         if unsent.has_room() && self.sent > 0 {
             let responses = std::mem::take(&mut self.sent);
             commands.acknowledge(self.stream, responses, std::mem::take(&mut self.sent_bytes));
+            commands.is_due |= std::mem::take(&mut self.is_ack_urgent);
         }
         unsent.has_room()
     }
@@ -186,7 +189,7 @@ mod tests {
     const ROOM: Unsent = Unsent { stream: Unsent::STREAM_MAX, connection: UNSENT_SHARED_MAX };
 
     fn progress(revision: i64) -> Response {
-        Response { stream: 1, watch_id: 0, revision, kind: Kind::Progress }
+        Response { stream: 1, watch_id: 0, revision, kind: Kind::Progress, is_ack_urgent: false }
     }
 
     fn acknowledged(commands: &mut Commands) -> u32 {
@@ -223,8 +226,13 @@ mod tests {
     }
 
     #[test]
-    fn acknowledgements_wait_for_a_tick_a_command_or_many_more() {
-        let causes: [fn(&mut Commands); 4] = [
+    fn acknowledgements_wait_for_a_tick_a_command_an_urgent_one_or_many_more() {
+        let causes: [fn(&mut Commands); 5] = [
+            |commands| {
+                let mut outbox = Outbox::new(2);
+                assert!(outbox.offer(&Response { is_ack_urgent: true, ..progress(1) }, ROOM));
+                outbox.acknowledge(ROOM, commands);
+            },
             Commands::tick,
             |commands| commands.push(Command::Progress { stream: 1 }),
             |commands| commands.acknowledge(2, HELD_RESPONSES_MAX as u32, 0),

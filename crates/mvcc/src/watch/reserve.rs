@@ -2,6 +2,7 @@
 //!
 //! Events that are only in the store are lost to a compaction. etcd keeps 130 responses of any size for a client that pauses,
 //! after the 4 MiB that the kernel takes, so such a client survives a compaction there. The reserve lends at least as much.
+//! It also shrinks the allowances while very many clients pause, since their sum has no other bound.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -9,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Kind, Response};
+use super::{Kind, Options, Response};
 use crate::Event;
 
 /// The weight of the responses for which a stream may borrow. Each of its watchers adds [`RESPONSE_WEIGHT_MAX`], since one change
@@ -24,11 +25,15 @@ const SLICE_BYTES: usize = 160;
 const EVENT_BYTES: usize = size_of::<Event>() + 64;
 /// A stream may hold this many times what is free. So a stream that never reads again leaves room for others.
 const SHARE_FACTOR: usize = 3;
+/// While the hub is crowded, the limits of one stream are divided by this.
+const CROWDED_DIVISOR: usize = 32;
 
 #[derive(Debug)]
 pub(super) struct Reserve {
     bytes_max: usize,
     bytes: usize,
+    /// The bytes of events that all streams have not acknowledged, whether they are borrowed or not.
+    pub(super) unacknowledged_bytes: usize,
     /// The events that loans refer to, by their address. They count once, however many streams wait for them.
     slices: BTreeMap<usize, Slice>,
 }
@@ -62,18 +67,39 @@ struct Loan {
 
 impl Reserve {
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, bytes: 0, slices: BTreeMap::new() }
+        Self { bytes_max, bytes: 0, unacknowledged_bytes: 0, slices: BTreeMap::new() }
     }
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
+    fn free(&self) -> usize {
+        self.bytes_max.saturating_sub(self.bytes)
+    }
+
+    fn is_crowded(&self, options: &Options) -> bool {
+        self.unacknowledged_bytes >= options.crowded_bytes
+    }
+
+    /// The bytes of events that a stream may have on their way without borrowing.
+    pub(super) fn allowance(&self, options: &Options) -> usize {
+        let bytes = options.outstanding_bytes_max;
+        if self.is_crowded(options) { bytes.div_ceil(CROWDED_DIVISOR) } else { bytes }
+    }
+
+    /// How many of the `wanted` bytes of events may be read from the store for the next responses.
+    pub(super) fn affordable(&self, wanted: usize, options: &Options) -> usize {
+        if !self.is_crowded(options) {
+            return wanted;
+        }
+        wanted.min(self.free().max(options.response_bytes_max / CROWDED_DIVISOR))
+    }
+
     /// Whether a stream with these loans and so many watchers could still borrow if it had `factor` times as much.
     pub(super) fn has_room(&self, loans: &Loans, watchers: usize, factor: usize) -> bool {
-        let free = self.bytes_max.saturating_sub(self.bytes);
         let of_watchers = watchers.saturating_mul(RESPONSE_WEIGHT_MAX);
-        loans.bytes.saturating_mul(factor) < free.saturating_mul(SHARE_FACTOR)
+        loans.bytes.saturating_mul(factor) < self.free().saturating_mul(SHARE_FACTOR)
             && loans.weight.saturating_mul(factor) < STREAM_WEIGHT_MAX.saturating_add(of_watchers)
     }
 

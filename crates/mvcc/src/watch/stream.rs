@@ -68,21 +68,22 @@ impl Stream {
         options.outstanding_max.max(options.outstanding_per_watcher * self.watchers.len())
     }
 
-    fn has_allowance(&self, options: &Options, more: usize) -> bool {
+    /// Whether the stream gets events without borrowing, assuming `more` responses in addition to the unacknowledged ones.
+    pub(super) fn has_allowance(&self, options: &Options, reserve: &Reserve, more: usize) -> bool {
         self.unacknowledged.sizes.len() + more < self.responses_max(options)
-            && self.unacknowledged.bytes < options.outstanding_bytes_max
+            && self.unacknowledged.bytes < reserve.allowance(options)
     }
 
     /// Whether the stream gets no more events, assuming `more` responses in addition to the unacknowledged ones.
     pub(super) fn is_full(&self, options: &Options, reserve: &Reserve, more: usize) -> bool {
-        !self.has_allowance(options, more)
+        !self.has_allowance(options, reserve, more)
             && !reserve.has_room(&self.unacknowledged.loans, self.watchers.len(), 1)
     }
 
     /// Whether enough was acknowledged for stalled watchers to resume: half of the allowance, or of what it may borrow.
     pub(super) fn is_drained(&self, options: &Options, reserve: &Reserve) -> bool {
         self.unacknowledged.sizes.len() <= self.responses_max(options) / 2
-            && self.unacknowledged.bytes <= options.outstanding_bytes_max / 2
+            && self.unacknowledged.bytes <= reserve.allowance(options) / 2
             || reserve.has_room(&self.unacknowledged.loans, self.watchers.len(), 2)
     }
 
@@ -97,7 +98,7 @@ impl Stream {
             if let Kind::Events { events, .. } = &response.kind { events.len() } else { 0 };
         // Other responses are sent even to a full stream, so they could take all of the reserve.
         let borrows = matches!(response.kind, Kind::Events { .. } | Kind::Progress)
-            && !self.has_allowance(options, 0);
+            && !self.has_allowance(options, reserve, 0);
         let Unacknowledged { sizes, bytes, first, loans } = &mut self.unacknowledged;
         if borrows {
             reserve.lend(loans, *first + sizes.len() as u64, response);
@@ -105,6 +106,7 @@ impl Stream {
         let size = response.bytes();
         sizes.push_back((events, size));
         *bytes += size;
+        reserve.unacknowledged_bytes += size;
         events
     }
 
@@ -116,6 +118,7 @@ impl Stream {
         for (events, size) in sizes.drain(..count) {
             all_events += events;
             *bytes -= size;
+            reserve.unacknowledged_bytes -= size;
         }
         super::shrink(sizes);
         *first += count as u64;

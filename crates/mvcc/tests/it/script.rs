@@ -275,7 +275,7 @@ impl World {
     }
 
     fn say_responses(&mut self, said: &mut String) {
-        for Response { stream, watch_id, revision, kind } in self.out.drain(..) {
+        for Response { stream, watch_id, revision, kind, .. } in self.out.drain(..) {
             let _ = write!(said, "stream {stream} watch {watch_id} header {revision}: ");
             let _ = match kind {
                 Kind::Created => writeln!(said, "created"),

@@ -440,6 +440,7 @@ fn each_watcher_hears_of_its_events(
             outstanding_max,
             outstanding_per_watcher,
             outstanding_bytes_max,
+            crowded_bytes: 2000,
             reserve_bytes,
             response_bytes_max: 200,
         });

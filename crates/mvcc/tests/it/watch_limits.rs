@@ -23,9 +23,12 @@ struct World {
 
 impl World {
     fn new(reserve_bytes: usize) -> Self {
+        Self::with_options(Options { reserve_bytes, ..Options::default() })
+    }
+
+    fn with_options(options: Options) -> Self {
         let mut member = Member::open(MemDisk::new());
         let users = auth::Store::restore(&mut member.backend).expect("no users");
-        let options = Options { reserve_bytes, ..Options::default() };
         let mut hub = Hub::new(options, member.store.reader());
         hub.set_users(users.reader(), &mut Vec::new());
         Self { member, users, hub, out: Vec::new() }
@@ -193,6 +196,30 @@ fn paused_streams_share_their_events_and_fall_behind_when_the_reserve_is_used_up
         world.hub.command(Command::Close { stream }, &mut world.out);
     }
     assert_eq!(revisions_of(&world.read_all(), 0), (2..=41).collect::<Vec<_>>());
+}
+
+#[test]
+fn paused_streams_with_events_of_their_own_hold_little_each_and_miss_nothing() {
+    const STREAMS: u64 = 200;
+    const REVISIONS: i64 = 400;
+    for fragment in [false, true] {
+        let options = Options { crowded_bytes: MIB, reserve_bytes: MIB, ..Options::default() };
+        let mut world = World::with_options(options);
+        (0..REVISIONS).for_each(|_| world.put("k", &[4000]));
+        // Each catches up alone, so it gets its own copy of the events.
+        for stream in 0..STREAMS {
+            world.watch(Create { start_revision: 2, fragment, ..of_prefix(stream, "k") });
+            while world.hub.has_work() {
+                world.hub.sync(Duration::ZERO, &mut world.out).expect("a sound store");
+            }
+        }
+        let held: usize = world.out.iter().map(Response::bytes).sum();
+        assert!(held < 4 * MIB + STREAMS as usize * (48 << 10), "{held}");
+        let responses = world.read_all();
+        for stream in 0..STREAMS {
+            assert!(revisions_of(&responses, stream).into_iter().eq(2..=REVISIONS + 1));
+        }
+    }
 }
 
 #[test]

@@ -119,6 +119,7 @@ pub(crate) fn apply(
         watch: mvcc::watch::Options {
             progress_notify_interval: config.watch_progress_notify_interval,
             seed: clock.unix_time().as_nanos() as u64,
+            crowded_bytes: watch_reserve_bytes(resources) / 4,
             reserve_bytes: watch_reserve_bytes(resources),
             ..mvcc::watch::Options::default()
         },
