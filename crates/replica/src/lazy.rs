@@ -5,7 +5,9 @@
 
 use std::collections::VecDeque;
 
-use crate::{Event, Persist};
+use raft::ConfChangeV2;
+
+use crate::{Event, Persist, Proposal};
 
 /// A new commit index, for which the disk is not woken: the log would keep it in memory until the next sync, too.
 #[derive(Debug, Default)]
@@ -30,6 +32,93 @@ impl Unwritten {
     pub fn flush(&mut self, write: impl FnOnce(Persist)) {
         if !self.0.is_empty() {
             write(std::mem::take(&mut self.0));
+        }
+    }
+}
+
+/// What apply has to tell consensus. It is merged while the queue of consensus is full, because apply must not wait for
+/// consensus while consensus waits for apply.
+#[derive(Debug, Default)]
+pub struct Untold {
+    /// The id of the member's own proposals, for which no call waits.
+    proposal_id: u64,
+    /// The applied index that consensus was last told.
+    told: u64,
+    index: Option<u64>,
+    conf_changes: Vec<(u64, ConfChangeV2)>,
+    snapshot: Option<raft::Snapshot>,
+    /// Requests, which follow the index.
+    requests: VecDeque<Event>,
+}
+
+impl Untold {
+    /// Begins with nothing to tell. The member's own proposals get `proposal_id`.
+    #[must_use]
+    pub fn new(proposal_id: u64) -> Self {
+        Self { proposal_id, ..Self::default() }
+    }
+
+    /// Whether consensus has been told everything.
+    #[inline]
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.index.is_none() && self.requests.is_empty()
+    }
+
+    /// The applied index that consensus was last told.
+    #[must_use]
+    pub fn told(&self) -> u64 {
+        self.told
+    }
+
+    /// Takes from apply's output what is for consensus. `applied` is the applied index.
+    #[inline]
+    pub fn add(&mut self, out: &mut apply::Output, applied: u64) {
+        if applied != self.told || out.snapshot.is_some() || !out.conf_changes.is_empty() {
+            self.index = Some(applied);
+        }
+        self.conf_changes.append(&mut out.conf_changes);
+        if out.snapshot.is_some() {
+            self.snapshot = out.snapshot.take();
+        }
+        for (term, data) in out.leader_proposals.drain(..) {
+            self.requests.push_back(Event::ProposeAsLeader { term, data: vec![data] });
+        }
+        for requests in out.lease_requests.drain(..) {
+            self.requests.push_back(Event::LeaseRequests(requests));
+        }
+        if !out.proposals.is_empty() {
+            let own = out.proposals.drain(..).map(|data| Proposal { id: self.proposal_id, data });
+            self.requests.push_back(Event::Propose(own.collect()));
+        }
+    }
+
+    /// Passes events to `send` until it returns one because the queue is full. An index without other news goes to `publish`
+    /// first, and becomes an event only if that returns true because consensus waits for it.
+    #[inline]
+    pub fn tell(
+        &mut self,
+        publish: impl FnOnce(u64) -> bool,
+        mut send: impl FnMut(Event) -> Option<Event>,
+    ) {
+        if let Some(index) = self.index {
+            let is_alone = self.conf_changes.is_empty() && self.snapshot.is_none();
+            if !is_alone || publish(index) {
+                let conf_changes = std::mem::take(&mut self.conf_changes);
+                let event = Event::Applied { index, conf_changes, snapshot: self.snapshot.take() };
+                if let Some(Event::Applied { conf_changes, snapshot, .. }) = send(event) {
+                    self.conf_changes = conf_changes;
+                    self.snapshot = snapshot;
+                    return;
+                }
+            }
+            self.index = None;
+            self.told = index;
+        }
+        while let Some(request) = self.requests.pop_front() {
+            if let Some(refused) = send(request) {
+                return self.requests.push_front(refused);
+            }
         }
     }
 }
@@ -69,6 +158,34 @@ mod tests {
         assert_eq!(added(&[Some(3), None, Some(4), None]), [Some(3), None, Some(4), Some(5), None]);
         assert_eq!(added(&[Some(4), Some(6)]), [Some(4), Some(6)]);
         assert_eq!(added(&[Some(5)]), [Some(5)]);
+    }
+
+    #[test]
+    fn an_index_is_not_published_before_a_change_of_members_has_found_room() {
+        let mut untold = Untold::new(7);
+        let mut out = apply::Output::default();
+        out.conf_changes.push((1, ConfChangeV2::default()));
+        out.proposals.push("own".into());
+        for applied in [1, 2] {
+            untold.add(&mut out, applied);
+            untold.tell(|_| panic!("the change is not in the queue"), Some);
+        }
+        let mut sent = Vec::new();
+        untold.tell(
+            |_| panic!("the change is not in the queue"),
+            |event| {
+                sent.push(event);
+                None
+            },
+        );
+        let [Event::Applied { index: 2, conf_changes, .. }, Event::Propose(own)] = &sent[..] else {
+            panic!("{sent:?}");
+        };
+        assert_eq!((conf_changes.len(), own[0].id), (1, 7));
+        untold.add(&mut out, 3);
+        untold.tell(|index| index != 3, |_| panic!("consensus does not wait"));
+        assert!(untold.is_empty());
+        assert_eq!(untold.told(), 3);
     }
 
     #[test]

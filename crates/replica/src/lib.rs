@@ -23,6 +23,7 @@ mod log_writer;
 mod message;
 mod pace;
 mod reads;
+pub mod relay;
 mod replica;
 mod writes;
 

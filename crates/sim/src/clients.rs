@@ -13,7 +13,7 @@ use bytes::Bytes;
 use mvcc::RangeArgs;
 use replica::Event;
 
-use self::bulk::BULK_CLIENT;
+use self::bulk::{BULK_CLIENT, Unserved};
 use self::judge::note_unknown;
 pub use self::request::KINDS;
 use self::request::Op;
@@ -85,7 +85,7 @@ pub struct Clients {
     /// The writes whose clients were told that they have no effect.
     without_effect: Vec<u64>,
     /// See [`World::check_service_after_loss`].
-    is_modest_served: bool,
+    unserved: Unserved,
     large_values: u64,
     keys: u64,
     value_bytes: u64,
@@ -120,7 +120,7 @@ impl Clients {
             idle_until: 0,
             large: 0,
             without_effect: Vec::new(),
-            is_modest_served: false,
+            unserved: Unserved::default(),
             large_values: plan.large_values,
             keys: plan.keys,
             value_bytes: plan.value_bytes,
@@ -226,14 +226,10 @@ impl World {
                 running.retain(|site| !served(site));
             }
         }
-        let site = match &op {
-            Op::KeepAlive(_) => self.some_leader(),
-            _ if running.is_empty() => None,
-            _ => Some(*self.clients.rng.pick(&running)),
-        };
-        let Some(site) = site else {
+        if running.is_empty() {
             return self.after(20 * MS, Action::Client(client));
-        };
+        }
+        let site = *self.clients.rng.pick(&running);
         let member = self.sites[site].identity.metadata.node_id & 0xffff;
         let id = (member << 48) | self.clients.number();
         let floor = self.clients.floor;
@@ -265,9 +261,7 @@ impl World {
                 self.admit(site, Write { id, client, data, has_range }, &identity.name);
             }
             (Op::SerializableGet(_), None) => {
-                let life = self.sites[site].life;
-                let ready = Box::new(Output::ReadReady(id));
-                self.after(10_000, Action::Front(site, life, ready));
+                self.pass_to_front_door(site, 10_000, Output::ReadReady(id))
             }
             (Op::KeepAlive(lease), None) => return self.renew(site, id, caller, *lease),
             _ => process.send(Event::Read { id }),
@@ -293,7 +287,7 @@ impl World {
                 self.note_round_read(site, id);
                 self.read(site, id);
             }
-            Output::LeaseAnswer(id, answer) => self.handle_lease_answer(site, id, &answer),
+            Output::LeaseAnswer(token, answer) => self.relay_answer(site, token, answer),
             Output::WatchResponse(response) => self.handle_watch_response(site, response),
             Output::Answer(..) | Output::Send(_) | Output::SendSnapshot(..) | Output::Removed => {}
         }

@@ -12,7 +12,7 @@ use crate::{healing, mistakes};
 pub const SEEDS_MANY: u64 = 300;
 
 /// Events other than faults that are counted, and must happen.
-const OTHERS: [&str; 25] = [
+const OTHERS: [&str; 26] = [
     "starved process",
     "slow leader",
     "outranked leader",
@@ -20,6 +20,7 @@ const OTHERS: [&str; 25] = [
     "proposal in doubt",
     "write without a turn",
     "served after a loss",
+    "relayed renewal",
     "leader taken for gone",
     "deferred scan",
     "lost message",

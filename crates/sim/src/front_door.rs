@@ -12,8 +12,8 @@ use crate::plan::{MS, Plan};
 use crate::process::Process;
 use crate::world::{Action, World};
 
-/// The ticks after which a write times out, as with the default flags.
-const REQUEST_TICKS: u32 = 70;
+/// The ticks after which a request times out, as with the default flags.
+pub(crate) const REQUEST_TICKS: u32 = 70;
 /// The ticks for which it waits for its turn.
 const TURN_TICKS: u32 = 50;
 /// The memory for writes, as a multiple of the window.

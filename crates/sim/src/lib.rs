@@ -33,6 +33,7 @@ pub mod observer;
 pub mod plan;
 pub mod process;
 pub mod queue;
+pub mod relay;
 pub mod rng;
 
 pub mod run;

@@ -244,6 +244,11 @@ impl Network {
         Some(time)
     }
 
+    /// How long a request or an answer takes on a connection of its own; `None` if it does not get through.
+    pub fn call(&mut self, from: usize, to: usize) -> Option<u64> {
+        if from == to { Some(0) } else { self.stream(from, to, 0) }
+    }
+
     /// Keeps some of the messages, to send them once more.
     pub fn keep(&mut self, from: usize, to: usize, now: u64, message: &Message) {
         if self.quality.kept == 0 || !self.rng.chance(self.quality.kept) {

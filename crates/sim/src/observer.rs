@@ -247,10 +247,11 @@ impl Observer {
 
     /// Notes the requests in entries that a member is given to apply. Entries that still have to
     /// wait count, too, because all other members may skip them by installing snapshots.
-    pub fn on_entries(&mut self, entries: &[Entry]) {
+    /// `is_permitted` is false for a single entry whose user may not do what it asks.
+    pub fn on_entries(&mut self, entries: &[Entry], is_permitted: bool) {
         let before = self.noted;
         for entry in entries.iter().filter(|entry| entry.index > before) {
-            self.note_request(entry);
+            self.note_request(entry, is_permitted);
             self.noted = entry.index;
         }
     }
@@ -334,7 +335,6 @@ impl Observer {
     /// Notes that a member has applied entries, unless they wait for the installation of a
     /// snapshot.
     pub fn on_applied(&mut self, applier: &Applier, entries: &[Entry]) {
-        self.on_entries(entries);
         if self.is_blind || entries.last().is_none_or(|last| last.index != applier.applied_index())
         {
             return;
@@ -382,7 +382,7 @@ impl Observer {
         }
     }
 
-    fn note_request(&mut self, entry: &Entry) {
+    fn note_request(&mut self, entry: &Entry, is_permitted: bool) {
         let Ok(request) = InternalRequestRef::decode(&entry.data) else { return };
         // A client's id has nothing in the bits of the core, and names one call.
         let is_of_client = request.id >> 48 != 0 && (request.id >> 44) & 0xf == 0;
@@ -412,6 +412,7 @@ impl Observer {
             }
         }
         if let Some(OpRef::LeaseRevoke(message)) = request.op
+            && is_permitted
             && self.corrupt.is_empty()
             && let Ok(revoke) = api::etcdserverpb::LeaseRevokeRequest::decode(message)
         {

@@ -21,7 +21,7 @@ use mvcc::Reader;
 use mvcc::watch::{Command, Hub, Response};
 use platform::MemDisk;
 use raft::Message;
-use replica::lazy::Unwritten;
+use replica::lazy::{Untold, Unwritten};
 use replica::{Event, LeaseAnswer, LogWriter, Persist, Replica};
 
 pub use self::boot::{Identity, Manner, Settings};
@@ -171,8 +171,7 @@ pub struct Process {
     inputs: VecDeque<Input>,
     commits: VecDeque<CommitInput>,
     watch: VecDeque<WatchInput>,
-    /// The applied index that the consensus stage was told last.
-    told: u64,
+    untold: Untold,
     /// The applied index that the apply stage has published without an event, as in the server's `AppliedIndex`.
     published: u64,
     /// Whether the consensus stage wants to be woken for the next one.
@@ -265,7 +264,10 @@ impl Process {
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let index = self.applier.applied_index();
-        self.replica.committed() == index && self.told == index && self.events.is_empty()
+        self.replica.committed() == index
+            && self.untold.told() == index
+            && self.untold.is_empty()
+            && self.events.is_empty()
     }
 
     /// Describes how raft's configuration differs from the list of members. It must not when the

@@ -333,6 +333,7 @@ impl World {
             self.sites[*site].process.as_ref().is_some_and(|process| {
                 process.applier.applied_index() == committed
                     && self.sites[*site].door.is_empty()
+                    && self.sites[*site].relaying.is_empty()
                     && process.reader.current_revision() == revision
             })
         });

@@ -21,8 +21,9 @@ use crate::nemesis::FaultEnd;
 use crate::net::Network;
 use crate::observer::Observer;
 use crate::plan::{MS, Plan, SECOND};
-use crate::process::{Death, Identity, Output, Stage};
+use crate::process::{Death, Identity, Stage};
 use crate::queue::Queue;
+use crate::relay;
 use crate::rng::Rng;
 use crate::trace::Trace;
 use crate::watchers::Watchers;
@@ -40,10 +41,12 @@ pub enum Action {
     Deliver(usize, usize, Box<Message>),
     /// The transfer of a snapshot ends, unless it was broken off before.
     Streamed(u64),
-    /// A member's front door sends something to a client or watcher: site, life, output.
-    Front(usize, u64, Box<Output>),
+    /// A member's front door handles the oldest of the outputs on their way to it: site, life.
+    Front(usize, u64),
     /// The timer of a member's front door is due: site, life.
     DoorTick(usize, u64),
+    /// A member learns something about renewals: site, life, step.
+    Relay(usize, u64, Box<relay::Step>),
     /// A member finds that connections to another one are refused: site, life, the other's id.
     Gone(usize, u64, u64),
     /// A client takes its turn.
@@ -253,16 +256,9 @@ impl World {
             Action::Heal(site, life) => self.heal_turn(site, life),
             Action::Scheduled(number, tries) => self.perform_act(number, tries),
             Action::Cut(site) => self.isolate(site),
-            Action::Front(site, life, output) => {
-                if let Some(wait) = self.wait_of(site, life) {
-                    if wait > 0 {
-                        self.after(wait, Action::Front(site, life, output));
-                    } else {
-                        self.handle_output(site, *output);
-                    }
-                }
-            }
+            Action::Front(site, life) => self.take_output(site, life),
             Action::DoorTick(site, life) => self.door_tick(site, life),
+            Action::Relay(site, life, step) => self.relay_step(site, life, *step),
             Action::Gone(site, life, id) => self.notice_gone(site, life, id),
             Action::Client(client) => self.client_turn(client),
             Action::Timeout(call) => self.handle_timeout(call),

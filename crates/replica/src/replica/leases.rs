@@ -33,17 +33,12 @@ impl Replica {
 
     #[cold]
     fn promote_to_primary(&mut self, now: Duration) {
-        let log = self.node.storage();
         let first = self.applied + 1;
         // Apply is still installing a snapshot, and has the leases from before it.
-        if first < log.first_index() {
+        if first < self.node.storage().first_index() {
             return;
         }
-        let unapplied = match log.last_index() + 1 {
-            end if end > first => log.entries(first, end, u64::MAX),
-            _ => Ok(Vec::new()),
-        };
-        let unapplied = unapplied.expect("entries stay in memory until they are applied");
+        let unapplied = self.entries_from(first);
         let term = self.leadership.term;
         let leases = Leases::new(&self.options, term, self.applied, &unapplied, now);
         self.leases = Some(Box::new(leases));

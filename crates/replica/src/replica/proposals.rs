@@ -192,8 +192,12 @@ impl Replica {
 
     /// The entries of the log that apply has not been given.
     fn unsettled(&self) -> Vec<Entry> {
+        self.entries_from(self.node.storage().first_index().max(self.handed_over() + 1))
+    }
+
+    /// The end of the log, from an index on that is not applied.
+    pub(super) fn entries_from(&self, first: u64) -> Vec<Entry> {
         let log = self.node.storage();
-        let first = log.first_index().max(self.handed_over() + 1);
         if first > log.last_index() {
             return Vec::new();
         }

@@ -1,11 +1,10 @@
 //! Sends requests to the leader over its peer port: those of the front door, and promotions that other members ask of
 //! this one.
 //!
-//! Questions about leases wait in a [`Backlog`], and travel over kept connections. A promotion is not idempotent, so it gets a
+//! Questions about leases wait in a [`Relay`], and travel over kept connections. A promotion is not idempotent, so it gets a
 //! connection of its own, which the peer cannot have closed before.
 
 mod attempt;
-mod backlog;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,23 +12,20 @@ use std::time::Duration;
 
 use api::Error;
 use http::header::{AUTHORIZATION, HeaderValue};
+use replica::relay::{CHECK_INTERVAL, Question, RETRY_INTERVAL, Relay, Request};
 use rpc::{AskLeader, CoreMessage, Inbox, LeaderAnswer, LeaderRequest, Token};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::debug;
-use transport::{Call, Connections, PeerUrl, Refusal};
+use transport::{Call, Connections, PeerUrl, RENEWALS_PER_REQUEST_MAX, Refusal};
 
-use self::attempt::{Attempt, Progress};
-use self::backlog::Backlog;
+use self::attempt::{Progress, Sender};
 use super::promotion::OwnPromotions;
 use super::requests::PeerRequests;
 use crate::shared::inboxes::deliver;
+use crate::shared::queues::LEADER_QUESTIONS_MAX;
 
-/// The pause before the leader is asked again after a failure.
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// While questions are open, the leader and their deadlines are checked at this interval.
-const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The most promotions of this member's clients that are under way.
 const PROMOTIONS_MAX: usize = 4;
 
@@ -45,26 +41,24 @@ pub(crate) async fn run(
     let mut asker = Asker::new(requests, own_promotions, inboxes, progress_sender);
     let mut timer = std::pin::pin!(sleep(Duration::ZERO));
     loop {
-        let now = Instant::now();
+        let now = asker.epoch.elapsed();
         asker.advance(now);
-        let is_gathering = asker.backlog.is_gathering(now);
-        let is_busy = is_gathering || !asker.backlog.is_empty();
-        let due = asker.next_due(now);
+        let due = asker.relay.next_due(now).map(|due| asker.epoch + due);
         // Moving the timer can cost a system call, so one that ends earlier stays as it is.
-        if is_busy && (due < timer.deadline() || timer.is_elapsed()) {
+        if let Some(due) = due.filter(|due| *due < timer.deadline() || timer.is_elapsed()) {
             timer.as_mut().reset(due);
         }
         let mut first_progress = None;
         tokio::select! {
             biased;
             received = progress.recv() => first_progress = received,
-            () = &mut timer, if is_busy => {}
-            question = questions.recv(), if !is_gathering && !asker.backlog.is_full() => {
+            () = &mut timer, if due.is_some() => {}
+            question = questions.recv(), if asker.has_room() => {
                 let Some(question) = question else { return };
                 asker.add(question);
             }
         }
-        while !asker.backlog.is_full()
+        while asker.has_room()
             && let Ok(question) = questions.try_recv()
         {
             asker.add(question);
@@ -78,12 +72,9 @@ pub(crate) async fn run(
 struct Asker {
     requests: Arc<PeerRequests>,
     inboxes: Arc<[Arc<Inbox>]>,
-    backlog: Backlog,
-    check_at: Instant,
-    /// The member that the attempts ask; 0 if there is no leader.
-    leader: u64,
-    /// Counts the failures that have made the attempts change to the leader's next URL.
-    url_index: usize,
+    relay: Relay,
+    /// The relay's times count from here.
+    epoch: Instant,
     connections: Connections,
     attempts: JoinSet<()>,
     progress: mpsc::UnboundedSender<Progress>,
@@ -98,15 +89,12 @@ impl Asker {
         inboxes: Arc<[Arc<Inbox>]>,
         progress: mpsc::UnboundedSender<Progress>,
     ) -> Self {
-        let now = Instant::now();
         Self {
+            relay: Relay::new(requests.state.member_id, RENEWALS_PER_REQUEST_MAX),
+            epoch: Instant::now(),
             connections: Connections::new(Some(&requests.tls)),
             requests,
             inboxes,
-            backlog: Backlog::new(now),
-            check_at: now,
-            leader: 0,
-            url_index: 0,
             attempts: JoinSet::new(),
             progress,
             promotions: Arc::new(Semaphore::new(PROMOTIONS_MAX)),
@@ -114,63 +102,49 @@ impl Asker {
         }
     }
 
-    fn add(&mut self, question: AskLeader) {
-        match question.request {
-            LeaderRequest::Promote(id) => self.spawn_promotion(id, question),
-            _ => self.backlog.add(question),
-        }
+    fn has_room(&self) -> bool {
+        self.relay.waiting() < LEADER_QUESTIONS_MAX
     }
 
-    fn next_due(&self, now: Instant) -> Instant {
-        self.backlog.next_resume(now).map_or(self.check_at, |time| time.min(self.check_at))
+    fn add(&mut self, question: AskLeader) {
+        let request = match question.request {
+            LeaderRequest::Promote(id) => return self.spawn_promotion(id, question),
+            LeaderRequest::LeaseRenew(id) => Request::Renew(id),
+            LeaderRequest::LeaseTimeToLive { id, keys } => Request::TimeToLive { id, keys },
+        };
+        let deadline = question.deadline.saturating_duration_since(self.epoch);
+        self.relay.add(Question { token: question.token, deadline, request });
     }
 
     /// Follows a change of the leader, ends the questions that are too late, and begins the attempts that are due.
-    fn advance(&mut self, now: Instant) {
-        let leader = self.requests.state.leader.load(Ordering::Relaxed);
-        if leader != self.leader {
-            self.leader = leader;
-            self.url_index = 0;
+    fn advance(&mut self, now: Duration) {
+        if self.relay.follow(self.requests.state.leader.load(Ordering::Relaxed)) {
             self.attempts.abort_all();
             self.connections = Connections::new(Some(&self.requests.tls));
-            self.backlog.restart(leader == self.requests.state.member_id, now);
         }
-        if now >= self.check_at {
-            self.check_at = now + CHECK_INTERVAL;
-            for token in self.backlog.expire(now) {
-                answer(&self.inboxes, token, Err(too_late(&self.requests)));
-            }
+        for token in self.relay.expire(now) {
+            answer(&self.inboxes, token, Err(too_late(&self.requests)));
         }
         while self.attempts.try_join_next().is_some() {}
-        while leader != 0
-            && let Some((id, asked)) = self.backlog.begin(now)
-        {
-            let attempt = Attempt {
-                id,
-                asked,
-                leader,
-                url_index: self.url_index,
+        while let Some(attempt) = self.relay.begin(now) {
+            let sender = Sender {
+                attempt,
                 connections: self.connections.clone(),
                 requests: Arc::clone(&self.requests),
                 progress: self.progress.clone(),
             };
-            self.attempts.spawn(attempt.run());
+            self.attempts.spawn(sender.run());
         }
     }
 
     fn on_progress(&mut self, progress: Progress) {
         match progress {
             Progress::Answer { attempt, position, answer: result } => {
-                if let Some(token) = self.backlog.on_answer(attempt, position) {
+                if let Some(token) = self.relay.on_answer(attempt, position) {
                     answer(&self.inboxes, token, Ok(result));
                 }
             }
-            Progress::End { attempt, failed_url, learned } => {
-                self.backlog.on_end(attempt, learned, Instant::now());
-                if failed_url == Some(self.url_index) {
-                    self.url_index += 1;
-                }
-            }
+            Progress::End { attempt, end } => self.relay.on_end(attempt, end, self.epoch.elapsed()),
         }
     }
 

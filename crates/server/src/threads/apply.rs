@@ -1,6 +1,5 @@
 //! The apply thread: applies committed entries to the state, and passes the results to the other threads.
 
-mod outbox;
 mod slow_entries;
 mod unsent_events;
 
@@ -12,10 +11,12 @@ use std::time::Duration;
 
 use apply::{Applier, Input, Output, UnfinishedReply};
 use platform::Clock;
-use rpc::{CoreMessage, Inbox, PEER_CORE, SERVER_CORE, Token, WatchInput};
+use replica::Event;
+use replica::lazy::Untold;
+use rpc::{CoreMessage, Inbox, PEER_CORE, RequestIds, SERVER_CORE, Token, WatchInput};
+use tokio::sync::mpsc;
 use tracing::{info, warn};
 
-use self::outbox::ConsensusOutbox;
 use self::slow_entries::Stopwatch;
 use self::unsent_events::UnsentEvents;
 use super::commit::CommitInput;
@@ -25,6 +26,7 @@ use crate::StartError;
 use crate::heal::monitor::MonitorInput;
 use crate::peers::{Peers, members, snapshot};
 use crate::shared::Shared;
+use crate::shared::applied_index::AppliedIndex;
 use crate::shared::failpoint::reach;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::inboxes::{deliver, deliver_all};
@@ -67,7 +69,10 @@ pub(crate) fn start(
         clock: shared.clock,
         warning_duration: shared.config.warning_apply_duration,
         inputs,
-        consensus: ConsensusOutbox::new(shared.consensus.clone(), Arc::clone(&shared.applied)),
+        consensus: shared.consensus.clone(),
+        applied: Arc::clone(&shared.applied),
+        // Only the core in the id matters.
+        untold: Untold::new(RequestIds::new(0, SERVER_CORE, Duration::ZERO).next_id()),
         outputs,
         unsent_events: UnsentEvents::default(),
         is_watched: Arc::clone(&shared.is_watched),
@@ -86,7 +91,9 @@ struct ApplyThread<C> {
     /// An entry that takes longer to apply is logged.
     warning_duration: Duration,
     inputs: Receiver<Input>,
-    consensus: ConsensusOutbox,
+    consensus: mpsc::Sender<Event>,
+    applied: Arc<AppliedIndex>,
+    untold: Untold,
     outputs: Outputs,
     unsent_events: UnsentEvents,
     is_watched: Arc<AtomicBool>,
@@ -105,7 +112,7 @@ impl<C: Clock> ApplyThread<C> {
         while !is_stopping {
             next_tick = self.applier.next_tick().map_or(next_tick, |at| at.min(next_tick));
             let mut wait = next_tick.saturating_sub(self.clock.monotonic());
-            if !self.consensus.is_empty() || !self.unsent_events.is_empty() {
+            if !self.untold.is_empty() || !self.unsent_events.is_empty() {
                 wait = wait.min(Duration::from_millis(1));
             }
             match self.inputs.recv_timeout(wait) {
@@ -215,14 +222,21 @@ impl<C: Clock> ApplyThread<C> {
         if !out.conf_changes.is_empty() {
             // Sent before the replies: a client that gets the reply to a change of members may ask for the next change
             // at once, which raft refuses until it knows that the first one is applied.
-            self.consensus.add(out, self.applier.applied_index());
-            self.consensus.send();
+            self.tell_consensus(out);
         }
         self.hand_to_scans(out);
         self.deliver_replies(out);
         self.deliver_answers(out);
-        self.consensus.add(out, self.applier.applied_index());
-        self.consensus.send();
+        self.tell_consensus(out);
+    }
+
+    fn tell_consensus(&mut self, out: &mut Output) {
+        self.untold.add(out, self.applier.applied_index());
+        let send = |event| match self.consensus.try_send(event) {
+            Err(mpsc::error::TrySendError::Full(event)) => Some(event),
+            _ => None,
+        };
+        self.untold.tell(|index| self.applied.publish(index), send);
     }
 
     /// Tells the cores how far the database's file is behind. They hold writes back while that is far, so they are woken when

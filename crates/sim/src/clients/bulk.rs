@@ -1,4 +1,4 @@
-//! Clients that write many or large values at once, and the check that their lost writes hold up no other client.
+//! Clients that write many or large values at once, and the check that their lost requests hold up no other client.
 
 use super::PendingCall;
 use super::request::Op;
@@ -16,6 +16,15 @@ const WINDOW_MAX: u64 = 32 << 10;
 const SERVED_TICKS: u64 = 30;
 /// The ticks after which that client writes again. Its write may be hidden by a snapshot, or dropped by a leader with little memory.
 const RETRY_TICKS: u64 = 5;
+/// The renewals in a burst.
+const LOST_RENEWALS: usize = 8;
+
+/// What the modest client still waits for.
+#[derive(Debug, Default)]
+pub(super) struct Unserved {
+    write: bool,
+    renewal: bool,
+}
 
 impl World {
     /// Lets one client write many values through a member at once.
@@ -31,10 +40,14 @@ impl World {
     }
 
     fn put_bulk(&mut self, client: usize, site: usize, bytes: u64, patience: u64) {
-        let number = self.clients.number();
-        let id = ((self.sites[site].identity.metadata.node_id & 0xffff) << 48) | number;
+        let op = Op::PutBulk(self.clients.number(), bytes);
+        self.call_out_of_turn(client, site, &op, patience);
+    }
+
+    fn call_out_of_turn(&mut self, client: usize, site: usize, op: &Op, patience: u64) {
+        let id =
+            ((self.sites[site].identity.metadata.node_id & 0xffff) << 48) | self.clients.number();
         let caller = if self.plan.has_users { "root" } else { "" };
-        let op = Op::PutBulk(number, bytes);
         self.trace.say(self.now, || format!("c{client} {caller} asks m{site}: {op:?} ({id:x})"));
         let pending = PendingCall {
             client,
@@ -48,15 +61,19 @@ impl World {
         };
         self.clients.pending.insert(id, pending);
         self.after(patience, Action::Timeout(id));
-        self.ask(site, id, caller, &op);
+        self.ask(site, id, caller, op);
     }
 
-    /// Notes that a bulk write was acknowledged.
-    pub(super) fn note_bulk(&mut self, pending: &PendingCall) {
-        self.clients.is_modest_served |= pending.client == MODEST_CLIENT;
+    /// Notes that a bulk write or a renewal was answered.
+    pub(super) fn note_served(&mut self, pending: &PendingCall) {
+        match pending.op {
+            _ if pending.client != MODEST_CLIENT => {}
+            Op::KeepAlive(_) => self.clients.unserved.renewal = false,
+            _ => self.clients.unserved.write = false,
+        }
     }
 
-    /// In a cluster without other faults, a member's connections break and lose a burst of writes. Once they are back, the
+    /// In a cluster without other faults, a member's connections break and lose a burst of writes and renewals. Once they are back, the
     /// member must serve another client in time.
     pub(crate) fn check_service_after_loss(&mut self) {
         let voters: Vec<_> = self.members().into_iter().filter(|it| self.is_voter(*it)).collect();
@@ -78,6 +95,10 @@ impl World {
             self.after(time, Action::EndFault(FaultEnd::Break(from, to)));
         }
         self.burst(site);
+        let renewal = self.clients.leases.keys().next().map(|lease| Op::KeepAlive(*lease));
+        for op in renewal.iter().cycle().take(LOST_RENEWALS) {
+            self.call_out_of_turn(BULK_CLIENT, site, op, 10 * SECOND);
+        }
         self.run_until(self.now + time);
         let leadership = |world: &Self| world.sites[site].process.as_ref().map(|it| it.leadership);
         self.step_until(self.now + 60 * SECOND, "find their leader", |world| {
@@ -86,14 +107,23 @@ impl World {
         });
         let before = leadership(self);
         let end = self.now + SERVED_TICKS * tick;
-        while self.observer.violations.is_empty() && !self.clients.is_modest_served {
+        self.clients.unserved = Unserved { write: true, renewal: renewal.is_some() };
+        if let Some(op) = &renewal {
+            self.call_out_of_turn(MODEST_CLIENT, site, op, 10 * SECOND);
+        }
+        let is_served =
+            |world: &Self| !world.clients.unserved.write && !world.clients.unserved.renewal;
+        while self.observer.violations.is_empty() && !is_served(self) {
             if leadership(self) != before {
                 // An election takes no bounded time.
                 break;
             }
             if self.now >= end {
                 let door = &self.sites[site].door;
-                let what = format!("m{site} has a healthy quorum, but does not serve a client");
+                let what = format!(
+                    "m{site} has a healthy quorum, but does not serve a client: {:?}",
+                    self.clients.unserved
+                );
                 self.trace.say(self.now, || format!("{door:?}"));
                 self.observer.violation(what);
                 break;
@@ -101,7 +131,7 @@ impl World {
             self.put_bulk(MODEST_CLIENT, site, self.plan.window.min(WINDOW_MAX) / 4, 10 * SECOND);
             self.run_until(self.now + RETRY_TICKS * tick);
         }
-        if self.clients.is_modest_served {
+        if is_served(self) {
             self.count_fault("served after a loss");
         }
         self.plan.lag = lag;

@@ -80,7 +80,7 @@ impl World {
             (Op::PutBulk(value, _), Outcome::Put(PutOutcome { revision, .. })) => {
                 self.expect_order(pending, revision, true);
                 self.expect_stored(&bulk_key(*value), *value, revision);
-                self.note_bulk(pending);
+                self.note_served(pending);
             }
             (Op::Delete(key), Outcome::DeleteRange(DeleteOutcome { revision, deleted, .. })) => {
                 self.expect_order(pending, revision, deleted > 0);

@@ -1,24 +1,14 @@
-//! Renewals of leases, as the front door and the peer port pass them to the leader.
+//! Clients' renewals of leases, and the checks of their answers.
 
 use auth::Access;
-use replica::{Event, LeaseAnswer, LeaseQuestion};
+use replica::LeaseAnswer;
 
 use super::request::Op;
 use crate::users;
 use crate::world::World;
 
 impl World {
-    /// A member that takes itself for the leader. It may have been replaced.
-    pub(super) fn some_leader(&mut self) -> Option<usize> {
-        let mut sites = self.serving();
-        sites.retain(|&site| {
-            let process = self.sites[site].process.as_ref();
-            process.is_some_and(|process| process.leadership.leader == process.id)
-        });
-        (!sites.is_empty()).then(|| *self.clients.rng.pick(&sites))
-    }
-
-    /// Checks the user's permissions against what the member has applied, and passes the renewal to consensus.
+    /// Checks the user's permissions against what the member has applied, and passes the renewal to its relay.
     pub(super) fn renew(&mut self, site: usize, call: u64, caller: &str, lease: i64) {
         let Some(process) = &mut self.sites[site].process else { return };
         let identity = users::identity(process, caller);
@@ -29,20 +19,20 @@ impl World {
         let expected = self.observer.expected_renewal(applier, &identity, lease);
         self.observer.judge(process.id, None, expected, Some(permitted));
         if permitted.is_ok() {
-            process.send(Event::Lease { token: call, question: LeaseQuestion::Renew(lease) });
-            self.schedule(site);
+            self.relay_renewal(site, call, lease);
         } else if let Some(pending) = self.take(site, call) {
             self.clients.failed += 1;
             self.next_turn(&pending);
         }
     }
 
-    pub(super) fn handle_lease_answer(&mut self, site: usize, call: u64, answer: &LeaseAnswer) {
+    pub(crate) fn handle_lease_answer(&mut self, site: usize, call: u64, answer: &LeaseAnswer) {
         let Some(pending) = self.take(site, call) else { return };
         self.trace.say(self.now, || {
             format!("c{} gets the response to {call:x}: {answer:?}", pending.client)
         });
         let Op::KeepAlive(id) = pending.op else { unreachable!("clients only ask for renewals") };
+        self.note_served(&pending);
         let revoked_at = self.observer.revoked.get(&id).map(|revoked| revoked.at);
         match answer {
             LeaseAnswer::Alive { .. } => {

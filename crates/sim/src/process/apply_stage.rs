@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use apply::Input;
-use replica::{Event, Proposal};
 
-use super::{CommitInput, Death, Output, Process, SERVER_CORE, WatchInput, disk_error};
+use super::{CommitInput, Death, Output, Process, WatchInput, disk_error};
 use crate::observer::Observer;
+
+/// With this many events, the queue of the consensus stage is full for the apply stage.
+const EVENTS_MAX: usize = 32;
 
 impl Process {
     /// Lets the apply stage do what is due, and returns when it wants to be called again.
@@ -22,7 +24,7 @@ impl Process {
         let mut output = apply::Output::default();
         self.applier.tick(now, &mut output);
         self.dispatch(output, out, observer)?;
-        let busy = self.applier.is_busy();
+        let busy = self.applier.is_busy() || !self.untold.is_empty();
         Ok(Duration::from_millis(if busy { 10 } else { 100 }))
     }
 
@@ -45,8 +47,8 @@ impl Process {
                     let mut rest = entries;
                     while !rest.is_empty() {
                         let later = rest.split_off(observer.until_check(&rest));
-                        observer.on_entries(&rest);
                         let expected = observer.expected(&self.applier, &rest);
+                        observer.on_entries(&rest, expected.is_none_or(|it| it.is_ok()));
                         let mut found = None;
                         let input = Input::Entries(rest.clone());
                         self.applier.handle_observed(input, now, &mut output, &mut |_, result| {
@@ -101,29 +103,18 @@ impl Process {
             view.tx.read_copy_at(0, &mut database).map_err(disk_error)?;
             out.push(Output::SendSnapshot(message, database.into()));
         }
-        let index = self.applier.applied_index();
-        let is_index_alone = output.snapshot.is_none() && output.conf_changes.is_empty();
-        let is_new = std::mem::replace(&mut self.told, index) != index;
-        if is_new && is_index_alone {
+        self.untold.add(&mut output, self.applier.applied_index());
+        let publish = |index| {
             self.published = index;
-        }
-        if !is_index_alone || (is_new && self.awaits_applied) {
-            self.events.push_back(Event::Applied {
-                index,
-                conf_changes: std::mem::take(&mut output.conf_changes),
-                snapshot: output.snapshot.take(),
-            });
-        }
-        let id = ((self.id & 0xffff) << 48) | (SERVER_CORE << 44);
-        let own = output.proposals.drain(..).map(|data| Proposal { id, data });
-        let own: Vec<Proposal> = own.collect();
-        if !own.is_empty() {
-            self.events.push_back(Event::Propose(own));
-        }
-        for (term, data) in output.leader_proposals.drain(..) {
-            self.events.push_back(Event::ProposeAsLeader { term, data: vec![data] });
-        }
-        self.events.extend(output.lease_requests.drain(..).map(Event::LeaseRequests));
+            self.awaits_applied
+        };
+        self.untold.tell(publish, |event| {
+            if self.events.len() >= EVENTS_MAX {
+                return Some(event);
+            }
+            self.events.push_back(event);
+            None
+        });
         if output.is_removed {
             out.push(Output::Removed);
         }

@@ -9,6 +9,7 @@ use backend::{Backend, Committer};
 use cluster::Cluster;
 use platform::{Disk, MemDisk};
 use raft::Peer;
+use replica::lazy::{Untold, Unwritten};
 use replica::{Boot, LogWriter, Replica, boot};
 use wal::Wal;
 use wal::snap::Snapshotter;
@@ -202,10 +203,10 @@ impl Process {
             auth: applier.auth().clone(),
             leadership: Leadership::default(),
             replica,
-            told: applier.applied_index(),
+            untold: Untold::new(((identity.metadata.node_id & 0xffff) << 48) | (SERVER_CORE << 44)),
             published: 0,
             awaits_applied: true,
-            unwritten: replica::lazy::Unwritten::default(),
+            unwritten: Unwritten::default(),
             scans: VecDeque::new(),
             applier,
             is_pace_scheduled: false,

@@ -19,7 +19,7 @@ pub(super) struct SnapshotTransfer {
 }
 
 impl World {
-    fn site_of(&self, from: usize, id: u64) -> Option<usize> {
+    pub(crate) fn site_of(&self, from: usize, id: u64) -> Option<usize> {
         if self.has_mistakes() {
             return self.address_of(from, id);
         }

@@ -9,6 +9,7 @@ use crate::front_door::FrontDoor;
 use crate::nemesis::{Fault, FaultEnd};
 use crate::plan::{MS, SECOND};
 use crate::process::{Death, Manner, Process, guarded};
+use crate::relay::Relaying;
 
 impl World {
     pub(crate) fn handle_death(&mut self, site: usize, death: &Death) {
@@ -76,6 +77,8 @@ impl World {
         let place = &mut self.sites[site];
         place.process = None;
         place.door = FrontDoor::default();
+        place.outputs.clear();
+        place.relaying = Relaying::default();
         place.applying = Applying::default();
         place.healer.task = None;
         place.scheduled = Default::default();

@@ -1,11 +1,14 @@
 //! A machine of the simulated world.
 
+use std::collections::VecDeque;
+
 use platform::MemDisk;
 
 use crate::front_door::FrontDoor;
 use crate::healing::Healer;
 use crate::mistakes::Machine;
-use crate::process::{Identity, Process, STAGES, Stage};
+use crate::process::{Identity, Output, Process, STAGES, Stage};
+use crate::relay::Relaying;
 
 /// The time that an apply stage spends on entries. It passes before they take effect.
 #[derive(Debug, Default)]
@@ -29,6 +32,8 @@ pub struct Site {
     pub process: Option<Box<Process>>,
     /// The writes that the process has taken from its clients.
     pub door: FrontDoor,
+    /// The renewals that its process relays.
+    pub relaying: Relaying,
     /// The time that its apply stage spends on entries.
     pub applying: Applying,
     /// The number of the current life, which changes with each start and end of the process.
@@ -62,8 +67,8 @@ pub struct Site {
     pub copy_of: Option<usize>,
     /// Whether each stage is scheduled for its next turn.
     pub(super) scheduled: [bool; STAGES.len()],
-    /// When the last output on its way arrives from the front door.
-    pub(super) front_until: u64,
+    /// The outputs on their way to its front door.
+    pub outputs: VecDeque<Output>,
     /// How many starts have failed in a row.
     pub(super) failed_boots: u64,
     /// How many disk operations had failed when the process started. If others have failed since,
@@ -81,6 +86,7 @@ impl Site {
             disk: MemDisk::new(),
             process: None,
             door: FrontDoor::default(),
+            relaying: Relaying::default(),
             applying: Applying::default(),
             life: 0,
             paused_until: 0,
@@ -97,7 +103,7 @@ impl Site {
             machine: Machine::default(),
             copy_of: None,
             scheduled: [false; STAGES.len()],
-            front_until: 0,
+            outputs: VecDeque::new(),
             failed_boots: 0,
             failures_before: 0,
         }

@@ -189,11 +189,8 @@ impl World {
                 // committed.
                 Output::Removed => self.after(SECOND, Action::Leave(site, life)),
                 other => {
-                    // Outputs arrive in the order in which they are sent.
-                    let at = self.now + self.rng.between(1_000, 100_000);
-                    let at = at.max(self.sites[site].front_until + 1);
-                    self.sites[site].front_until = at;
-                    self.after(at - self.now, Action::Front(site, life, Box::new(other)));
+                    let delay = self.rng.between(1_000, 100_000);
+                    self.pass_to_front_door(site, delay, other);
                 }
             }
         }
@@ -201,6 +198,21 @@ impl World {
             return self.handle_death(site, &death);
         }
         self.schedule(site);
+    }
+
+    /// Passes an output to the member's front door, which handles them in order, also after a pause.
+    pub(crate) fn pass_to_front_door(&mut self, site: usize, delay: u64, output: Output) {
+        self.sites[site].outputs.push_back(output);
+        self.after(delay, Action::Front(site, self.sites[site].life));
+    }
+
+    pub(super) fn take_output(&mut self, site: usize, life: u64) {
+        let Some(wait) = self.wait_of(site, life) else { return };
+        if wait > 0 {
+            self.after(wait, Action::Front(site, life));
+        } else if let Some(output) = self.sites[site].outputs.pop_front() {
+            self.handle_output(site, output);
+        }
     }
 
     /// Schedules each stage that has something to do.

@@ -1,4 +1,4 @@
-//! One attempt to get the leader's answers to questions about leases.
+//! Carries one attempt of the relay to the leader, and reports the answers.
 
 use std::io;
 use std::sync::Arc;
@@ -8,7 +8,8 @@ use api::etcdserverpb as pb;
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use api::page::PeerPage;
 use prost::Message as _;
-use rpc::{LeaderAnswer, LeaderRequest};
+use replica::relay::{ATTEMPT_TIMEOUT, Attempt, End, Request};
+use rpc::LeaderAnswer;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tracing::debug;
@@ -16,8 +17,6 @@ use transport::{Call, Connections, LeaseRefusal, LeasesPerRequest, PeerUrl, Rene
 
 use crate::peers::requests::PeerRequests;
 
-/// How long an attempt may take. A leader answers within a second unless the lease is being revoked.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest answer about a time to live, which may have all keys of a lease.
 const ANSWER_BYTES_MAX: usize = 512 << 20;
 
@@ -25,39 +24,36 @@ const ANSWER_BYTES_MAX: usize = 512 << 20;
 pub(super) enum Progress {
     /// The conclusive answer to the request at `position`.
     Answer { attempt: u64, position: usize, answer: LeaderAnswer },
-    /// No more answers will come. `failed_url` is [`Attempt::url_index`], if the request as a whole has failed.
-    End { attempt: u64, failed_url: Option<usize>, learned: Option<LeasesPerRequest> },
+    /// No more answers will come.
+    End { attempt: u64, end: End },
 }
 
 /// See the module.
-pub(super) struct Attempt {
-    pub(super) id: u64,
-    /// Renewals, or one other request.
-    pub(super) asked: Vec<LeaderRequest>,
-    pub(super) leader: u64,
-    /// Which of the leader's URLs is used. The count goes round.
-    pub(super) url_index: usize,
+pub(super) struct Sender {
+    pub(super) attempt: Attempt,
     pub(super) connections: Connections,
     pub(super) requests: Arc<PeerRequests>,
     pub(super) progress: mpsc::UnboundedSender<Progress>,
 }
 
-impl Attempt {
+impl Sender {
     pub(super) async fn run(self) {
-        let result = if self.leader == self.requests.state.member_id {
+        let end = if self.attempt.leader == self.requests.state.member_id {
             // Whatever has no answer by then is asked again.
             let _ = tokio::time::timeout(self.timeout(), self.ask_here()).await;
-            Ok(None)
+            End::Whole
         } else {
-            self.ask_there().await.inspect_err(|error| debug!(%error, "failed to ask the leader"))
+            let result = self.ask_there().await;
+            result
+                .inspect_err(|error| debug!(%error, "failed to ask the leader"))
+                .unwrap_or(End::Failed)
         };
-        let failed_url = result.is_err().then_some(self.url_index);
-        self.report(Progress::End { attempt: self.id, failed_url, learned: result.ok().flatten() });
+        self.report(Progress::End { attempt: self.attempt.id, end });
     }
 
     fn timeout(&self) -> Duration {
-        match self.asked[..] {
-            [LeaderRequest::LeaseTimeToLive { keys: true, .. }] => self.requests.timeout,
+        match self.attempt.requests[..] {
+            [Request::TimeToLive { keys: true, .. }] => self.requests.timeout,
             _ => ATTEMPT_TIMEOUT,
         }
     }
@@ -65,7 +61,7 @@ impl Attempt {
     /// Handles the requests here, because this member leads.
     async fn ask_here(&self) {
         let mut asking = JoinSet::new();
-        for (position, request) in self.asked.iter().copied().enumerate() {
+        for (position, request) in self.attempt.requests.iter().copied().enumerate() {
             let requests = Arc::clone(&self.requests);
             asking.spawn(async move { (position, answer_here(request, &requests).await) });
         }
@@ -76,30 +72,33 @@ impl Attempt {
         }
     }
 
-    async fn ask_there(&self) -> io::Result<Option<LeasesPerRequest>> {
+    async fn ask_there(&self) -> io::Result<End> {
         let url = self.url()?;
-        if let [LeaderRequest::LeaseTimeToLive { id, keys }] = self.asked[..] {
+        if let [Request::TimeToLive { id, keys }] = self.attempt.requests[..] {
             let lease = self.time_to_live(url, id, keys).await?;
             self.answer(0, LeaderAnswer::LeaseTtl(lease));
-            return Ok(None);
+            return Ok(End::Whole);
         }
-        let lease_of = |request: &LeaderRequest| match request {
-            LeaderRequest::LeaseRenew(id) => Some(*id),
-            _ => None,
+        let lease_of = |request: &Request| match request {
+            Request::Renew(id) => Some(*id),
+            Request::TimeToLive { .. } => None,
         };
-        let ids: Vec<i64> = self.asked.iter().filter_map(lease_of).collect();
+        let ids: Vec<i64> = self.attempt.requests.iter().filter_map(lease_of).collect();
         let on_answers = |answers: Vec<Renewed>| {
             for Renewed { position, ttl, .. } in answers {
                 self.answer(position, LeaderAnswer::Renewed(ttl));
             }
         };
-        self.connections.renew(url, &ids, self.timeout(), on_answers).await.map(Some)
+        Ok(match self.connections.renew(url, &ids, self.timeout(), on_answers).await? {
+            LeasesPerRequest::One => End::Single,
+            LeasesPerRequest::Many => End::Whole,
+        })
     }
 
     fn url(&self) -> io::Result<PeerUrl> {
         let cluster = self.requests.state.cluster();
-        let urls = cluster.member(self.leader).map_or(&[][..], |member| &member.peer_urls);
-        let index = self.url_index.checked_rem(urls.len());
+        let urls = cluster.member(self.attempt.leader).map_or(&[][..], |member| &member.peer_urls);
+        let index = self.attempt.url_index.checked_rem(urls.len());
         let index = index.ok_or_else(|| io::Error::other("the leader has no known URL"))?;
         PeerUrl::parse(&urls[index]).map_err(io::Error::other)
     }
@@ -138,7 +137,7 @@ impl Attempt {
     }
 
     fn answer(&self, position: usize, answer: LeaderAnswer) {
-        self.report(Progress::Answer { attempt: self.id, position, answer });
+        self.report(Progress::Answer { attempt: self.attempt.id, position, answer });
     }
 
     fn report(&self, progress: Progress) {
@@ -148,15 +147,12 @@ impl Attempt {
 }
 
 /// This member's answer as the leader; `None` if it has none now.
-async fn answer_here(request: LeaderRequest, requests: &PeerRequests) -> Option<LeaderAnswer> {
+async fn answer_here(request: Request, requests: &PeerRequests) -> Option<LeaderAnswer> {
     match request {
-        LeaderRequest::LeaseRenew(id) => {
-            conclusive(requests.renew(id).await).map(LeaderAnswer::Renewed)
-        }
-        LeaderRequest::LeaseTimeToLive { id, keys } => {
+        Request::Renew(id) => conclusive(requests.renew(id).await).map(LeaderAnswer::Renewed),
+        Request::TimeToLive { id, keys } => {
             conclusive(requests.time_to_live(id, keys).await).map(LeaderAnswer::LeaseTtl)
         }
-        LeaderRequest::Promote(_) => None,
     }
 }
 

@@ -3,19 +3,20 @@ use std::ops::Range;
 use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(7);
-const MANY: Option<LeasesPerRequest> = Some(LeasesPerRequest::Many);
-const ONE: Option<LeasesPerRequest> = Some(LeasesPerRequest::One);
+const BATCH_MAX: usize = 1024;
+const OWN_ID: u64 = 1;
 
-/// A backlog with a clock of its own. A question's token is the id of its lease.
+/// A relay with a clock of its own. A question's token is the id of its lease.
 struct Follower {
-    backlog: Backlog,
-    now: Instant,
+    relay: Relay,
+    now: Duration,
 }
 
 impl Follower {
     fn new() -> Self {
-        let now = Instant::now();
-        Self { backlog: Backlog::new(now), now }
+        let mut relay = Relay::new(OWN_ID, BATCH_MAX);
+        relay.follow(2);
+        Self { relay, now: Duration::ZERO }
     }
 
     /// A follower that has learned that its leader runs etcd.
@@ -23,27 +24,26 @@ impl Follower {
         let mut follower = Self::new();
         follower.renew(0..1);
         let (attempt, _) = follower.begin().expect("an attempt");
-        follower.answer_all(attempt, 1, ONE);
+        follower.answer_all(attempt, 1, End::Single);
         follower
     }
 
-    fn ask(&mut self, id: u64, request: LeaderRequest) {
+    fn ask(&mut self, id: u64, request: Request) {
         let deadline = self.now + TIMEOUT;
-        self.backlog.add(AskLeader { token: id, deadline, request, user: None });
+        self.relay.add(Question { token: id, deadline, request });
     }
 
     fn renew(&mut self, ids: Range<u64>) {
-        ids.for_each(|id| self.ask(id, LeaderRequest::LeaseRenew(id as i64)));
+        ids.for_each(|id| self.ask(id, Request::Renew(id as i64)));
     }
 
     /// The next attempt, with its leases.
     fn begin(&mut self) -> Option<(u64, Vec<u64>)> {
-        let (attempt, requests) = self.backlog.begin(self.now)?;
+        let attempt = self.relay.begin(self.now)?;
         let lease = |request| match request {
-            LeaderRequest::LeaseRenew(id) | LeaderRequest::LeaseTimeToLive { id, .. } => id as u64,
-            LeaderRequest::Promote(id) => id,
+            Request::Renew(id) | Request::TimeToLive { id, .. } => id as u64,
         };
-        Some((attempt, requests.into_iter().map(lease).collect()))
+        Some((attempt.id, attempt.requests.into_iter().map(lease).collect()))
     }
 
     fn begin_all(&mut self) -> Vec<(u64, Vec<u64>)> {
@@ -54,9 +54,9 @@ impl Follower {
         self.begin_all().into_iter().flat_map(|(_, leases)| leases).collect()
     }
 
-    fn answer_all(&mut self, id: u64, count: usize, learned: Option<LeasesPerRequest>) -> Vec<u64> {
-        let tokens = (0..count).filter_map(|at| self.backlog.on_answer(id, at)).collect();
-        self.backlog.on_end(id, learned, self.now);
+    fn answer_all(&mut self, id: u64, count: usize, end: End) -> Vec<u64> {
+        let tokens = (0..count).filter_map(|at| self.relay.on_answer(id, at)).collect();
+        self.relay.on_end(id, end, self.now);
         tokens
     }
 }
@@ -64,35 +64,44 @@ impl Follower {
 #[test]
 fn a_burst_is_answered_in_few_requests_without_pauses() {
     let mut follower = Follower::new();
-    let count = 100 * RENEWALS_PER_REQUEST_MAX as u64;
+    let count = 100 * BATCH_MAX as u64;
     follower.renew(0..count);
-    assert!(!follower.backlog.is_full());
     let mut answered = Vec::new();
     for _ in 0..100 {
         let (attempt, leases) = follower.begin().expect("a batch");
         assert_eq!(follower.begin(), None);
-        answered.extend(follower.answer_all(attempt, leases.len(), MANY));
+        answered.extend(follower.answer_all(attempt, leases.len(), End::Whole));
     }
     assert!(answered.into_iter().eq(0..count));
-    assert!(follower.backlog.is_empty());
+    assert!(follower.relay.is_empty());
 }
 
 #[test]
-fn only_renewals_that_overlap_are_gathered() {
-    let mut follower = Follower::new();
-    for id in 0..3 {
-        follower.renew(id..id + 1);
-        let (attempt, _) = follower.begin().expect("no pause");
-        follower.answer_all(attempt, 1, MANY);
+fn clients_that_wait_for_their_answers_are_never_delayed() {
+    for clients in [1, 2, 16] {
+        let mut follower = Follower::new();
+        for round in 0..3 {
+            follower.renew(round * clients..(round + 1) * clients);
+            let (attempt, leases) = follower.begin().expect("no pause");
+            assert_eq!(leases.len() as u64, clients);
+            follower.answer_all(attempt, leases.len(), End::Whole);
+        }
     }
-    follower.renew(3..4);
+}
+
+#[test]
+fn renewals_that_overlap_are_gathered_briefly() {
+    let mut follower = Follower::new();
+    follower.renew(0..2);
     let (attempt, _) = follower.begin().expect("no pause");
-    follower.renew(4..5);
-    follower.answer_all(attempt, 1, MANY);
-    follower.renew(5..6);
+    follower.renew(2..3);
+    follower.answer_all(attempt, 2, End::Whole);
+    follower.renew(3..4);
+    assert!(follower.relay.expire(follower.now).is_empty());
     assert_eq!(follower.begin(), None);
-    follower.now = follower.backlog.next_resume(follower.now).expect("a pause");
-    assert_eq!(follower.next_leases(), [4, 5]);
+    assert_eq!(follower.relay.next_due(follower.now), Some(GATHER_TIME));
+    follower.now = GATHER_TIME;
+    assert_eq!(follower.next_leases(), [2, 3]);
 }
 
 #[test]
@@ -104,22 +113,22 @@ fn a_slow_renewal_holds_up_no_other_for_long() {
     follower.now += BATCH_WAIT_MAX;
     let (half_slow, leases) = follower.begin().expect("another attempt");
     assert_eq!(leases, [1, 2]);
-    assert_eq!(follower.backlog.on_answer(half_slow, 1), Some(2));
+    assert_eq!(follower.relay.on_answer(half_slow, 1), Some(2));
     follower.renew(3..4);
     follower.now += GATHER_TIME;
     assert_eq!(follower.next_leases(), [3]);
-    assert_eq!(follower.answer_all(slow, 1, MANY), [0]);
+    assert_eq!(follower.answer_all(slow, 1, End::Whole), [0]);
 }
 
 #[test]
 fn only_a_follower_pauses_between_batches() {
     for is_local in [false, true] {
         let mut member = Follower::new();
-        member.backlog.restart(is_local, member.now);
+        member.relay.follow(if is_local { OWN_ID } else { 3 });
         member.renew(0..2);
         let (attempt, _) = member.begin().expect("a batch");
-        member.answer_all(attempt, 2, None);
-        member.renew(2..4);
+        member.answer_all(attempt, 2, End::Whole);
+        member.renew(2..3);
         assert_eq!(member.begin().is_some(), is_local);
     }
 }
@@ -129,8 +138,8 @@ fn etcd_gets_the_rest_of_a_batch_one_by_one() {
     let mut follower = Follower::new();
     follower.renew(0..100);
     let (attempt, _) = follower.begin().expect("a batch");
-    assert_eq!(follower.backlog.on_answer(attempt, 99), Some(99));
-    follower.backlog.on_end(attempt, ONE, follower.now);
+    assert_eq!(follower.relay.on_answer(attempt, 99), Some(99));
+    follower.relay.on_end(attempt, End::Single, follower.now);
     follower.now += GATHER_TIME;
     let attempts = follower.begin_all();
     assert_eq!(attempts.len(), Kind::Renewal.attempts_max());
@@ -142,11 +151,10 @@ fn questions_that_get_no_answer_leave_connections_for_new_renewals() {
     let mut follower = Follower::of_etcd();
     follower.renew(0..16);
     for (attempt, _) in follower.begin_all() {
-        follower.backlog.on_end(attempt, None, follower.now);
+        follower.relay.on_end(attempt, End::Failed, follower.now);
     }
     assert_eq!(follower.begin(), None);
-    (100..200)
-        .for_each(|id| follower.ask(id, LeaderRequest::LeaseTimeToLive { id: 0, keys: true }));
+    (100..200).for_each(|id| follower.ask(id, Request::TimeToLive { id: 0, keys: true }));
     follower.now += RETRY_INTERVAL;
     assert_eq!(follower.begin_all().len(), 16);
     follower.renew(500..501);
@@ -158,23 +166,22 @@ fn a_new_leader_gets_all_open_questions_at_once_and_the_old_one_is_not_heard() {
     let mut follower = Follower::of_etcd();
     follower.renew(0..40);
     let attempts = follower.begin_all();
-    follower.answer_all(attempts[0].0, 1, ONE);
-    follower.backlog.on_end(attempts[1].0, None, follower.now);
-    follower.backlog.restart(false, follower.now);
+    follower.answer_all(attempts[0].0, 1, End::Single);
+    follower.relay.on_end(attempts[1].0, End::Failed, follower.now);
+    assert!(follower.relay.follow(3));
     let (_, mut leases) = follower.begin().expect("a batch");
     leases.sort_unstable();
     assert!(leases.into_iter().eq(1..40));
     for (attempt, _) in attempts {
-        assert!(follower.answer_all(attempt, 1, ONE).is_empty());
+        assert!(follower.answer_all(attempt, 1, End::Single).is_empty());
     }
 }
 
 #[test]
 fn each_question_ends_once_when_the_leader_is_silent() {
     let mut follower = Follower::new();
-    let count = LEADER_QUESTIONS_MAX as u64;
+    let count = 100 * BATCH_MAX as u64;
     follower.renew(0..count);
-    assert!(follower.backlog.is_full());
     let deadline = follower.now + TIMEOUT;
     let mut attempts = Vec::new();
     while follower.now < deadline {
@@ -182,10 +189,21 @@ fn each_question_ends_once_when_the_leader_is_silent() {
         follower.now += TIMEOUT / 20;
     }
     assert_eq!(attempts.len(), Kind::Renewal.attempts_max());
-    assert!(follower.backlog.expire(deadline - GATHER_TIME).is_empty());
-    assert!(follower.backlog.expire(deadline).into_iter().eq(0..count));
+    assert!(follower.relay.expire(deadline - CHECK_INTERVAL).is_empty());
+    assert!(follower.relay.expire(deadline).into_iter().eq(0..count));
     for (attempt, leases) in attempts {
-        assert!(follower.answer_all(attempt, leases.len(), MANY).is_empty());
+        assert!(follower.answer_all(attempt, leases.len(), End::Whole).is_empty());
     }
-    assert!(follower.backlog.is_empty());
+    assert!(follower.relay.is_empty());
+}
+
+#[test]
+fn attempts_that_fail_together_move_on_by_one_url() {
+    let mut follower = Follower::of_etcd();
+    follower.renew(0..4);
+    for (attempt, _) in follower.begin_all() {
+        follower.relay.on_end(attempt, End::Failed, follower.now);
+    }
+    let attempt = follower.relay.begin(RETRY_INTERVAL).expect("a repetition");
+    assert_eq!(attempt.url_index, 1);
 }

@@ -1,0 +1,163 @@
+//! The way of renewals from any member to the leader: they pass through the `replica::relay` that the server runs.
+
+use std::collections::BTreeMap;
+
+use replica::relay::{ATTEMPT_TIMEOUT, Attempt, End, Question, Relay, Request};
+use replica::{Event, LeaseAnswer, LeaseQuestion};
+
+use crate::front_door::REQUEST_TICKS;
+use crate::world::{Action, World};
+
+/// The most renewals in one request. It is low, so that a few clients fill a batch.
+const BATCH_MAX: usize = 3;
+/// The last of so many sites renews one lease for each request, as a leader of etcd does.
+const SINGLE_EVERY: usize = 3;
+
+/// A member's part in the relaying of renewals.
+#[derive(Debug, Default)]
+pub struct Relaying {
+    relay: Option<Relay>,
+    /// When the relay is next woken.
+    wakes_at: Option<u64>,
+    /// As a leader: the requests that consensus has not answered, by their token there.
+    asked: BTreeMap<u64, (Origin, usize)>,
+    last_token: u64,
+}
+
+impl Relaying {
+    /// Whether no renewal of the member's clients is open, and no attempt is under way.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.relay.as_ref().is_none_or(Relay::is_empty)
+    }
+}
+
+/// An attempt, and the process that makes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin {
+    site: usize,
+    life: u64,
+    attempt: u64,
+}
+
+/// What a process learns about renewals.
+#[derive(Debug)]
+pub enum Step {
+    /// The timer of its relay is due.
+    Wake,
+    /// It is asked to renew these leases.
+    Request(Origin, Vec<Request>),
+    /// The leader answers: attempt, position, answer.
+    Answer(u64, usize, LeaseAnswer),
+    /// An attempt ends.
+    End(u64, End),
+}
+
+fn is_single(leader: usize, origin: Origin) -> bool {
+    leader != origin.site && (leader + 1).is_multiple_of(SINGLE_EVERY)
+}
+
+impl World {
+    /// Gives a client's renewal to the relay of a member.
+    pub(crate) fn relay_renewal(&mut self, site: usize, call: u64, lease: i64) {
+        let deadline = self.clock(site) + self.plan.settings.tick * REQUEST_TICKS;
+        let question = Question { token: call, deadline, request: Request::Renew(lease) };
+        self.relay(site).add(question);
+        self.advance_relay(site);
+    }
+
+    fn relay(&mut self, site: usize) -> &mut Relay {
+        let place = &mut self.sites[site];
+        let id = place.identity.metadata.node_id;
+        place.relaying.relay.get_or_insert_with(|| Relay::new(id, BATCH_MAX))
+    }
+
+    pub(crate) fn relay_step(&mut self, site: usize, life: u64, step: Step) {
+        let Some(wait) = self.wait_of(site, life) else { return };
+        if wait > 0 {
+            return self.after(wait, Action::Relay(site, life, Box::new(step)));
+        }
+        let now = self.clock(site);
+        match step {
+            Step::Wake => {
+                self.sites[site].relaying.wakes_at.take_if(|at| *at <= self.now);
+            }
+            Step::Request(origin, requests) => return self.ask_consensus(site, origin, &requests),
+            Step::Answer(attempt, position, answer) => {
+                if let Some(call) = self.relay(site).on_answer(attempt, position) {
+                    self.handle_lease_answer(site, call, &answer);
+                }
+            }
+            Step::End(attempt, end) => self.relay(site).on_end(attempt, end, now),
+        }
+        self.advance_relay(site);
+    }
+
+    fn advance_relay(&mut self, site: usize) {
+        let Some(process) = &self.sites[site].process else { return };
+        let leader = process.leadership.leader;
+        let now = self.clock(site);
+        self.relay(site).follow(leader);
+        for call in self.relay(site).expire(now) {
+            self.handle_timeout(call);
+        }
+        while let Some(attempt) = self.relay(site).begin(now) {
+            self.send_attempt(site, attempt);
+        }
+        let Some(due) = self.relay(site).next_due(now) else { return };
+        // Somewhat later, so that a slow clock has reached the time, too.
+        let delay = due.saturating_sub(now).as_nanos() as u64 * 9 / 8 + 1;
+        let place = &mut self.sites[site];
+        if place.relaying.wakes_at.is_none_or(|at| self.now + delay < at) {
+            place.relaying.wakes_at = Some(self.now + delay);
+            let life = place.life;
+            self.after(delay, Action::Relay(site, life, Box::new(Step::Wake)));
+        }
+    }
+
+    fn send_attempt(&mut self, site: usize, attempt: Attempt) {
+        let origin = Origin { site, life: self.sites[site].life, attempt: attempt.id };
+        let failure = Box::new(Step::End(attempt.id, End::Failed));
+        self.after(ATTEMPT_TIMEOUT.as_nanos() as u64, Action::Relay(site, origin.life, failure));
+        let Some(leader) = self.site_of(site, attempt.leader) else { return };
+        if let Some(delay) = self.net.call(site, leader) {
+            let request = Box::new(Step::Request(origin, attempt.requests));
+            self.after(delay, Action::Relay(leader, self.sites[leader].life, request));
+        }
+    }
+
+    fn ask_consensus(&mut self, site: usize, origin: Origin, requests: &[Request]) {
+        if site != origin.site {
+            self.count_fault("relayed renewal");
+        }
+        let first = if is_single(site, origin) { requests.len() - 1 } else { 0 };
+        let place = &mut self.sites[site];
+        let Some(process) = &mut place.process else { return };
+        for (position, request) in requests.iter().enumerate().skip(first) {
+            let Request::Renew(lease) = *request else { unreachable!("clients only renew") };
+            place.relaying.last_token += 1;
+            let token = place.relaying.last_token;
+            place.relaying.asked.insert(token, (origin, position));
+            process.send(Event::Lease { token, question: LeaseQuestion::Renew(lease) });
+        }
+        self.schedule(site);
+    }
+
+    /// Sends an answer of consensus back to the member that has asked. The attempt ends with its last answer.
+    pub(crate) fn relay_answer(&mut self, site: usize, token: u64, answer: LeaseAnswer) {
+        let asked = &mut self.sites[site].relaying.asked;
+        let Some((origin, position)) = asked.remove(&token) else { return };
+        let is_last = asked.values().all(|(other, _)| *other != origin);
+        let Some(delay) = self.net.call(site, origin.site) else { return };
+        let is_refused = matches!(answer, LeaseAnswer::NotPrimary);
+        let end = match is_single(site, origin) {
+            true if is_refused => End::Failed,
+            true => End::Single,
+            false => End::Whole,
+        };
+        let answer = (!is_refused).then_some(Step::Answer(origin.attempt, position, answer));
+        for step in answer.into_iter().chain(is_last.then_some(Step::End(origin.attempt, end))) {
+            self.after(delay, Action::Relay(origin.site, origin.life, Box::new(step)));
+        }
+    }
+}
