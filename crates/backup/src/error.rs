@@ -37,9 +37,9 @@ pub enum Error {
     /// The operation cannot succeed as it was requested. The text says what to do instead.
     #[error("{0}")]
     Refused(String),
-    /// The cluster does not continue the timeline, for this reason.
-    #[error("{0}")]
-    Discontinuity(String),
+    /// The cluster does not continue the timeline.
+    #[error(transparent)]
+    Discontinuity(crate::Discontinuity),
     /// The endpoints belong to another cluster than the store. The text says what to do.
     #[error("{0}")]
     OtherCluster(String),

@@ -154,7 +154,10 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
         };
         context.status.note_interruption(&error);
         match error {
-            Error::Discontinuity(reason) => past.discontinuity = Some(reason),
+            Error::Discontinuity(cause) => {
+                let earlier_fork = past.discontinuity.take().filter(|earlier| earlier.is_fork);
+                past.discontinuity = earlier_fork.or(Some(cause));
+            }
             error if is_fatal(&error) => return Err(error),
             Error::Store { .. } | Error::OtherCluster(_) | Error::File(_)
                 if !context.writer.has_claimed() =>

@@ -122,6 +122,12 @@ pub(crate) struct Head {
     /// The cluster's hashes at recent revisions, oldest first.
     #[prost(message, repeated, tag = "21")]
     pub(crate) hashes: Vec<RecordedHash>,
+    /// Whether the timeline has another history than the one before it; `None` if an earlier release has written the head.
+    #[prost(bool, optional, tag = "22")]
+    pub(crate) is_fork: Option<bool>,
+    /// A value that the cluster's [surplus](crate::lineage) has reached.
+    #[prost(sint64, optional, tag = "23")]
+    pub(crate) surplus: Option<i64>,
 }
 
 /// Hashes the changes of a revision, to recognize the cluster's history later. Without changes, the result is empty.

@@ -47,6 +47,7 @@ pub use follow::{Endpoint, FollowOptions, follow};
 pub use format::{Base, Change, Mark, Revision};
 pub use hash::ClusterHash;
 pub use keys::{KeyFilter, keys_at};
+pub use lineage::Discontinuity;
 pub use merge::{MERGE_AFTER, Merged, merge};
 pub use name::TimelineId;
 pub use point::Point;

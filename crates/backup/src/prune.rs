@@ -14,12 +14,14 @@ use prost::Message;
 use crate::name::Name;
 use crate::object::Object;
 use crate::progress::Progress;
-use crate::time::before;
+use crate::time::{before, between};
 use crate::{
     Base, Catalog, Error, Mark, Nanos, Result, Store, Timeline, TimelineId, base, timeline,
 };
 
 const DAY: Nanos = 24 * 3600 * 1_000_000_000;
+/// If a store has had no write for longer than this, its follower has stopped, or the clock is wrong.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// How often a prune starts over because another has removed a base that it wanted to keep.
 const ATTEMPTS_MAX: usize = 3;
 
@@ -73,6 +75,7 @@ pub async fn prune(
     loop {
         attempts += 1;
         let timelines = Catalog::load_all(store, timeline).await?;
+        let now = trusted_time(&timelines, now);
         let (mut plans, mut kept, mut spared) = (Vec::new(), Vec::new(), Vec::new());
         for cluster in BTreeSet::from_iter(timelines.iter().map(|timeline| timeline.id.cluster)) {
             let own = Vec::from_iter(timelines.iter().filter(|it| it.id.cluster == cluster));
@@ -108,6 +111,18 @@ pub async fn prune(
             }
         }
     }
+}
+
+/// The time from which ages count: `now`, unless that is far beyond the end of the backup.
+fn trusted_time(timelines: &[Timeline], now: Nanos) -> Nanos {
+    let marks = timelines.iter().flat_map(Timeline::marks);
+    let end = marks.map(|mark| mark.reached.max(mark.until)).max();
+    let Some(end) = end.filter(|end| between(*end, now) > SILENCE_MAX) else { return now };
+    tracing::warn!(
+        end = crate::format_time(end),
+        "the backup ends more than a day ago, so ages count from its end. Check the clock, and that the follower runs"
+    );
+    end
 }
 
 /// Adds the plans for the timelines of one history, and the bases that stay in place of those which go.

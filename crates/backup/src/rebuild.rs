@@ -8,7 +8,7 @@ use api::leasepb::Lease;
 use backend::Bucket;
 use bolt::Db;
 use mvcc::Rev;
-use platform::{CreateMode, OsDisk};
+use platform::{CreateMode, OsDisk, OsFile};
 use prost::Message;
 use tracing::warn;
 
@@ -23,17 +23,28 @@ const FILL_PERCENT: f64 = 0.9;
 /// Writes the database of a target to a new file, and returns the time of the base that it used. After an error
 /// the caller removes the file.
 pub async fn rebuild(store: &Store, target: &Target<'_>, path: &Path) -> Result<Nanos> {
-    let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-    let (base_time, mut rest) = base::download_for(store, target, &file).await?;
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
+    let base_time = Box::pin(rebuild_in(store, target, &file, path)).await?;
+    file.sync_all()?;
+    Ok(base_time)
+}
+
+/// The same in a file that is open. `path` only names it in errors.
+pub(crate) async fn rebuild_in(
+    store: &Store,
+    target: &Target<'_>,
+    file: &File,
+    path: &Path,
+) -> Result<Nanos> {
+    let (base_time, mut rest) = base::download_for(store, target, file).await?;
     let options = bolt::Options { no_sync: true, ..bolt::Options::default() };
-    let mut database = Db::open(OsDisk, path, options)?;
+    let mut database = Db::in_file(OsDisk, OsFile::from(file.try_clone()?), path, options)?;
     let mut leases = Leases::default();
     while let Some(segment) = rest.next_segment().await? {
         append(&mut database, &segment)?;
         leases.track(&segment);
     }
     leases.save(&mut database)?;
-    file.sync_all()?;
     Ok(base_time)
 }
 

@@ -95,7 +95,7 @@ impl Store {
     /// Writes a message. Segments and parts are compressed and encrypted; all else is readable without a key.
     pub(crate) async fn put(&self, name: &str, message: &impl Message) -> Result {
         if message.encoded_len() as u64 > MESSAGE_BYTES_MAX {
-            return Err(Error::Discontinuity("a revision is too large for a segment".to_owned()));
+            return Err(Error::gap("a revision is too large for a segment"));
         }
         let mut object = Object { recipients: self.encryption.labels(), ..Object::default() };
         let message = Bytes::from(message.encode_to_vec());

@@ -1,6 +1,6 @@
 //! Times of the wall clock, and ages.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo, Timestamp};
@@ -14,6 +14,28 @@ pub type Nanos = i64;
 #[must_use]
 pub fn now() -> Nanos {
     nanos_of(Timestamp::now())
+}
+
+/// A wall clock that does not follow jumps ahead.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SteadyClock {
+    wall: Nanos,
+    monotonic: Instant,
+}
+
+impl SteadyClock {
+    pub(crate) fn start() -> Self {
+        Self { wall: now(), monotonic: Instant::now() }
+    }
+
+    pub(crate) fn now(self) -> Nanos {
+        self.at(now(), self.monotonic.elapsed())
+    }
+
+    fn at(self, wall: Nanos, elapsed: Duration) -> Nanos {
+        let elapsed = elapsed.as_nanos().try_into().unwrap_or(Nanos::MAX);
+        wall.min(self.wall.saturating_add(elapsed))
+    }
 }
 
 /// Formats a time as in RFC 3339, in UTC. Nothing is rounded, so the text names exactly this point.
@@ -56,4 +78,16 @@ pub(crate) fn before(time: Nanos, age: Duration) -> Nanos {
 /// The time from `start` to `end`; zero if `end` comes first.
 pub(crate) fn between(start: Nanos, end: Nanos) -> Duration {
     Duration::from_nanos(end.saturating_sub(start).try_into().unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_steady_clock_goes_back_with_the_wall_clock_but_not_ahead() {
+        let clock = SteadyClock { wall: 100, monotonic: Instant::now() };
+        let times = [50, 110, 1 << 60].map(|wall| clock.at(wall, Duration::from_nanos(10)));
+        assert_eq!(times, [50, 110, 110]);
+    }
 }

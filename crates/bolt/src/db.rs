@@ -71,6 +71,11 @@ impl<D: Disk> Db<D> {
     /// Opens the database at `path`, or creates it. Reads only its meta pages.
     pub fn open(disk: D, path: &Path, options: Options) -> Result<Self, Error> {
         let file = disk.open(path, Open::Create(0o600)).map_err(Error::disk("open", path))?;
+        Self::in_file(disk, file, path, options)
+    }
+
+    /// Like [`Db::open`], for a file that is open for reading and writing. It need not have a name any more.
+    pub fn in_file(disk: D, file: D::File, path: &Path, options: Options) -> Result<Self, Error> {
         check_lock(file.try_lock(), path)?;
         if is_unused(&file, path)? {
             initialise(&file, path, &options)?;

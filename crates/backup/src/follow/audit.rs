@@ -100,7 +100,7 @@ impl<'a> Audit<'a> {
         let votes = Votes::collect(&members, self.revision, 0).await;
         let (majority, dissenters) = judge(self.context, &votes);
         if dissenters.contains(&self.source.member) {
-            self.past.needs_base.set(true);
+            self.past.needs_base.set(Some("segments came from a damaged member"));
             return Err(Error::Disputed(format!(
                 "the segments came from member {:x}, whose data differs from the majority's. Check them with `backup verify`",
                 self.source.member

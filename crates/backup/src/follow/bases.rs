@@ -37,7 +37,7 @@ pub(super) struct Bases<'a> {
     id: TimelineId,
     newest: Option<Base>,
     patrol: Patrol,
-    /// When the newest base was taken, or last found to be still current.
+    /// When the newest base was taken, or last found to be still in the store.
     renewed: Nanos,
     /// The value of [`Stored::bytes`] at which the next base is due.
     due_at_bytes: u64,
@@ -92,7 +92,7 @@ impl<'a> Bases<'a> {
                 self.due_at_bytes = stored_bytes + base.bytes.max(SEGMENTS_BYTES_MIN);
                 self.marks.send_modify(|marks| marks.push(base.mark));
                 self.context.status.note_base(&base);
-                self.past.needs_base.set(false);
+                self.past.needs_base.set(None);
                 self.past.checked_base.set(Some(base.mark));
                 self.renewed = base.mark.reached;
                 self.newest = Some(base);
@@ -116,17 +116,18 @@ impl<'a> Bases<'a> {
         if base.recipients != self.context.writer.store.encryption().labels() {
             return Some("the recipients have changed");
         }
-        if self.past.needs_base.get() {
-            return Some("segments came from a damaged member");
+        if let Some(reason) = self.past.needs_base.get() {
+            return Some(reason);
         }
-        let (age, interval) = (between(self.renewed, now()), self.context.options.base_interval);
+        let (age, interval) =
+            (between(base.mark.reached, now()), self.context.options.base_interval);
         if base.is_disputed && age >= interval.min(PAUSE_MAX) {
             return Some("members have contradicted the last one");
         }
-        if age >= interval {
-            if self.stored.borrow().revision > base.mark.revision {
-                return Some("the base interval has passed");
-            }
+        if age >= interval && self.stored.borrow().revision > base.mark.revision {
+            return Some("the base interval has passed");
+        }
+        if between(self.renewed, now()) >= interval {
             // Another base would be the same, but a rule of the bucket may have expired this one.
             let listed = Timeline::load(self.context.writer.store, self.id).await;
             if listed.is_ok_and(|timeline| !timeline.bases.contains(base)) {

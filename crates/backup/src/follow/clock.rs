@@ -44,15 +44,24 @@ impl Probe {
     pub(super) fn check_follows(self, earlier: Self) -> Result {
         let (old, new) = (earlier.mark, self.mark);
         let step_back = between(new.reached, old.reached.max(old.until));
-        Err(Error::Discontinuity(if self.cluster != earlier.cluster {
-            format!("the cluster's id changed from {:x} to {:x}", earlier.cluster, self.cluster)
+        Err(if self.cluster != earlier.cluster {
+            Error::fork(format!(
+                "the cluster's id changed from {:x} to {:x}",
+                earlier.cluster, self.cluster
+            ))
         } else if new.revision < old.revision {
-            format!("the cluster went back from revision {} to {}", old.revision, new.revision)
+            Error::fork(format!(
+                "the cluster went back from revision {} to {}",
+                old.revision, new.revision
+            ))
         } else if step_back > STEP_BACK_MAX {
-            format!("the follower's clock went back by {}", gotext::std_duration(step_back))
+            Error::gap(format!(
+                "the follower's clock went back by {}",
+                gotext::std_duration(step_back)
+            ))
         } else {
             return Ok(());
-        }))
+        })
     }
 }
 

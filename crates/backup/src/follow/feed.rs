@@ -55,6 +55,11 @@ impl Feed {
         }
     }
 
+    /// Whether a compaction has ended the feed by removing only the revision that was due.
+    pub(super) fn has_lost_only_one(&self) -> bool {
+        self.assembler.compacted_to.checked_sub(1) == Some(self.assembler.next)
+    }
+
     async fn receive(&mut self) -> Result {
         let message = self.stream.next().await.map_err(client::Error::from)?;
         let response = message.and_then(|message| WatchResponse::decode(message).ok());
@@ -76,12 +81,15 @@ struct Assembler {
     /// The revision to which `changes` belong.
     next: i64,
     changes: Vec<Change>,
+    /// The revision of the compaction that has ended the stream, or 0.
+    compacted_to: i64,
 }
 
 impl Assembler {
     fn push(&mut self, response: WatchResponse) -> Result {
         if response.compact_revision != 0 {
-            return Err(Error::Discontinuity(format!(
+            self.compacted_to = response.compact_revision;
+            return Err(Error::gap(format!(
                 "the cluster was compacted to revision {} while the follower was at {}",
                 response.compact_revision, self.next
             )));
@@ -101,7 +109,7 @@ impl Assembler {
             }
             if kv.mod_revision != self.next {
                 let (sent, due) = (kv.mod_revision, self.next);
-                return Err(Error::Discontinuity(format!(
+                return Err(Error::gap(format!(
                     "the cluster sent revision {sent} instead of {due}"
                 )));
             }

@@ -4,6 +4,7 @@
 //! the follower gives each endpoint a client of its own, and uses only those that answer a linearizable read.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use client::Client;
@@ -45,6 +46,16 @@ impl Member {
         let client = Box::pin(Client::connect(endpoint.client.clone())).await?;
         let probe = Box::pin(Probe::send(&client)).await?;
         Ok(Self { endpoint: endpoint.clone(), client, probe })
+    }
+
+    /// Bounds the cluster's [surplus](crate::lineage): it has reached the start, and was at most the end at the first probe.
+    pub(super) async fn surplus(&self) -> Result<RangeInclusive<i64>> {
+        let status = Box::pin(self.client.status(&self.endpoint.name)).await?;
+        let later = Box::pin(Probe::send(&self.client)).await?;
+        let surplus = |index, probe: Probe| {
+            probe.mark.revision.saturating_neg().saturating_add_unsigned(index)
+        };
+        Ok(surplus(status.raft_applied_index, later)..=surplus(status.raft_index, self.probe))
     }
 }
 

@@ -19,7 +19,8 @@ use crate::format::Head;
 use crate::idle::Presence;
 use crate::name::Name;
 use crate::revisions::last_fingerprint;
-use crate::{Error, Mark, Result, Store, Timeline, TimelineId};
+use crate::time::between;
+use crate::{Discontinuity, Error, Mark, Result, Store, Timeline, TimelineId, prune};
 
 /// How long the first member may be silent on a stream on which data is due.
 const PATIENCE_MIN: Duration = Duration::from_secs(10);
@@ -28,9 +29,9 @@ const PATIENCE_MIN: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(super) struct Past {
     /// Why it must start a new timeline.
-    pub(super) discontinuity: Option<String>,
-    /// Whether segments came from a damaged member, so that later points need another base.
-    pub(super) needs_base: Cell<bool>,
+    pub(super) discontinuity: Option<Discontinuity>,
+    /// Why later points need another base.
+    pub(super) needs_base: Cell<Option<&'static str>>,
     /// The base that this process has written, or whose checksums it has checked.
     pub(super) checked_base: Cell<Option<Mark>>,
     /// The members and endpoints that sessions were tried on, the most recent last.
@@ -124,11 +125,20 @@ impl Start {
         // Behind a load balancer, the two connections may lead to different members.
         let member =
             Member { probe: Probe { member: source.probe.member, ..member.probe }, ..member };
-        match previous.filter(|_| past.discontinuity.is_none()) {
-            Some(timeline) => {
+        let absence = previous.as_ref().map(|it| between(it.end().until, member.probe.mark.until));
+        if !writer.has_claimed() && absence.is_some_and(|it| it > prune::SILENCE_MAX) {
+            writer.begin_probation();
+            if options.retention.is_some() {
+                warn!(
+                    "the backup ends more than a day ago. Retention removes nothing for an hour; check the clock"
+                );
+            }
+        }
+        match previous {
+            Some(timeline) if past.discontinuity.is_none() => {
                 Self::resume(context, (source, member), timeline, past, is_rival).await
             }
-            None => Self::begin(context, (source, member), newest, past, is_rival).await,
+            previous => Self::begin(context, (source, member), previous, past, is_rival).await,
         }
     }
 
@@ -158,10 +168,12 @@ impl Start {
         probe
             .check_follows(Probe { cluster: id.cluster, mark: timeline.end(), ..probe })
             .map_err(guard)?;
-        let (head, fingerprint) = head_of(writer.store, &timeline).await?;
-        let feed = feed_after(writer.store, source, head.mark.revision, &fingerprint, past)
-            .await
-            .map_err(guard)?;
+        let (mut head, fingerprint) = head_of(writer.store, &timeline).await?;
+        let surplus = member.surplus().await?;
+        let is_same_log = head.surplus.is_some() && !timeline.has_other_log(*surplus.end());
+        let last = Last { revision: head.mark.revision, fingerprint: &fingerprint, is_same_log };
+        let feed = feed_after(writer.store, source, last, past).await.map_err(guard)?;
+        head.surplus = Some(*surplus.start());
         if let Some(stored) = timeline.head.as_ref().filter(|_| !writer.has_claimed()) {
             // The folder of the timeline may have other permissions than the store.
             writer.store.put(&id.path(Name::Head), stored).await?;
@@ -174,23 +186,38 @@ impl Start {
     async fn begin(
         Context { options, writer, .. }: Context<'_>,
         (source, member): (Member, Member),
-        newest: Option<TimelineId>,
+        previous: Option<Timeline>,
         past: &Past,
         is_rival: bool,
     ) -> Result<Self> {
-        let number = newest.map_or(1, |id| id.number.saturating_add(1));
+        let number = previous.as_ref().map_or(1, |it| it.id.number.saturating_add(1));
         let id = TimelineId { number, cluster: member.probe.cluster };
-        let reason = past.discontinuity.as_deref().unwrap_or("the store was empty");
-        let head = Head { mark: member.probe.mark, reason: reason.to_owned(), ..Head::default() };
-        let feed = feed_after(writer.store, source, head.mark.revision, &[], past).await?;
+        let surplus = member.surplus().await?;
+        let cause = past.discontinuity.as_ref();
+        let mut reason = cause.map_or("the store was empty", |it| &it.reason).to_owned();
+        let mut is_fork = cause.is_some_and(|it| it.is_fork);
+        if !is_fork && previous.as_ref().is_some_and(|it| it.has_other_log(*surplus.end())) {
+            is_fork = true;
+            reason.push_str("; it was restored, since its log differs from the backup's");
+        }
+        let head = Head {
+            mark: member.probe.mark,
+            reason,
+            is_fork: Some(is_fork),
+            surplus: Some(*surplus.start()),
+            ..Head::default()
+        };
+        let last = Last { revision: head.mark.revision, fingerprint: &[], is_same_log: true };
+        let feed = feed_after(writer.store, source, last, past).await?;
         if !writer.has_claimed() {
             writer.claim(is_rival).await?;
         }
         writer.put(&id.path(Name::Head), &signed(&head, options)).await?;
-        match newest {
+        match previous {
             Some(_) => warn!(
                 timeline = number,
-                reason, "the backup has a gap; starting a new timeline with a new base"
+                reason = head.reason,
+                "the backup has a gap; starting a new timeline with a new base"
             ),
             None => info!("starting the first timeline"),
         }
@@ -242,15 +269,13 @@ async fn head_of(store: &Store, timeline: &Timeline) -> Result<(Head, Vec<u8>)> 
     let (Some(stored), Some(base)) = (&timeline.head, timeline.bases_for(mark.revision).next())
     else {
         let problem = timeline.problems.last().map(Error::to_string);
-        return Err(Error::Discontinuity(
-            problem.unwrap_or("the previous timeline has no base".to_owned()),
-        ));
+        return Err(Error::gap(problem.unwrap_or("the previous timeline has no base".to_owned())));
     };
     let fingerprint = match timeline.segments().find(|extent| extent.last.revision == mark.revision)
     {
         None => base.fingerprint.clone(),
         Some(extent) => match last_fingerprint(store, timeline.id, extent).await {
-            Err(error) if error.is_loss() => return Err(Error::Discontinuity(error.to_string())),
+            Err(error) if error.is_loss() => return Err(Error::gap(error.to_string())),
             fingerprint => fingerprint?,
         },
     };
@@ -261,27 +286,42 @@ async fn head_of(store: &Store, timeline: &Timeline) -> Result<(Head, Vec<u8>)> 
     Ok((Head { mark, bases, ..stored.clone() }, fingerprint))
 }
 
+/// The last revision of a timeline.
+#[derive(Clone, Copy)]
+struct Last<'a> {
+    revision: i64,
+    /// Empty if it is unknown.
+    fingerprint: &'a [u8],
+    /// Whether the cluster's log shows no sign of a restore since.
+    is_same_log: bool,
+}
+
 /// Opens the feed after a revision. If that has a fingerprint, it is read again and compared, since a restored cluster may
 /// have the same id and other changes.
-async fn feed_after(
-    store: &Store,
-    source: Member,
-    revision: i64,
-    expected: &[u8],
-    past: &Past,
-) -> Result<Feed> {
+async fn feed_after(store: &Store, source: Member, last: Last<'_>, past: &Past) -> Result<Feed> {
     let Member { client, probe: Probe { cluster, .. }, .. } = source;
+    let Last { revision, fingerprint, is_same_log } = last;
     let opening = async {
-        if expected.is_empty() {
-            return Feed::open(client, cluster, revision.saturating_add(1)).await;
+        if !fingerprint.is_empty() {
+            let mut feed = Feed::open(client.clone(), cluster, revision).await?;
+            match feed.next().await {
+                Ok(found) if store.encryption().recognizes(fingerprint, &found.changes) => {
+                    return Ok(feed);
+                }
+                Ok(_) => {
+                    return Err(Error::fork(format!(
+                        "the cluster's revision {revision} differs from the backup's"
+                    )));
+                }
+                // The cluster has all that the backup lacks.
+                Err(_) if is_same_log && feed.has_lost_only_one() => {
+                    past.needs_base
+                        .set(Some("the last revision is compacted, and could not be compared"));
+                }
+                Err(error) => return Err(error),
+            }
         }
-        let mut feed = Feed::open(client, cluster, revision).await?;
-        if !store.encryption().recognizes(expected, &feed.next().await?.changes) {
-            return Err(Error::Discontinuity(format!(
-                "the cluster's revision {revision} differs from the backup's"
-            )));
-        }
-        Ok(feed)
+        Feed::open(client, cluster, revision.saturating_add(1)).await
     };
     timeout(past.patience(), Box::pin(opening)).await.map_err(|_| past.note_stall())?
 }

@@ -12,8 +12,8 @@ use tracing::{info, warn};
 use super::Context;
 use super::status::Failure;
 use crate::catalog::timeline_ids;
-use crate::time::before;
-use crate::{Merged, Result, Retention, Scope, Store, TimelineId, now};
+use crate::time::{SteadyClock, before};
+use crate::{Merged, Nanos, Result, Retention, Scope, Store, TimelineId, now};
 
 /// The longest pause between two runs.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -26,6 +26,7 @@ pub(super) async fn run(context: Context<'_>) -> Infallible {
     let Some(age) = ages.min() else { return std::future::pending().await };
     let pause = (age / RUNS_PER_AGE).min(PAUSE_MAX).max(options.flush_interval);
     let mut announced = None;
+    let clock = SteadyClock::start();
     loop {
         let Some(id) = status.sound_timeline() else {
             sleep(options.flush_interval).await;
@@ -35,8 +36,14 @@ pub(super) async fn run(context: Context<'_>) -> Infallible {
         if writer.check_owner().await.is_ok() {
             if let Some(retention) = options.retention
                 && !writer.is_on_probation()
-                && let Err(error) =
-                    Box::pin(prune(context, id, retention, announced.replace(id) != Some(id))).await
+                && let Err(error) = Box::pin(prune(
+                    context,
+                    id,
+                    retention,
+                    clock.now(),
+                    announced.replace(id) != Some(id),
+                ))
+                .await
             {
                 status.count(Failure::Retention);
                 warn!(%error, "retention has failed; the backup goes on");
@@ -56,6 +63,7 @@ async fn prune(
     context: Context<'_>,
     id: TimelineId,
     retention: Retention,
+    now: Nanos,
     is_first: bool,
 ) -> Result {
     let store = context.writer.store;
@@ -64,7 +72,7 @@ async fn prune(
             "retention keeps the earlier timelines. Once you know that the cluster has its data, remove them with `backup prune`"
         );
     }
-    let pruned = crate::prune(store, Scope::One(id.number), retention, now(), false).await?;
+    let pruned = crate::prune(store, Scope::One(id.number), retention, now, false).await?;
     context.status.note_prune(&pruned);
     if pruned.objects > 0 {
         info!(objects = pruned.objects, size = gotext::size(pruned.bytes), "pruned the timeline");

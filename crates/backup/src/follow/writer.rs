@@ -24,23 +24,32 @@ pub(super) struct Writer<'a> {
     status: &'a Status,
     identity: String,
     has_claimed: Cell<bool>,
-    /// When this follower took over from one that was at work.
-    took_over: Cell<Option<Instant>>,
+    probation_since: Cell<Option<Instant>>,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(store: &'a Store, status: &'a Status) -> Self {
         let identity = format!("process {}, started at {}", std::process::id(), format_time(now()));
-        Self { store, status, identity, has_claimed: Cell::new(false), took_over: Cell::new(None) }
+        Self {
+            store,
+            status,
+            identity,
+            has_claimed: Cell::new(false),
+            probation_since: Cell::new(None),
+        }
     }
 
     pub(super) fn has_claimed(&self) -> bool {
         self.has_claimed.get()
     }
 
-    /// Whether this follower has lately taken over from one that may have had a longer retention.
+    /// Whether this follower must not prune yet, because its retention or its clock may be wrong.
     pub(super) fn is_on_probation(&self) -> bool {
-        self.took_over.get().is_some_and(|time| time.elapsed() < PROBATION)
+        self.probation_since.get().is_some_and(|time| time.elapsed() < PROBATION)
+    }
+
+    pub(super) fn begin_probation(&self) {
+        self.probation_since.set(Some(Instant::now()));
     }
 
     /// Takes over the store. The previous owner exits when it notices that.
@@ -48,7 +57,7 @@ impl<'a> Writer<'a> {
         self.store.put(OWNER, &self.identity).await?;
         self.has_claimed.set(true);
         if is_rival {
-            self.took_over.set(Some(Instant::now()));
+            self.begin_probation();
             warn!(
                 "taking over from a follower that was at work. Retention removes nothing for an hour; check --keep"
             );

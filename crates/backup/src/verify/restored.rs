@@ -3,10 +3,11 @@
 //! Hashes are recorded for some revisions only. A hash covers all rows up to its revision that no compaction has removed. So
 //! a point without one is compared at the nearest revisions before and after it that have one.
 
-use std::fs::File;
 use std::path::Path;
 
-use crate::{ClusterHash, Error, Nanos, Result, Store, Target, format_time, rebuild, resident};
+use crate::base::scratch_file;
+use crate::rebuild::rebuild_in;
+use crate::{ClusterHash, Error, Nanos, Result, Store, Target, format_time, resident};
 
 /// The outcome of [`verify_restore`].
 #[derive(Debug)]
@@ -55,12 +56,9 @@ async fn compare(
     hashes: impl Iterator<Item = &ClusterHash>,
     work_dir: &Path,
 ) -> Result<(Nanos, Option<ClusterHash>)> {
-    let folder = tempfile::tempdir_in(work_dir).map_err(|error| {
-        std::io::Error::other(format!("{work_dir:?}: {}", gotext::os_error(&error)))
-    })?;
-    let path = folder.path().join("db");
-    let base = Box::pin(rebuild(store, target, &path)).await?;
-    let database = resident::open_checked(&File::open(&path)?)?;
+    let file = scratch_file(work_dir)?;
+    let base = Box::pin(rebuild_in(store, target, &file, "the local copy".as_ref())).await?;
+    let database = resident::open_checked(&file)?;
     resident::scan(&database, |row| row.change(&database).map(drop))?;
     for hash in hashes {
         match hash.matches(&database, work_dir)? {

@@ -11,9 +11,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use backend::Reader;
-use backup::{Catalog, Point, Store, StoreOptions, Target, Timeline};
+use backup::{Catalog, Point, Retention, Store, StoreOptions, Target, Timeline};
 use cobra::Input;
 use serde_json::json;
+use stdio::stop::Stop;
 use tokio::runtime::{Builder, Runtime};
 
 use super::Out;
@@ -37,8 +38,11 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
         };
         target = target.with_base(time)?;
     }
+    // From here on a signal must not end the process, or the decrypted part of the database would stay.
+    let mut stop = session.runtime.block_on(async { Stop::new() })?;
     let base = restore.write(|path| {
-        let base_time = session.wait(backup::rebuild(&session.store, &target, path))?;
+        let base_time =
+            session.wait_or_stop(&mut stop, backup::rebuild(&session.store, &target, path))?;
         let database = database::open_unchecked(path, LockTimeout::of(input))?;
         refuse_newer_release(&Reader::of_file(database))?;
         Ok(backup::format_time(base_time))
@@ -98,6 +102,19 @@ impl<'a> Session<'a> {
         Ok(self.runtime.block_on(work)?)
     }
 
+    fn wait_or_stop<T>(
+        &self,
+        stop: &mut Stop,
+        work: impl Future<Output = backup::Result<T>>,
+    ) -> Result<T> {
+        self.runtime.block_on(async {
+            tokio::select! {
+                result = Box::pin(work) => Ok(result?),
+                () = stop.wait() => Err(Failure::new("interrupted; the unfinished files are removed")),
+            }
+        })
+    }
+
     fn catalog(&self) -> Result<Catalog> {
         let number = Some(self.input.uint("timeline")).filter(|number| *number > 0);
         self.wait(Catalog::load(&self.store, number))
@@ -130,6 +147,21 @@ fn point(input: &Input, flag: &str) -> Result<Point> {
 
 fn age(input: &Input, flag: &str) -> Result<Duration> {
     backup::parse_age(&input.text(flag)).map_err(|error| invalid(flag, error))
+}
+
+/// Reads `--keep` and `--keep-daily`. The latter is refused if it has no effect, unless it is at least `tolerated`.
+fn retention(input: &Input, tolerated: Duration) -> Result<Retention> {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let (everything, daily) = (age(input, "keep")?, age(input, "keep-daily")?);
+    if !daily.is_zero() && daily < everything.max(HOUR) {
+        let problem = "it is shorter than --keep or an hour, so it keeps no daily bases. The unit m means minutes; \
+                       write six months as 183d";
+        if daily < tolerated {
+            return Err(invalid("keep-daily", problem));
+        }
+        log::warn(&format!("--keep-daily has no effect: {problem}"), &[]);
+    }
+    Ok(Retention { everything, daily })
 }
 
 fn interval(input: &Input, flag: &str) -> Result<Duration> {

@@ -1,6 +1,9 @@
 //! Clusters that lose their data, stores that lose pieces under a follower, and mistakes of the operator.
 
 use std::fs;
+use std::time::Duration;
+
+use backup::{Retention, Scope};
 
 use crate::follower::{page, pages};
 use crate::support::{Setup, wait_for};
@@ -115,5 +118,68 @@ fn a_follower_that_takes_over_does_not_prune_at_once() {
     let second = setup.follow("--keep 0s --merge-after 0s", "removes nothing for an hour");
     // Each run of the upkeep prunes before it merges.
     second.logs("merged segments");
+    setup.has(2);
+}
+
+#[test]
+fn the_timeline_before_a_restore_that_raises_the_revision_stays() {
+    // The smallest amount puts the restore right behind the end of the backup.
+    for bump in [3, 1_000_000_000] {
+        let mut setup = Setup::new();
+        let follower = setup.follow("", "stored a base");
+        setup.record(2..=5);
+        follower.stop();
+        setup.succeeds(&format!(
+            "restore --at 3 --data-dir new --bump-revision {bump} --mark-compacted"
+        ));
+        setup.serve("new");
+        setup.follow("", "stored a base").stop();
+        assert!(setup.succeeds("prune --keep 0s").contains("pass --drop-timeline 1"));
+        assert_eq!(setup.succeeds("get --timeline 1"), "\"k\" \"5\"\n");
+    }
+}
+
+#[test]
+fn a_compaction_of_only_stored_revisions_is_no_gap() {
+    for compacted in [2, 3, 4] {
+        let setup = Setup::new();
+        let follower = setup.follow("", "stored a base");
+        setup.record(2..=3);
+        follower.stop();
+        (4..=5).for_each(|revision| setup.put("k", &revision.to_string()));
+        setup.call(async |client| client.compact(compacted, true).await);
+        let _follower = setup.follow("", "following");
+        setup.record(6..=6);
+        assert_eq!(setup.succeeds("history --timeline 1").lines().count(), 5);
+        setup.has(4);
+    }
+}
+
+#[test]
+fn a_base_that_is_overdue_follows_the_first_change() {
+    let mut setup = Setup::new();
+    setup.copy_fixture("etcdbak1");
+    setup.succeeds("restore --data-dir new");
+    setup.serve("new");
+    let follower = setup.follow("--keep 0s", "Retention removes nothing for an hour");
+    setup.record(8..=9);
+    follower.logs("the base interval has passed");
+    setup.has(2);
+}
+
+#[test]
+fn a_wrong_clock_or_unit_removes_no_history() {
+    let setup = Setup::new();
+    setup.record_two_bases().stop();
+    for flags in ["--keep 7d --keep-daily 6m", "--keep 1m --keep-daily 6m"] {
+        setup.refuses(&format!("prune {flags}"), "m means minutes");
+        setup.follow(flags, "Error: invalid --keep-daily");
+    }
+    setup.refuses("prune --keep 7d --keep-daily 6d", "shorter than --keep");
+    let pruned = setup.with_store(async |store| {
+        let retention = Retention { everything: Duration::from_secs(3600), daily: Duration::ZERO };
+        backup::prune(store, Scope::AllDropping(&[]), retention, i64::MAX, false).await
+    });
+    assert_eq!(pruned.objects, 0);
     setup.has(2);
 }

@@ -73,3 +73,14 @@ fn a_failure_leaves_the_old_data_in_its_place() {
     let _member = folder.open(DB);
     refuses(&format!("{RESTORE} --timeout 1ms"), "the database is in use");
 }
+
+#[test]
+fn a_member_whose_log_may_be_elsewhere_is_not_set_aside() {
+    let folder = Folder::new("set-aside-log");
+    let log = folder.0.join("data/member/wal");
+    fs::rename(&log, folder.0.join("log")).expect("moved");
+    folder.refuses(RESTORE, "may replay an old log");
+    assert_eq!(names(&folder, "data"), ["member"]);
+    fs::create_dir(log).expect("a folder");
+    folder.succeeds(RESTORE);
+}

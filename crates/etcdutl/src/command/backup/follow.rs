@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use backup::{Endpoint, Error, FollowOptions, MERGE_AFTER, Retention};
+use backup::{Endpoint, Error, FollowOptions, MERGE_AFTER};
 use client::{Code, Config, EtcdError, Tls};
 use cobra::Input;
 use stdio::stop::Stop;
 
-use super::{Session, age, interval, invalid, work_dir};
+use super::{Session, age, interval, invalid, retention, work_dir};
 use crate::command::{Out, path_flag};
 use crate::failure::{Failure, Result};
 
 /// The flags that default to etcdctl's variables. These keep a password out of the list of processes.
 const FROM_ENVIRONMENT: [&str; 6] = ["endpoints", "cacert", "cert", "key", "user", "password"];
+const DAY: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) fn run(input: &Input, _: Out<'_>) -> Result {
     let options = options(&with_environment(input)?)?;
@@ -28,11 +29,12 @@ pub(crate) fn run(input: &Input, _: Out<'_>) -> Result {
 
 fn options(input: &Input) -> Result<FollowOptions> {
     let given_age = |flag| input.changed(flag).then(|| age(input, flag)).transpose();
-    let (base_interval, daily) = (age(input, "base-interval")?, age(input, "keep-daily")?);
+    let base_interval = age(input, "base-interval")?;
     if base_interval.is_zero() {
         return Err(invalid("base-interval", "it must be greater than 0"));
     }
-    let retention = given_age("keep")?.map(|everything| Retention { everything, daily });
+    // A follower that does not start backs up nothing, so it refuses only what cannot be meant as days.
+    let retention = input.changed("keep").then(|| retention(input, DAY)).transpose()?;
     if retention.is_none() && input.changed("keep-daily") {
         return Err(invalid("keep-daily", "it needs --keep"));
     }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use backup::{Base, Catalog, Error, Merged, Pruned, Retention, Scope, Timeline, format_time};
+use backup::{Base, Catalog, Error, Merged, Pruned, Scope, Timeline, format_time};
 use cobra::Input;
 use serde_json::{Value, json};
 
-use super::{Session, age, invalid};
+use super::{Session, age, invalid, retention};
 use crate::command::Out;
 use crate::failure::{Failure, Result};
 
@@ -106,7 +106,7 @@ pub(super) fn fail_for_problems(catalog: &Catalog, more: &[Error]) -> Result {
 }
 
 pub(crate) fn prune(input: &Input, out: Out<'_>) -> Result {
-    let retention = Retention { everything: age(input, "keep")?, daily: age(input, "keep-daily")? };
+    let retention = retention(input, Duration::MAX)?;
     let merge_after = age(input, "merge-after")?.as_nanos().try_into().unwrap_or(i64::MAX);
     let dropped = input.list("drop-timeline");
     let dropped =

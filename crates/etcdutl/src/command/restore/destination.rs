@@ -7,7 +7,7 @@ use std::path::{self, Path, PathBuf};
 use cobra::Input;
 use platform::{CreateMode, Disk, OsDisk};
 
-use super::set_aside::SetAside;
+use super::set_aside::{SEPARATE_LOG, SetAside};
 use crate::command::{path_flag, quoted};
 use crate::database::LockTimeout;
 use crate::failure::{Failure, Result};
@@ -44,7 +44,8 @@ impl Destination {
         let data_dir =
             given("data-dir").unwrap_or_else(|| format!("{}.etcd", input.text("name")).into());
         if input.bool("set-aside") && given("wal-dir").is_some() {
-            return Err(Failure::arguments("--set-aside cannot be used with --wal-dir"));
+            return Err(Failure::arguments("--set-aside cannot be used with --wal-dir")
+                .with_advice(SEPARATE_LOG));
         }
         let sets_aside = input.bool("set-aside") && SetAside::applies_to(&data_dir);
         let set_aside =

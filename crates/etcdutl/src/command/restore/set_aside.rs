@@ -11,12 +11,16 @@ use bolt::raw::RawFile;
 use platform::{CreateMode, Disk, OsDisk};
 
 use super::destination::DIR_MODE;
+use crate::command::quoted;
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::log;
 
 const MEMBER: &str = "member";
 const PREFIX: &str = "set-aside-";
+/// How to restore a member whose log is in a folder of its own.
+pub(super) const SEPARATE_LOG: &str = "If the member runs with --wal-dir, move the contents of that folder and of the data \
+    directory away, and restore with --wal-dir instead of --set-aside.";
 
 /// The folder `set-aside-N`. Dropping it removes the folder if nothing was set aside.
 #[derive(Debug)]
@@ -40,8 +44,18 @@ impl SetAside {
         })
     }
 
-    /// Creates `set-aside-N` with the lowest free number. Fails if a member runs on the data directory.
+    /// Creates `set-aside-N` with the lowest free number. Fails if a member runs on the data directory, or has its log elsewhere.
     pub(super) fn begin(data_dir: &Path, timeout: LockTimeout) -> Result<Self> {
+        let wal_dir = database::wal_dir(data_dir);
+        if database::db_path(data_dir).exists() && !wal_dir.exists() {
+            let folder = quoted(&wal_dir);
+            let problem = format!(
+                "{folder} does not exist, so the member may replay an old log over the restored data"
+            );
+            let advice =
+                format!("If its log is lost, create the empty folder {folder}, and try again.");
+            return Err(Failure::new(problem).with_advice(SEPARATE_LOG).with_advice(&advice));
+        }
         let lock = database::lock(&database::db_path(data_dir), timeout)?;
         let mut number = 1_u64;
         loop {
