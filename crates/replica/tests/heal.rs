@@ -6,10 +6,10 @@ use std::time::Duration;
 use cluster::{Cluster, Member};
 use mvcc::KvHash;
 use platform::{Disk, MemDisk};
-use raft::{Entry, EntryId, HardState};
+use raft::{ConfChange, ConfChangeType, Entry, EntryId, HardState};
 use replica::heal::{
-    Action, Admission, Answer, Applicant, Audit, Facts, Files, History, Loss, Monitor,
-    MonitorOptions, Obstacle, PeerHash, Round, Start, Step, Testimony, Verdict, Witness,
+    Action, Admission, Answer, Applicant, Audit, Facts, Files, History, Join, Loss, Monitor,
+    MonitorOptions, Obstacle, PeerHash, Refusal, Round, Start, Step, Testimony, Verdict, Witness,
 };
 
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -311,4 +311,98 @@ fn a_witness_that_lags_once_does_not_end_the_healing() {
     assert!(!running.audit(2, [(true, 6), (false, 6)]));
     assert_eq!(running.monitor.verdict(), Some(Verdict::Diverged));
     assert!((0..2).any(|_| running.audit(2, [(true, 6), (true, 6)])));
+}
+
+/// Lets the member 4 join at the peer URL of `at`. Returns its first step that is not a wait.
+fn join(
+    files: &Files<MemDisk>,
+    at: u64,
+    is_founder: bool,
+    token: Option<&str>,
+    list: &Cluster,
+) -> Step {
+    let applicant = Applicant {
+        name: "m4".to_owned(),
+        peer_urls: vec![url(at)],
+        is_founder,
+        others: vec![member(1)],
+        max_learners: 1,
+        patience: PATIENCE,
+    };
+    let join = Join {
+        incarnation: String::new(),
+        is_wanted: true,
+        seed: at,
+        token: token.map(str::to_owned),
+    };
+    let mut admission =
+        Admission::new(files.clone(), applicant).expect("an admission").with_join(join);
+    let answers = [1, 2, 3].map(|id| (url(id), Answer::Current(list.clone()))).into();
+    let witnesses = [1, 2, 3].map(|id| (url(id), witness(true, PeerHash::Compacted))).into();
+    let round = Round { answers, witnesses, ..Round::default() };
+    let mut steps = (0..3).map(|_| admission.step(&round).expect("a step"));
+    steps.find(|step| !matches!(step, Step::Wait(_))).expect("a decision")
+}
+
+fn proposed(step: &Step) -> ConfChange {
+    let Step::Propose { message, .. } = step else { panic!("{step:?}") };
+    ConfChange::decode(message.entries[0].data.clone()).expect("a change")
+}
+
+/// The cluster after a member has added itself at a mistyped URL, and the id of that learner.
+fn cluster_after_typo(files: &Files<MemDisk>) -> (Cluster, u64) {
+    let id = proposed(&join(files, 9, false, None, &cluster())).node_id;
+    let learner = Member { id, peer_urls: vec![url(9)], is_learner: true, ..Member::default() };
+    (Cluster::from_members(7, (1..=3).map(member).chain([learner])), id)
+}
+
+#[test]
+fn a_member_whose_url_is_corrected_removes_its_own_learner_and_joins() {
+    let files = empty_files();
+    let (blocked, id) = cluster_after_typo(&files);
+    let removal = proposed(&join(&files, 4, false, None, &blocked));
+    assert_eq!((removal.change_type, removal.node_id), (ConfChangeType::RemoveNode, id));
+    let addition = proposed(&join(&files, 4, false, None, &cluster()));
+    assert_eq!(addition.change_type, ConfChangeType::AddLearnerNode);
+    assert_ne!(addition.node_id, id);
+}
+
+#[test]
+fn a_learner_that_never_answers_is_an_alarm_until_it_is_gone() {
+    let (blocked, id) = cluster_after_typo(&empty_files());
+    let mut running = Running::new(stopped_files(None));
+    let mut alarm = |seconds, cluster: &Cluster| {
+        running.with_facts(|monitor, facts| {
+            monitor
+                .poll(Facts { uptime: Duration::from_secs(seconds), cluster, ..facts })
+                .expect("a poll");
+            monitor.status().alarm
+        })
+    };
+    assert_eq!([alarm(100, &blocked), alarm(110, &blocked)], [None, None]);
+    assert!(
+        alarm(130, &blocked).is_some_and(|text| text.contains(&format!("member remove {id:x}")))
+    );
+    assert_eq!(alarm(131, &cluster()), None);
+}
+
+#[test]
+fn a_member_stays_out_of_a_cluster_with_another_token() {
+    let founders =
+        (1..=3).map(|id| Member { id: cluster::member_id(&[url(id)], "production"), ..member(id) });
+    let founded =
+        Cluster::from_members(cluster::cluster_id(founders.clone().map(|it| it.id)), founders);
+    let replaced = cluster();
+    for (list, token, is_founder, joins) in [
+        (&founded, Some("staging"), true, false),
+        (&founded, Some("staging"), false, false),
+        (&founded, Some("production"), true, true),
+        (&founded, None, true, true),
+        (&replaced, Some("production"), true, false),
+        (&replaced, Some("production"), false, true),
+    ] {
+        let step = join(&empty_files(), 4, is_founder, token, list);
+        assert_eq!(matches!(step, Step::Propose { .. }), joins, "{token:?} {step:?}");
+        assert_eq!(matches!(step, Step::Refuse(Refusal::OtherToken(_))), !joins);
+    }
 }

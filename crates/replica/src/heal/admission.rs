@@ -366,6 +366,9 @@ impl<D: Disk> Admission<D> {
     }
 
     fn with_contact(&mut self, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
+        if let Some(step) = self.withdraw(contact, round) {
+            return Ok(step);
+        }
         let cluster = contact.cluster;
         let listed = cluster.members().find(|member| self.is_local(member));
         let has_room = self.has_room(cluster, round);

@@ -26,6 +26,8 @@ const STABLE_AFTER: Duration = Duration::from_secs(60 * 60);
 /// How long a member runs on damaged data after it has stopped in vain. The time doubles with each such stop, up to 85 minutes.
 const RESUMED_PAUSE: Duration = Duration::from_secs(5);
 const RESUMED_DOUBLINGS_MAX: u32 = 10;
+/// How long a learner that has added itself may stay unreachable before that is an alarm.
+const LEARNER_PATIENCE: Duration = Duration::from_secs(30);
 
 const DISPUTED: &str = "the hashes differ, and none has a majority. Start all voters. If that does not decide it, find the \
                         damaged members with `etcdctl endpoint hashkv --cluster --rev` and a backup. Remove each with \
@@ -108,6 +110,9 @@ pub struct Monitor<D> {
     alarms: Vec<u64>,
     /// Snapshots for other members, which wait for an audit.
     snapshots: Vec<Message>,
+    /// A learner that has added itself and has never answered, and since when.
+    silent_learner: Option<(u64, Duration)>,
+    learner_alarm: Option<String>,
 }
 
 impl<D: Disk> Monitor<D> {
@@ -142,6 +147,8 @@ impl<D: Disk> Monitor<D> {
             rewrites: 0,
             alarms: Vec::new(),
             snapshots: Vec::new(),
+            silent_learner: None,
+            learner_alarm: None,
         })
     }
 
@@ -171,6 +178,7 @@ impl<D: Disk> Monitor<D> {
     /// What operators are shown.
     pub fn status(&self) -> Status {
         Status {
+            alarm: self.status.alarm.clone().or_else(|| self.learner_alarm.clone()),
             replacements: self.journal.notes.replacements,
             last_replacement: self.journal.notes.last_replacement.clone(),
             ..self.status.clone()
@@ -229,6 +237,7 @@ impl<D: Disk> Monitor<D> {
             self.audit_soon();
         }
         self.update_journal(facts)?;
+        self.watch_learners(facts);
         let is_verified = self.verdict() == Some(Verdict::Confirmed) || self.is_right;
         let may_promote = is_verified && !self.options.is_dry_run && uptime >= self.promotion_at;
         if may_promote && awaits_promotion(cluster) {
@@ -254,6 +263,25 @@ impl<D: Disk> Monitor<D> {
             return Ok(Some(Action::Audit(revisions)));
         }
         Ok(None)
+    }
+
+    /// Raises an alarm for a learner that has added itself at a wrong URL, since it keeps others from healing.
+    fn watch_learners(&mut self, Facts { uptime, cluster, releases, .. }: Facts<'_>) {
+        let silent = cluster.members().find(|member| {
+            let is_new =
+                member.is_learner && !member.is_started() && member.id != cluster.local_id();
+            is_new && !releases.contains_key(&member.id) && Role::of(member.id).is_some()
+        });
+        let known = self.silent_learner.filter(|(id, _)| silent.is_some_and(|it| it.id == *id));
+        let since = known.map_or(uptime, |(_, since)| since);
+        self.silent_learner = silent.map(|learner| (learner.id, since));
+        self.learner_alarm = silent.filter(|_| uptime >= since + LEARNER_PATIENCE).map(|learner| {
+            format!(
+                "a learner has added itself at {:?} and never answered there, and may keep others from healing. Start it with \
+                 the right peer URL, or run `etcdctl member remove {:x}`",
+                learner.peer_urls, learner.id
+            )
+        });
     }
 
     /// Whether the voters that wait for no snapshot are a majority.

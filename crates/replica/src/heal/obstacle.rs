@@ -97,6 +97,12 @@ pub enum Refusal {
          that member its new URLs with `etcdctl member update`"
     )]
     NameTaken(Vec<String>),
+    /// It would join the cluster at this URL, whose founders do not show its token.
+    #[error(
+        "the cluster at {0} does not seem to have this member's --initial-cluster-token, so it may be another one. Check \
+         --initial-cluster. If it is the right cluster, leave out --initial-cluster-token"
+    )]
+    OtherToken(String),
     /// Its URLs belong to a member with this other name.
     #[error(
         "these peer URLs belong to the member {0:?}. Correct --name or --initial-advertise-peer-urls"

@@ -154,6 +154,9 @@ fn join_options(config: &Config, extra: &ExtraSettings) -> Join {
         incarnation: extra.join_incarnation(),
         is_wanted: is_named || config.discovery.is_some(),
         seed: OsClock::new().unix_time().as_nanos() as u64,
+        token: Some(config.initial_cluster_token.clone()).filter(|token| {
+            config.discovery.is_none() && *token != Config::default().initial_cluster_token
+        }),
     }
 }
 

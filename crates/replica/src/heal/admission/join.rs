@@ -2,8 +2,9 @@
 
 use std::io;
 
-use cluster::Member;
+use cluster::{Cluster, Member, cluster_id, member_id};
 use platform::Disk;
+use raft::{ConfChange, ConfChangeType};
 
 use super::{Admission, Contact, Round, Step};
 use crate::heal::journal::Stage;
@@ -11,6 +12,8 @@ use crate::heal::{Obstacle, Refusal, successor};
 
 /// The old id in [`Stage::Replacing`] for a member that joins. No member has it.
 const NO_PREDECESSOR: u64 = 0;
+/// The founders are looked for among this many members.
+const CANDIDATES_MAX: usize = 9;
 
 /// What a member needs to add itself to a cluster.
 #[derive(Clone, Debug)]
@@ -22,6 +25,8 @@ pub struct Join {
     pub is_wanted: bool,
     /// A number that differs at each start. The cluster never takes an id twice, and does not show the removed ones.
     pub seed: u64,
+    /// Its `--initial-cluster-token`, unless that is the default.
+    pub token: Option<String>,
 }
 
 impl<D: Disk> Admission<D> {
@@ -60,6 +65,33 @@ impl<D: Disk> Admission<D> {
             && !members().any(|member| self.is_local(member))
     }
 
+    /// Removes the learner that this member has added under other peer URLs, and has never run as. It would keep the place.
+    pub(super) fn withdraw(&self, contact: &Contact<'_>, round: &Round) -> Option<Step> {
+        let Stage::Replacing { old: NO_PREDECESSOR, new } = self.journal.stage else { return None };
+        let learner = contact.cluster.member(new).filter(|it| it.is_learner && !it.is_started())?;
+        if self.is_local(learner)
+            || learner.peer_urls.iter().any(|url| round.answers.contains_key(url))
+        {
+            return None;
+        }
+        let change_type = ConfChangeType::RemoveNode;
+        let change = ConfChange { change_type, node_id: new, ..ConfChange::default() };
+        let purpose =
+            format!("remove the learner {new:x}, which has this member's former peer URLs");
+        Some(contact.propose(new, &change, purpose))
+    }
+
+    /// Whether the token speaks against the cluster. It shows only in the ids of founders, which may have been replaced. So
+    /// a member that is meant to join an existing cluster stays out only if all founders are there to prove it wrong.
+    fn has_other_token(&self, cluster: &Cluster) -> bool {
+        let Some(token) = self.join.as_ref().and_then(|join| join.token.as_ref()) else {
+            return false;
+        };
+        let is_founder = |member: &Member| member.id == member_id(&member.peer_urls, token);
+        !cluster.members().any(is_founder)
+            && (self.applicant.is_founder || has_all_founders(cluster))
+    }
+
     /// Adds the member as a learner. The caller has checked that the voters have a quorum, all of the member's data, and room.
     pub(super) fn join(&mut self, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
         let cluster = contact.cluster;
@@ -69,6 +101,9 @@ impl<D: Disk> Admission<D> {
         };
         if let Some(namesake) = cluster.member_by_name(&self.applicant.name) {
             return Ok(Step::Refuse(Refusal::NameTaken(namesake.peer_urls.clone())));
+        }
+        if self.has_other_token(cluster) {
+            return Ok(Step::Refuse(Refusal::OtherToken(contact.url.to_owned())));
         }
         // Only the witnesses show whether a place is kept for this member.
         let is_heard = |_: &Member, url: &str| round.witnesses.contains_key(url);
@@ -85,4 +120,13 @@ impl<D: Disk> Admission<D> {
         }
         Ok(self.add(new, contact))
     }
+}
+
+/// Whether the id of a cluster follows from those of some of its members.
+fn has_all_founders(cluster: &Cluster) -> bool {
+    let ids: Vec<u64> = cluster.members().map(|member| member.id).take(CANDIDATES_MAX).collect();
+    (1..1_u32 << ids.len()).any(|subset| {
+        let chosen = ids.iter().zip(0..).filter(|(_, bit)| (subset >> bit) & 1 == 1);
+        cluster_id(chosen.map(|(id, _)| *id)) == cluster.id()
+    })
 }
