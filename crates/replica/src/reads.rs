@@ -179,11 +179,16 @@ impl Reads {
     /// Takes the reads whose index is applied.
     pub(crate) fn take_ready(&mut self, applied: u64) -> Vec<u64> {
         let mut ready = Vec::new();
-        self.confirmed.retain(|(index, reads)| {
+        self.confirmed.retain_mut(|(index, reads)| {
             if *index > applied {
                 return true;
             }
             ready.extend(reads.iter().map(|read| read.id));
+            if self.asked.capacity() == 0 {
+                // The next reads reuse the memory.
+                reads.clear();
+                std::mem::swap(&mut self.asked, reads);
+            }
             false
         });
         ready
