@@ -297,7 +297,7 @@ impl World {
         }
     }
 
-    fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let mut text = String::new();
         for (number, site) in self.sites.iter().enumerate() {
             let state = match &site.process {

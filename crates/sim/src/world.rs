@@ -129,6 +129,8 @@ pub struct World {
     pub is_resting: bool,
     /// Whether there still are faults.
     pub is_hostile: bool,
+    /// The latest time at which a suspended stage goes on. One that has begun to wait does so even after the faults have ended.
+    pub stages_resume_at: u64,
     /// The generator from which each fault gets its own.
     pub fault_rng: Rng,
     /// When clocks have jumped forward, and by how much.
@@ -192,6 +194,7 @@ impl World {
             has_rest: true,
             is_resting: false,
             is_hostile: true,
+            stages_resume_at: 0,
             fault_rng: rng.fork(),
             leaps: Vec::new(),
             removals_asked: BTreeSet::new(),

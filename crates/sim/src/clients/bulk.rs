@@ -76,6 +76,7 @@ impl World {
     /// In a cluster without other faults, a member's connections break and lose a burst of writes and renewals. Once they are back, the
     /// member must serve another client in time.
     pub(crate) fn check_service_after_loss(&mut self) {
+        self.run_until(self.now.max(self.stages_resume_at));
         let voters: Vec<_> = self.members().into_iter().filter(|it| self.is_voter(*it)).collect();
         let Some(leader) = self.leader().filter(|_| voters.len() > 1) else { return };
         let site = *self.rng.pick(&voters);
@@ -119,12 +120,10 @@ impl World {
                 break;
             }
             if self.now >= end {
-                let door = &self.sites[site].door;
+                let (unserved, state) = (&self.clients.unserved, self.describe());
                 let what = format!(
-                    "m{site} has a healthy quorum, but does not serve a client: {:?}",
-                    self.clients.unserved
+                    "m{site} has a healthy quorum, but does not serve a client: {unserved:?}; {state}"
                 );
-                self.trace.say(self.now, || format!("{door:?}"));
                 self.observer.violation(what);
                 break;
             }

@@ -58,6 +58,7 @@ impl World {
     pub(super) fn run_stage(&mut self, site: usize, life: u64, stage: Stage) {
         let Some(wait) = self.wait_of_stage(site, life, stage) else { return };
         if wait > 0 {
+            self.stages_resume_at = self.stages_resume_at.max(self.now + wait);
             return self.after(wait, Action::Run(site, life, stage));
         }
         let mut work = None;
