@@ -4,8 +4,10 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::{fs, thread};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::mock_s3::{Fault, MockS3};
-use crate::support::Setup;
+use crate::support::{Setup, wait_for};
 
 #[test]
 fn a_lost_piece_is_reported_and_other_points_stay_restorable() {
@@ -66,6 +68,29 @@ fn the_follower_waits_for_a_store_that_is_full_unreachable_or_slow() {
     assert_eq!(setup.succeeds("history --timeline 1").lines().count(), 4);
     s3.state().fault = Fault::Unreachable;
     setup.refuses("restore", "Check that the store is reachable");
+}
+
+#[test]
+fn a_signal_leaves_no_copy_of_the_data() {
+    let mut setup = Setup::new();
+    let s3 = MockS3::attach(&mut setup);
+    setup.record_two_bases().stop();
+    s3.state().fault = Fault::HoldsSegments;
+    let work = setup.dir.join("work");
+    fs::create_dir(&work).expect("a folder");
+    for (line, signal) in [
+        ("restore --data-dir work", Signal::INT),
+        ("restore --data-dir work", Signal::TERM),
+        ("verify --restore --work-dir work", Signal::KILL),
+    ] {
+        s3.state().held_reads = 0;
+        let mut child = setup.command(line).spawn().expect("etcdutl");
+        // The segments are read after the base is written.
+        wait_for("true", || (s3.state().held_reads > 0).to_string());
+        kill_process(Pid::from_child(&child), signal).expect("a signal");
+        assert!(!child.wait().expect("an end").success());
+        assert_eq!(work.read_dir().expect("a folder").count(), 0, "{line}");
+    }
 }
 
 #[test]

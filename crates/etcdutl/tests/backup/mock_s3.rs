@@ -24,12 +24,15 @@ pub(crate) enum Fault {
     IgnoresDeletes,
     /// Sends only half of each object with this in its name, and announces that length.
     CutShort(&'static str),
+    /// Never answers a read of a segment, and counts those in [`State::held_reads`].
+    HoldsSegments,
 }
 
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) fault: Fault,
     pub(crate) requests: usize,
+    pub(crate) held_reads: usize,
     /// As with Object Lock, writes need a checksum and make versions.
     pub(crate) is_locked: bool,
     objects: BTreeMap<String, Vec<u8>>,
@@ -91,6 +94,13 @@ impl MockS3 {
             }
             let version = if is_locked { "x-amz-version-id: 1\r\n" } else { "" };
             if fault == Fault::Slow && line.starts_with("PUT") && line.contains("/segment-") {
+                continue;
+            }
+            if fault == Fault::HoldsSegments
+                && line.starts_with("GET")
+                && line.contains("/segment-")
+            {
+                self.state().held_reads += 1;
                 continue;
             }
             let head = format!(
