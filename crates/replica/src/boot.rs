@@ -87,11 +87,14 @@ pub fn restart<D: Disk>(
     log_options: wal::Options,
 ) -> Result<Restart<D>, Error> {
     let record = wal::valid_snapshots(disk, &paths.wal_dir)?.pop().unwrap_or_default();
-    if backend.consistent_index().index < record.index && !known_bug!("13922") {
-        let path = snapshotter.db_path(record.index).map_err(Error::NoDatabase)?;
+    let is_behind = backend.consistent_index().index < record.index && !known_bug!("13922");
+    let newer = is_behind.then(|| snapshotter.db_path(record.index));
+    let newer = newer.transpose().map_err(Error::NoDatabase)?;
+    // Opening syncs the log. A killed process may have left the record unsynced, and the database must not get ahead of it.
+    let (log, replay) = Wal::open(disk.clone(), &paths.wal_dir, &record, log_options)?;
+    if let Some(path) = newer {
         backend = committer.install(&path, backend.options().clone())?;
     }
-    let (log, replay) = Wal::open(disk.clone(), &paths.wal_dir, &record, log_options)?;
     let applied = backend.consistent_index().index;
     let has_begun = applied > 0 || record.index > 0 || !replay.hard_state.is_empty();
     let state = if has_begun {

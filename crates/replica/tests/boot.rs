@@ -1,10 +1,11 @@
 //! The state that a member starts with, restored from files of this program or of etcd.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use backend::{Backend, Committer};
 use cluster::{Cluster, Correction, Member, Version, save_conf_state, save_storage_version};
-use platform::{Disk, MemDisk};
+use platform::{Disk, Fault, MemDisk, Operation, Survival};
 use raft::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryId, EntryType, HardState, Snapshot,
     SnapshotMetadata,
@@ -76,10 +77,49 @@ impl Fixture {
             self.committer.commit(batch).expect("committed");
         }
         drop((self.backend, self.committer, self.log));
-        let snapshotter = Snapshotter::new(self.disk.clone(), Path::new(SNAP_DIR));
-        let options = wal::Options { segment_bytes: 64 << 10, ..wal::Options::default() };
-        let restart = boot::restart(&self.disk, &snapshotter, &paths(), open(&self.disk), options);
-        restart.expect("a member").state.expect("it has begun")
+        restart(&self.disk, None).expect("a member").state.expect("it has begun")
+    }
+}
+
+fn restart(disk: &MemDisk, fault: Option<Fault>) -> Result<boot::Restart<MemDisk>, boot::Error> {
+    let snapshotter = Snapshotter::new(disk.clone(), Path::new(SNAP_DIR));
+    let options = wal::Options { segment_bytes: 64 << 10, ..wal::Options::default() };
+    let database = open(disk);
+    disk.set_fault(fault);
+    boot::restart(disk, &snapshotter, &paths(), database, options)
+}
+
+/// The disk of a member that was killed before the log with a leader's snapshot at index 5 was synced.
+fn killed_at_snapshot() -> MemDisk {
+    let mut fixture = Fixture::new(&[member(1)], 5);
+    fixture.entries(&[entry(1, None)], 1);
+    let Fixture { disk, mut backend, mut committer, mut log } = fixture;
+    committer.commit(backend.freeze().expect("a batch")).expect("committed");
+    drop((backend, committer));
+    let received = Path::new(SNAP_DIR).join("0000000000000005.snap.db");
+    disk.rename(&paths().db, &received).expect("renamed");
+    drop(open(&disk));
+    let record = SnapshotRecord { index: 5, term: 1, conf_state: Some(voters(&[1])) };
+    log.save_snapshot(&record).expect("recorded");
+    disk.set_failing(Some((Operation::Sync, ErrorKind::Other)));
+    assert!(log.save(&HardState { term: 1, vote: LOCAL, commit: 5 }, &[], true).is_err());
+    drop(log);
+    disk.set_failing(None);
+    disk
+}
+
+#[test]
+fn a_power_failure_during_a_restart_never_leaves_the_database_ahead_of_the_log() {
+    for after in 0.. {
+        let disk = killed_at_snapshot();
+        let first = restart(&disk, Some(Fault { after, error: ErrorKind::Other }));
+        let finished_at = first.ok().map(|it| it.backend.consistent_index().index);
+        let again = restart(&disk.crashed_with(Survival::Nothing, |_| 0), None).expect("a member");
+        let applied = again.backend.consistent_index().index;
+        assert_eq!(applied, again.snapshot.index, "after {after} operations");
+        if let Some(index) = finished_at {
+            return assert_eq!((index, applied), (5, 5));
+        }
     }
 }
 
