@@ -218,7 +218,13 @@ func watchCases(e *env) {
 		t.Equal("pieces", pieces, "[true true true false]")
 		whole := e.stream(t)
 		whole.created(&pb.WatchCreateRequest{Key: []byte("fr/"), RangeEnd: []byte("fr0"), StartRevision: first})
-		t.Equal("without the option", len(whole.next().Events), 8)
+		// A server may end a response between two revisions, but must not mark it as a fragment.
+		for total = 0; total < 8; {
+			answer := whole.next()
+			t.Equal("a fragment without the option", answer.Fragment, false)
+			total += len(answer.Events)
+		}
+		t.Equal("events without the option", total, 8)
 		e.del(t, "fr/", clientv3.WithPrefix())
 	})
 	e.Case("watch: the whole key space, and an empty key", func(t *harness.T) {
