@@ -290,7 +290,7 @@ step_sim_twice() { cargo xtask sim --twice 50; }
 step sim-found 15m 'seeds that have led to a fix'
 step_sim_found() {
     local seed
-    for seed in 1082 12352 19242 20750 24474 34938 39022; do
+    for seed in 1082 12352 12635 19242 20750 24474 34938 39022; do
         cargo xtask sim --seed "$seed" --no-rest
     done
 }
