@@ -81,12 +81,12 @@ impl Fixture {
     }
 }
 
-fn restart(disk: &MemDisk, fault: Option<Fault>) -> Result<boot::Restart<MemDisk>, boot::Error> {
+fn restart(disk: &MemDisk, fault: Option<Fault>) -> Option<boot::Restart<MemDisk>> {
     let snapshotter = Snapshotter::new(disk.clone(), Path::new(SNAP_DIR));
     let options = wal::Options { segment_bytes: 64 << 10, ..wal::Options::default() };
     let database = open(disk);
     disk.set_fault(fault);
-    boot::restart(disk, &snapshotter, &paths(), database, options)
+    boot::restart(disk, &snapshotter, &paths(), database, options).ok()
 }
 
 /// The disk of a member that was killed before the log with a leader's snapshot at index 5 was synced.
@@ -113,7 +113,7 @@ fn a_power_failure_during_a_restart_never_leaves_the_database_ahead_of_the_log()
     for after in 0.. {
         let disk = killed_at_snapshot();
         let first = restart(&disk, Some(Fault { after, error: ErrorKind::Other }));
-        let finished_at = first.ok().map(|it| it.backend.consistent_index().index);
+        let finished_at = first.map(|it| it.backend.consistent_index().index);
         let again = restart(&disk.crashed_with(Survival::Nothing, |_| 0), None).expect("a member");
         let applied = again.backend.consistent_index().index;
         assert_eq!(applied, again.snapshot.index, "after {after} operations");
