@@ -45,7 +45,7 @@ impl Timeline {
         !is_remnant && (is_unknown || is_fork || next.start() < self.end().revision)
     }
 
-    /// Whether a cluster whose surplus is at most this has begun a new log since this timeline followed it.
+    /// Whether the cluster has begun a new log since this timeline followed it. `surplus` is an upper bound of its present one.
     pub(crate) fn has_other_log(&self, surplus: i64) -> bool {
         let recorded = self.head.as_ref().and_then(|head| head.surplus);
         surplus < recorded.unwrap_or(i64::MIN).max(self.end().revision.saturating_neg())

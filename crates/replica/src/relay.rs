@@ -129,7 +129,7 @@ pub struct Relay {
     own_id: u64,
     /// The most renewals in one request.
     batch_max: usize,
-    /// 0 if there is none.
+    /// The id of the member that gets the questions, or 0 while no leader is known.
     leader: u64,
     /// Whether the leader has shown that it takes no batches.
     is_single: bool,

@@ -10,7 +10,7 @@ use crate::world::{Action, World};
 
 /// The most renewals in one request. It is low, so that a few clients fill a batch.
 const BATCH_MAX: usize = 3;
-/// The last of so many sites renews one lease for each request, as a leader of etcd does.
+/// One site in this many renews only one lease for each request when it leads, as etcd does.
 const SINGLE_EVERY: usize = 3;
 
 /// A member's part in the relaying of renewals.

@@ -293,8 +293,8 @@ fn caller(from: u16, to: u16, pids: &[u32]) -> Option<usize> {
     })
 }
 
-/// The inode of the caller's end of a connection, if the kernel has `sock_diag`. Reading its whole table instead takes so long that on
-/// a busy machine members give up, and their next attempts add to the delay.
+/// The inode of the caller's end of a connection, if the kernel has `sock_diag`. That avoids reading the kernel's
+/// whole table for each connection.
 #[expect(clippy::host_endian_bytes, reason = "the kernel of this host reads and writes them")]
 fn ask_for_inode(from: u16, to: u16) -> Option<String> {
     const SOCK_DIAG_BY_FAMILY: u16 = 20;

@@ -48,7 +48,8 @@ impl Member {
         Ok(Self { endpoint: endpoint.clone(), client, probe })
     }
 
-    /// Bounds the cluster's [surplus](crate::lineage): it has reached the start, and was at most the end at the first probe.
+    /// Returns two bounds of the cluster's [surplus](crate::lineage). It is at least the first from now on, and was at most the
+    /// second when the follower connected.
     pub(super) async fn surplus(&self) -> Result<RangeInclusive<i64>> {
         let status = Box::pin(self.client.status(&self.endpoint.name)).await?;
         let later = Box::pin(Probe::send(&self.client)).await?;

@@ -8,8 +8,8 @@ use super::{Command, Response, StreamId};
 /// With this many commands waiting for room in the hub's queue, the front door takes no more requests of watch streams.
 const WATCH_BACKLOG_MAX: usize = 10_000;
 
-/// Acknowledgements wake the hub once they are for this many responses or bytes of events, or if one is urgent. That is an eighth
-/// of a stream's usual allowance.
+/// Acknowledgements wake the hub once they are for this many responses or bytes of events, which is an eighth of a stream's
+/// usual allowance. An urgent one wakes it at once.
 const HELD_RESPONSES_MAX: usize = 128;
 const HELD_BYTES_MAX: usize = 128 << 10;
 
