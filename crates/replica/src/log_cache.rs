@@ -13,7 +13,8 @@ use wal::{Excerpt, Lookup};
 
 /// Entries leave the memory in about this many groups for each time the limit.
 const GROUPS: usize = 8;
-/// The most bytes that are read for a follower at once.
+/// The fewest and the most bytes that are read for a follower at once. Each excerpt costs it a round trip.
+const EXCERPT_BYTES_MIN: usize = 1000;
 const EXCERPT_BYTES_MAX: usize = 2 << 20;
 
 /// The entries that raft knows, and its hard state.
@@ -152,7 +153,8 @@ impl LogCache {
         let first = EntryId { term: self.term(index).ok()?, index };
         let next_term = self.terms.iter().find(|next| next.index > index);
         let end = next_term.map_or(u64::MAX, |next| next.index).min(self.recent.first_index());
-        let mut lookup = Lookup::new(first, end - 1, self.bytes_max.min(EXCERPT_BYTES_MAX));
+        let bytes = self.bytes_max.clamp(EXCERPT_BYTES_MIN, EXCERPT_BYTES_MAX);
+        let mut lookup = Lookup::new(first, end - 1, bytes);
         lookup.bookmark = self.excerpts.insert(follower, None).flatten().and_then(|it| it.bookmark);
         Some(lookup)
     }

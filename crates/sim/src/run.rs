@@ -174,8 +174,7 @@ impl World {
         if self.plan.heals {
             self.await_healing();
         }
-        let limit = PROGRESS_WITHIN + self.catch_up_time();
-        self.step_until(self.now + limit, "serve all clients", |world| {
+        self.step_until(self.now + PROGRESS_WITHIN, "serve all clients", |world| {
             let members = world.members();
             !members.is_empty()
                 && members.iter().all(|site| {
@@ -219,18 +218,6 @@ impl World {
                 self.try_the_incurable();
             }
         }
-    }
-
-    /// The extra time for a follower whose leader keeps no entries in memory: it gets one for each round trip.
-    fn catch_up_time(&self) -> u64 {
-        if self.plan.settings.cache_bytes > 0 {
-            return 0;
-        }
-        let applied = |site: usize| {
-            self.sites[site].process.as_ref().map_or(0, |it| it.applier.applied_index())
-        };
-        let least = self.members().into_iter().map(applied).min().unwrap_or(0);
-        self.observer.committed_index().saturating_sub(least) * 2 * self.net.quality.delay.1
     }
 
     /// Compares the states of all members, whatever index they are at.
