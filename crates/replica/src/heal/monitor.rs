@@ -247,8 +247,8 @@ impl<D: Disk> Monitor<D> {
             let promotion = ConfProposal { needs_ready_learner: false, ..promotion };
             return Ok(Some(Action::Consensus(Event::ProposeConfChange(promotion))));
         }
-        // No audit could keep these back, and it would wait in vain for a quorum.
-        if !self.snapshots.is_empty() && !self.could_spare_receivers(cluster) {
+        // An audit would wait in vain for a quorum.
+        if !self.snapshots.is_empty() && self.is_sound() && !self.could_spare_receivers(cluster) {
             return Ok(self.snapshots.pop().map(Action::SendSnapshot));
         }
         let has_reason = has_arrived(cluster) || has_met_damage || !self.snapshots.is_empty();
@@ -490,8 +490,8 @@ impl<D: Disk> Monitor<D> {
         (facts.uptime < self.stop_at).then_some(Obstacle::Pause)
     }
 
-    /// Sends the snapshots unless the data is in doubt and the cluster has a quorum without their receivers. A damaged leader
-    /// then hands over to a member that can send them.
+    /// Sends the snapshots, or keeps them back. A damaged leader sends none, and hands over to a member that can. One whose data
+    /// is only in doubt sends them if the quorum needs their receivers.
     fn release_snapshots(
         &mut self,
         audit: &Audit,
@@ -500,13 +500,6 @@ impl<D: Disk> Monitor<D> {
         cluster: &Cluster,
     ) -> Vec<Action> {
         let receivers: Vec<u64> = self.snapshots.iter().map(|message| message.to).collect();
-        let snapshots = self.snapshots.drain(..);
-        if verdict < Verdict::Disputed || !audit.has_quorum(cluster, &receivers) {
-            return snapshots.map(Action::SendSnapshot).collect();
-        }
-        let status = raft::SnapshotStatus::Failure;
-        let mut events: Vec<_> =
-            snapshots.map(|it| Event::SnapshotSent { to: it.to, status }).collect();
         // A receiver that lags cannot prove that it has this member's history. So damage can look like divergence until another
         // leader has sent the snapshot.
         let is_suspect = match verdict {
@@ -515,6 +508,13 @@ impl<D: Disk> Monitor<D> {
             }
             verdict => matches!(verdict, Verdict::Outvoted | Verdict::Damaged),
         };
+        let snapshots = self.snapshots.drain(..);
+        if verdict < Verdict::Disputed || !(is_suspect || audit.has_quorum(cluster, &receivers)) {
+            return snapshots.map(Action::SendSnapshot).collect();
+        }
+        let status = raft::SnapshotStatus::Failure;
+        let mut events: Vec<_> =
+            snapshots.map(|it| Event::SnapshotSent { to: it.to, status }).collect();
         if is_suspect && !events.is_empty() {
             events
                 .extend(audit.sources(claim, cluster).first().copied().map(Event::TransferLeader));
