@@ -214,7 +214,10 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
             let _ = events.send(Event::Signal(signal));
         }
     });
+    let exit = immediate_exit.clone();
     let notify = move |notice| {
+        // The member may serve before its launch has returned.
+        exit.disable();
         // If nothing receives the event, the process is about to end.
         let _ = notices.send(Event::Member(notice));
     };

@@ -8,8 +8,8 @@
 
 use std::io;
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
 
 use platform::signals::FAULT;
 use signal_hook::consts::{
@@ -34,12 +34,12 @@ pub(crate) struct Signals(iterator::Signals);
 
 /// Whether SIGTERM and SIGINT end the process at once.
 #[derive(Clone, Debug)]
-pub(crate) struct ImmediateExit(Arc<AtomicBool>);
+pub(crate) struct ImmediateExit(Arc<AtomicBool>, Arc<Once>);
 
 impl ImmediateExit {
-    /// Called when a member is running, which has to be stopped gracefully.
+    /// Called when a member is running, which has to be stopped gracefully. Only the first call counts.
     pub(crate) fn disable(&self) {
-        self.0.store(false, Ordering::Relaxed);
+        self.1.call_once(|| self.0.store(false, Ordering::Relaxed));
     }
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
     }
     let awaited = [SIGINT, SIGTERM].into_iter().chain(FATAL).chain(reloads.then_some(SIGHUP));
     let signals = iterator::Signals::new(awaited)?;
-    Ok((Signals(signals), ImmediateExit(is_immediate)))
+    Ok((Signals(signals), ImmediateExit(is_immediate, Arc::new(Once::new()))))
 }
 
 fn is_init() -> bool {

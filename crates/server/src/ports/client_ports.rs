@@ -149,6 +149,8 @@ impl Acceptor {
         if became_ready.recv() != Ok(true) {
             return;
         }
+        // Whoever reads these lines may send a signal at once, and the program must then stop the member gracefully.
+        notices.report_ready();
         info!("ready to serve client requests");
         info!(service = "", status = "SERVING", "grpc service status changed");
         for (listener, protocols) in &self.listeners {
@@ -164,7 +166,6 @@ impl Acceptor {
                 info!(traffic, address, "serving client traffic securely");
             }
         }
-        notices.report_ready();
         self.accept();
     }
 
