@@ -149,7 +149,7 @@ impl Acceptor {
         if became_ready.recv() != Ok(true) {
             return;
         }
-        // Whoever reads these lines may send a signal at once, and the program must then stop the member gracefully.
+        // A supervisor may answer these lines with a signal, and the program must then stop the member gracefully.
         notices.report_ready();
         info!("ready to serve client requests");
         info!(service = "", status = "SERVING", "grpc service status changed");
