@@ -24,7 +24,7 @@ pub enum Call<'a> {
     Exists,
     /// [`Disk::sync_dir`].
     SyncDir,
-    /// [`File::read_at`].
+    /// [`File::read_at`] or [`File::read_uncached_at`].
     ReadAt,
     /// [`File::write_all_at`].
     WriteAllAt {
@@ -156,6 +156,10 @@ impl<F: File, L: Layer> File for LayeredFile<F, L> {
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.around(Call::ReadAt, |file| file.read_at(buf, offset))
+    }
+
+    fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        self.around(Call::ReadAt, |file| file.read_uncached_at(buf, offset))
     }
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {

@@ -149,6 +149,11 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     /// [`File::write_all_at`] show in the map. On Windows the map ends where the file ends now, as [`Map::len`] tells.
     fn map(&self, len: u64) -> io::Result<Self::Map>;
 
+    /// Like [`File::read_exact_at`], but from the disk itself instead of the system's cache, where the system can do that.
+    fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_exact_at(buf, offset)
+    }
+
     /// Reads exactly `buf.len()` bytes or fails with `UnexpectedEof`.
     fn read_exact_at(&self, mut buf: &mut [u8], mut offset: u64) -> io::Result<()> {
         while !buf.is_empty() {

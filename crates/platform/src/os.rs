@@ -2,6 +2,8 @@
 //!
 //! Every sync goes through `std`, which uses `F_FULLFSYNC` on macOS. A plain `fsync` leaves the data in the drive's cache there.
 
+#[cfg(target_os = "linux")]
+mod direct;
 mod map;
 mod sharing;
 #[cfg(unix)]
@@ -125,6 +127,14 @@ impl File for OsFile {
                 other => return other,
             }
         }
+    }
+
+    fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        if crate::is_linux() && direct::read(&self.file, buf, offset)? {
+            return Ok(());
+        }
+        self.read_exact_at(buf, offset)
     }
 
     fn write_all_at(&self, mut buf: &[u8], mut offset: u64) -> io::Result<()> {
