@@ -273,7 +273,7 @@ impl Applier {
         let compact_revision = self.store.compact_revision();
         let mut txn = self.store.begin(&mut self.backend, self.want_prev.get());
         let view = Writing { txn: &txn, compact_revision };
-        let plan = txn::plan(&view, txns);
+        let plan = txn::plan(&view, txns)?;
         self.stats.count(&plan.reads());
         if let Err(err) = txn::check(&view, &self.lessor, &plan.steps)
             && !(known_bug!("18667") && err == api::Error::Compacted && !is_local)

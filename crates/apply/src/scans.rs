@@ -59,9 +59,6 @@ impl Scan {
 
 impl UnfinishedReply {
     /// Reads the ranges. Calls `pause` after every few keys.
-    ///
-    /// # Panics
-    /// If the store is damaged or its disk failed.
     #[must_use]
     pub fn finish(self, pause: &dyn Fn()) -> Reply {
         let Self { mut reply, scans } = self;
@@ -72,8 +69,8 @@ impl UnfinishedReply {
             let request = RangeRequestRef::decode(request).expect("apply has encoded it");
             match range_outcome(&view, &request) {
                 Ok(found) => *response = RangeOutcome { revision: response.revision, ..found },
-                // A snapshot is replacing the store. The error leaves open whether the transaction took effect.
-                Err(error) => reply.result = Err(error),
+                // The store is damaged, or a snapshot is replacing it. The error leaves open whether the transaction took effect.
+                Err(_) => reply.result = Err(api::Error::Timeout),
             }
         }
         reply

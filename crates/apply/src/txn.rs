@@ -27,9 +27,9 @@ pub(crate) trait View {
         &self,
         args: &RangeArgs<'_>,
         sink: &mut dyn FnMut(Row<'_>),
-    ) -> Result<RangeResult, mvcc::Error>;
+    ) -> Result<RangeResult, api::Error>;
     /// The metadata of a key, without its row.
-    fn meta(&self, key: &[u8]) -> Result<Option<KeyMeta>, mvcc::Error>;
+    fn meta(&self, key: &[u8]) -> Result<Option<KeyMeta>, api::Error>;
 }
 
 /// A write transaction, with the compact revision at its start.
@@ -51,11 +51,11 @@ impl View for Writing<'_, '_> {
         &self,
         args: &RangeArgs<'_>,
         sink: &mut dyn FnMut(Row<'_>),
-    ) -> Result<RangeResult, mvcc::Error> {
-        self.txn.range(args, sink)
+    ) -> Result<RangeResult, api::Error> {
+        self.txn.range(args, sink).map_err(kv::read_error)
     }
 
-    fn meta(&self, key: &[u8]) -> Result<Option<KeyMeta>, mvcc::Error> {
+    fn meta(&self, key: &[u8]) -> Result<Option<KeyMeta>, api::Error> {
         Ok(self.txn.meta(key))
     }
 }
@@ -80,11 +80,16 @@ impl View for PinnedView<'_> {
         &self,
         args: &RangeArgs<'_>,
         sink: &mut dyn FnMut(Row<'_>),
-    ) -> Result<RangeResult, mvcc::Error> {
-        self.store.range(args, self.pause, sink)
+    ) -> Result<RangeResult, api::Error> {
+        // No state depends on this read, so the member can go on after damage.
+        let refuse = |err: mvcc::Error| match err.is_damage() {
+            true => api::Error::Corrupt,
+            false => kv::read_error(err),
+        };
+        self.store.range(args, self.pause, sink).map_err(refuse)
     }
 
-    fn meta(&self, key: &[u8]) -> Result<Option<KeyMeta>, mvcc::Error> {
+    fn meta(&self, key: &[u8]) -> Result<Option<KeyMeta>, api::Error> {
         let mut meta = None;
         let args = RangeArgs { key, keys_only: true, ..Default::default() };
         self.range(&args, &mut |raw| {
@@ -102,18 +107,14 @@ impl View for PinnedView<'_> {
 /// Runs a read-only transaction at one revision, concurrently with writes. Calls `pause` after every few keys.
 ///
 /// # Errors
-/// If one of its ranges is refused.
+/// If one of its ranges is refused; [`api::Error::Corrupt`] if a compare or a range meets damage.
 pub fn evaluate_read_only(
     reader: &Reader,
     request: &pb::TxnRequest,
     pause: &dyn Fn(),
 ) -> Result<TxnOutcome, api::Error> {
     let view = PinnedView { store: &reader.pin(), pause };
-    let succeeded = request.compare.iter().all(|compare| holds(&view, compare));
-    if reader.is_retired() {
-        // A compare that could not read its key has not failed.
-        return Err(kv::read_error(mvcc::Error::Retired));
-    }
+    let succeeded = first_failed(&view, &request.compare)?.is_none();
     let ops = if succeeded { &request.success } else { &request.failure };
     let ranges = || {
         ops.iter().map(|op| match &op.request {
@@ -148,7 +149,7 @@ pub(crate) fn range_outcome<V: View>(
     let revision = view.revision();
     let mut kvs = Vec::new();
     let args = kv::range_args(request);
-    let result = view.range(&args, &mut |raw| kvs.push(raw.to_owned())).map_err(kv::read_error)?;
+    let result = view.range(&args, &mut |raw| kvs.push(raw.to_owned()))?;
     Ok(RangeOutcome { revision, kvs, more: result.more, count: result.count })
 }
 
@@ -199,18 +200,21 @@ impl Plan<'_> {
 /// Determines the steps of a transaction. All compares, including those of nested transactions, are evaluated on the state
 /// before any change. This is a loop and not a recursion, because transactions in the log may be nested as deeply as any
 /// member allows.
-pub(crate) fn plan<'a, V: View>(view: &V, txns: &'a [CommittedTxn<'a>]) -> Plan<'a> {
+pub(crate) fn plan<'a, V: View>(
+    view: &V,
+    txns: &'a [CommittedTxn<'a>],
+) -> Result<Plan<'a>, api::Error> {
     let mut plan = Plan::default();
     let mut open = Vec::new();
     let mut next = txns.get(precautions::outermost(txns));
     loop {
         if let Some(txn) = next.take() {
-            let failed = txn.compare.iter().position(|compare| !holds(view, compare));
+            let failed = first_failed(view, &txn.compare)?;
             plan.compared += failed.map_or(txn.compare.len(), |at| at + 1) as u64;
             plan.steps.push(Step::Begin(failed.is_none()));
             open.push(txn.branch(failed.is_none()).iter());
         }
-        let Some(ops) = open.last_mut() else { return plan };
+        let Some(ops) = open.last_mut() else { return Ok(plan) };
         match ops.next() {
             Some(CommittedOp::Txn(inner)) => next = txns.get(*inner),
             Some(op) => plan.steps.push(Step::Op(op)),
@@ -222,31 +226,36 @@ pub(crate) fn plan<'a, V: View>(view: &V, txns: &'a [CommittedTxn<'a>]) -> Plan<
     }
 }
 
+/// The position of the first compare that does not hold.
+fn first_failed<V: View>(view: &V, compares: &[pb::Compare]) -> Result<Option<usize>, api::Error> {
+    for (position, compare) in compares.iter().enumerate() {
+        if !holds(view, compare)? {
+            return Ok(Some(position));
+        }
+    }
+    Ok(None)
+}
+
 /// Whether a compare holds for every key of its range or, if the range has no keys, for a key that
-/// was never written. A compare whose range cannot be read does not hold.
-fn holds<V: View>(view: &V, compare: &pb::Compare) -> bool {
+/// was never written.
+fn holds<V: View>(view: &V, compare: &pb::Compare) -> Result<bool, api::Error> {
     let target = CompareTarget::try_from(compare.target);
     let args = compare_args(compare);
     if args.range_end.is_empty() && args.keys_only {
-        let Ok(meta) = view.meta(&compare.key) else {
-            return false;
-        };
-        return holds_for(compare, &meta.map_or_else(KeyValueRef::default, without_row));
+        let meta = view.meta(&compare.key)?;
+        return Ok(holds_for(compare, &meta.map_or_else(KeyValueRef::default, without_row)));
     }
     let mut all = true;
     let mut any = false;
-    let read = view.range(&args, &mut |raw| {
+    view.range(&args, &mut |raw| {
         any = true;
         let row = KeyValueRef::decode(&raw).expect("the store returns validly encoded rows");
         all = all && holds_for(compare, &row);
-    });
-    match read {
-        Err(_) => false,
-        Ok(_) if any => all,
-        // A compare of values never holds for a missing key, not even with the empty value.
-        Ok(_) if target == Ok(CompareTarget::Value) => false,
-        Ok(_) => holds_for(compare, &KeyValueRef::default()),
-    }
+    })?;
+    // A compare of values never holds for a missing key, not even with the empty value.
+    let holds_for_none =
+        || target != Ok(CompareTarget::Value) && holds_for(compare, &KeyValueRef::default());
+    Ok(if any { all } else { holds_for_none() })
 }
 
 /// What a compare reads. The index has all but values and leases.
@@ -341,7 +350,7 @@ fn check_put<V: View>(
         return Err(api::Error::LeaseNotFound);
     }
     let reuses = put.ignore_value || put.ignore_lease;
-    if reuses && view.meta(put.key).map_err(kv::read_error)?.is_none() {
+    if reuses && view.meta(put.key)?.is_none() {
         return Err(api::Error::KeyNotFound);
     }
     Ok(())

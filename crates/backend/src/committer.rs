@@ -12,6 +12,10 @@ use crate::{Backend, Bucket, Error, Options};
 /// The size of the steps of a defragmentation that runs alone.
 const DEFRAG_STEP_BYTES: usize = 4 << 20;
 
+/// Branches are about a hundredth of a file. Sealing it needs this share as free space, and a little more for the first commits.
+const SEAL_SHARE: u64 = 64;
+const SEAL_SPARE_BYTES: u64 = 64 << 10;
+
 /// A frozen batch that is to be committed.
 #[derive(Debug)]
 pub struct Batch {
@@ -23,7 +27,7 @@ pub struct Batch {
 /// [`Backend::handle_committed`](crate::Backend::handle_committed).
 #[derive(Debug)]
 pub struct Committed {
-    /// The batch that was written; `None` after a defragmentation.
+    /// The batch that was written; `None` if only the form of the file has changed.
     pub(crate) batch_id: Option<u64>,
     pub(crate) file: Arc<bolt::ReadTx>,
 }
@@ -122,6 +126,19 @@ impl<D: Disk> Committer<D> {
             self.defrag = Some(Err(err));
         }
         Ok(self.committed(Some(batch.id)))
+    }
+
+    /// Gives the file's pages checksums, unless they have them; see [`bolt::Db::seal`]. No batch may be under way. If the disk
+    /// has no room for that, the file stays as it is: a member that still starts can be defragmented.
+    pub fn seal(&mut self, backend: &mut Backend, progress: impl FnMut(u64)) -> Result<(), Error> {
+        let file = self.view();
+        let folder = file.path().parent().unwrap_or(Path::new("."));
+        let needed = file.size() / SEAL_SHARE + SEAL_SPARE_BYTES;
+        if !file.is_sealed() && self.disk.free_bytes(folder).unwrap_or(u64::MAX) >= needed {
+            self.db.seal(progress)?;
+            backend.handle_committed(self.committed(None));
+        }
+        Ok(())
     }
 
     /// The file as of the last commit.

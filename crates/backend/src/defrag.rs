@@ -47,7 +47,10 @@ impl<D: Disk> Defrag<D> {
         }
         let temporary = Temporary { disk: disk.clone(), path: path.clone() };
         let options = bolt::Options { no_sync: true, ..old.options().clone() };
-        let db = bolt::Db::open(disk.clone(), &path, options)?;
+        let mut db = bolt::Db::open(disk.clone(), &path, options)?;
+        if old.begin_read().is_sealed() {
+            db.seal(|_| ())?;
+        }
         let file = (!old.options().no_sync).then(|| disk.open(&path, Open::ReadWrite));
         let synced_file = file.transpose().map_err(|source| Error::disk("open", &path, source))?;
         let reserve_bytes = RESERVE_BYTES.min(temporary.free_bytes() / 4);

@@ -24,22 +24,25 @@ mod defrag;
 mod hash;
 mod overlay;
 mod reader;
+mod scrubber;
 
 pub use backend::{
     BATCH_BYTES_MAX, Backend, CONSISTENT_INDEX_KEY, ConsistentIndex, Options, REWRITTEN_BYTES_MAX,
     TERM_KEY, Writer,
 };
+pub use bolt::Hole;
 pub use bucket::Bucket;
 pub use committer::{Batch, CommitStep, Committed, Committer, DefragProgress};
 pub use hash::{hash, skip_local};
 pub use reader::{Reader, Row};
+pub use scrubber::Scrubber;
 
 /// Why an operation failed. All of these errors mean that the file or the disk is broken. The
 /// caller stops the process, except after a failed defragmentation (see [`Committer::defrag`]).
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The file is damaged, held by another process, or the disk failed.
-    #[error(transparent)]
+    #[error("{}{}", .0, advice(.0))]
     Bolt(#[from] bolt::Error),
     /// A defragmentation was given up before it filled the disk.
     #[error(
@@ -62,6 +65,15 @@ pub enum Error {
         /// The error of the operating system.
         source: std::io::Error,
     },
+}
+
+fn advice(error: &bolt::Error) -> &'static str {
+    match error {
+        bolt::Error::Damaged(_) => {
+            "; with the member stopped, `etcdutl verify` shows what is affected, and how to repair it"
+        }
+        _ => "",
+    }
 }
 
 impl Error {

@@ -152,6 +152,12 @@ impl Reader {
         Arc::new(bolt::ReadTx::clone(&self.file()))
     }
 
+    /// Whether anyone has met a damaged page in the present file.
+    #[must_use]
+    pub fn has_met_damage(&self) -> bool {
+        self.file().has_met_damage()
+    }
+
     /// The transaction that all reads share.
     pub(crate) fn file(&self) -> Arc<bolt::ReadTx> {
         Arc::clone(&self.layers.read().file)

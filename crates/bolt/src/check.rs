@@ -1,7 +1,8 @@
 //! Checks a whole database for damage.
 
-use crate::layout::{FREELIST_NONE, Page, freelist_ids};
-use crate::read::Pages;
+use crate::bounds::Bounds;
+use crate::layout::{FREELIST_NONE, Page, Pointer, freelist_ids};
+use crate::pages::Pages;
 use crate::walk::{PageSet, bucket_root};
 use crate::{Damage, Error, ReadTx};
 
@@ -22,11 +23,8 @@ pub enum Scope {
 /// A page that is still to be checked, and the range of keys that it may hold.
 #[derive(Debug)]
 struct Ahead<'a> {
-    page: u64,
-    /// Inclusive lower bound.
-    from: Option<&'a [u8]>,
-    /// Exclusive upper bound.
-    to: Option<&'a [u8]>,
+    page: Pointer,
+    bounds: Bounds<'a>,
 }
 
 #[derive(Debug)]
@@ -37,7 +35,7 @@ struct Checker<'a> {
     problems: Vec<Damage>,
 }
 
-/// Looks for damage in a database, as `bbolt check` does: pages that are reached twice, out of
+/// Looks for damage in a database, as `bbolt check` does: wrong checksums, pages that are reached twice, out of
 /// range or of the wrong kind, keys that are out of order or outside the range given by the
 /// branch above, and, if the file has a list of free pages, pages that are both free and
 /// reached, or neither.
@@ -61,11 +59,14 @@ pub fn check_scope(tx: &ReadTx, scope: Scope) -> Vec<Damage> {
 pub fn check_with(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> Vec<Damage> {
     let pages = tx.pages();
     let meta = &pages.meta;
-    let page = if let Scope::Subtree(page) = scope { page } else { meta.root.root };
+    let page = match scope {
+        Scope::Subtree(id) => Pointer::unchecked(id),
+        Scope::File | Scope::Buckets => meta.root.root,
+    };
     let mut checker = Checker {
         pages,
         reached: PageSet::new(meta.high_water),
-        ahead: vec![Ahead { page, from: None, to: None }],
+        ahead: vec![Ahead { page, bounds: Bounds::ALL }],
         problems: Vec::new(),
     };
     let free =
@@ -103,13 +104,13 @@ impl<'a> Checker<'a> {
     fn page(&mut self, ahead: &Ahead<'a>) -> Result<(), Error> {
         let pages = self.pages;
         let (header, bytes) = pages.raw(ahead.page)?;
-        for id in ahead.page..=ahead.page + u64::from(header.overflow) {
+        for id in header.id..=header.id + u64::from(header.overflow) {
             if !self.reached.insert(id) {
                 return Err(pages.damaged(id, "page is reached twice"));
             }
         }
-        let page = Page::new(ahead.page, bytes).map_err(|what| pages.damaged(ahead.page, what))?;
-        self.keys(page, ahead.from, ahead.to)?;
+        let page = Page::new(header.id, bytes).map_err(|what| pages.damaged(header.id, what))?;
+        self.keys(page, ahead.bounds)?;
         for index in 0..page.count() {
             if page.is_leaf() {
                 let row = pages.leaf_row(page, index)?;
@@ -117,49 +118,26 @@ impl<'a> Checker<'a> {
                     continue;
                 }
                 match bucket_root(pages, page.id, row.value)? {
-                    Some(root) => self.ahead.push(Ahead { page: root, from: None, to: None }),
+                    Some(root) => self.ahead.push(Ahead { page: root, bounds: Bounds::ALL }),
                     None => {
                         let inline = Page::inline(page.id, row.value)
                             .map_err(|what| pages.damaged(page.id, what))?;
-                        self.keys(inline, None, None)?;
+                        self.keys(inline, Bounds::ALL)?;
                     }
                 }
             } else {
-                let outside = || pages.bad_row(page.id, index);
-                let (from, child) = page.branch_row(index).ok_or_else(outside)?;
-                let to = page.branch_row(index + 1).map(|(key, _)| key);
-                let to = if index + 1 < page.count() { to } else { ahead.to };
-                self.ahead.push(Ahead { page: child, from: Some(from), to });
+                let (child, bounds) = ahead.bounds.child(pages, page, index)?;
+                self.ahead.push(Ahead { page: child, bounds });
             }
         }
         Ok(())
     }
 
-    /// Checks the keys of one page.
-    fn keys(
-        &mut self,
-        page: Page<'a>,
-        from: Option<&[u8]>,
-        to: Option<&[u8]>,
-    ) -> Result<(), Error> {
-        let mut before: Option<&[u8]> = None;
-        for index in 0..page.count() {
-            let key = page.key(index).ok_or_else(|| self.pages.bad_row(page.id, index))?;
-            if page.is_leaf() && key.is_empty() {
-                self.problem(page.id, format!("key {index} is empty"));
-            }
-            if before.is_some_and(|before| before >= key) {
-                self.problem(page.id, format!("key {index} is not above the one before it"));
-            }
-            if index == 0 && from.is_some_and(|from| key < from) {
-                self.problem(page.id, "first key is below the key of the branch above");
-            }
-            if index + 1 == page.count() && to.is_some_and(|to| key >= to) {
-                self.problem(page.id, "last key reaches the next key of the branch above");
-            }
-            before = Some(key);
-        }
-        Ok(())
+    fn keys(&mut self, page: Page<'a>, bounds: Bounds<'_>) -> Result<(), Error> {
+        bounds.check(self.pages, page, |what| {
+            self.problem(page.id, what);
+            Ok(())
+        })
     }
 
     /// Reads the file's list of free pages, and marks the pages of the list itself as reached.
@@ -173,7 +151,7 @@ impl<'a> Checker<'a> {
     fn read_free_pages(&mut self, free: &mut PageSet) -> Result<(), Error> {
         let pages = self.pages;
         let id = pages.meta.freelist;
-        let (header, bytes) = pages.raw(id)?;
+        let (header, bytes) = pages.raw(Pointer::unchecked(id))?;
         let listed = freelist_ids(bytes).map_err(|what| pages.damaged(id, what))?;
         for id in id..=id + u64::from(header.overflow) {
             self.reached.insert(id);

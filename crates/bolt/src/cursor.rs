@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::layout::Page;
-use crate::read::{DEPTH_MAX, Pages};
+use crate::pages::{DEPTH_MAX, Pages};
 
 /// A row that a cursor returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -190,8 +190,7 @@ impl<'tx> Cursor<'tx> {
         if self.stack.len() > DEPTH_MAX {
             return Err(self.pages.damaged(page.id, "tree too deep"));
         }
-        let (_, id) = page.branch_row(index).ok_or_else(|| self.pages.bad_row(page.id, index))?;
-        self.pages.page(id)
+        self.pages.page(self.pages.child(page, index)?.1)
     }
 
     /// The row that the cursor is on.
@@ -206,7 +205,7 @@ impl<'tx> Cursor<'tx> {
     pub fn bucket(&self) -> Result<Option<crate::Bucket<'tx>>, Error> {
         let Some(top) = self.stack.last() else { return Ok(None) };
         match self.pages.leaf_row(top.page, top.index)? {
-            row if row.bucket => self.pages.open_bucket(top.page.id, row.value).map(Some),
+            row if row.bucket => crate::Bucket::open(self.pages, top.page.id, row.value).map(Some),
             _ => Ok(None),
         }
     }

@@ -11,10 +11,11 @@ use platform::{Disk, File, Open};
 use crate::Error;
 use crate::freelist::Freelist;
 use crate::layout::{
-    BucketHeader, FLAG_FREELIST, FLAG_LEAF, META_BYTES, Meta, PAGE_BYTES_MAX, PAGE_BYTES_MIN,
-    PageHeader,
+    FLAG_FREELIST, FLAG_LEAF, Meta, PAGE_BYTES_MAX, PAGE_BYTES_MIN, PageHeader, Pointer,
+    SEALED_META_BYTES, StoredBucket,
 };
-use crate::read::{Mapped, Pages, ReadTx, Snapshot};
+use crate::pages::{Mapped, Pages};
+use crate::read::{ReadTx, Snapshot};
 use crate::write::WriteTx;
 
 /// How many bytes are copied together for a single write, when pages are adjacent in the file but not in memory.
@@ -170,7 +171,8 @@ impl<D: Disk> Db<D> {
         self.disk.rename(&self.path, to).map_err(Error::disk("rename", &self.path))?;
         self.path = Arc::new(to.to_owned());
         let last = self.last();
-        let pages = Pages { path: Arc::clone(&self.path), ..last.pages.clone() };
+        let mut pages = last.pages.clone();
+        pages.path = Arc::clone(&self.path);
         let renamed = Snapshot { pages, free_pages: last.free_pages };
         self.snapshots.push(Arc::new(renamed));
         let parent = to.parent().unwrap_or(Path::new("."));
@@ -255,17 +257,16 @@ impl<D: Disk> Db<D> {
     /// Makes a committed state the one that new transactions see.
     pub(crate) fn adopt(&mut self, meta: Meta, freed: BTreeMap<u64, u64>) -> Result<(), Error> {
         let before = Arc::clone(self.last());
-        let mut source = Arc::clone(&before.pages.source);
-        if meta.size() > source.map().len() {
+        let mut pages = before.pages.clone();
+        if meta.size() > pages.source.map().len() {
             let map = map_file(&*self.file, &self.path, meta.size(), self.options.map_bytes)?;
-            source = Arc::new(Mapped { file: Arc::clone(&self.file), map });
+            pages.source = Arc::new(Mapped { file: Arc::clone(&self.file), map });
         }
         let freelist = self.freelist.as_mut().expect("made by begin_write");
         let freed: Vec<(u64, u64)> = freed.into_iter().collect();
         freelist.free(&freed, meta.txid, before.pages.meta.txid);
         let free_pages = freelist.free_pages();
-        let pages = Pages { source, path: Arc::clone(&self.path), meta };
-        self.snapshots.push(Arc::new(Snapshot { pages, free_pages }));
+        self.snapshots.push(Arc::new(Snapshot { pages: pages.at(meta), free_pages }));
         Ok(())
     }
 
@@ -326,7 +327,7 @@ fn open_pages<F: File>(
     }
     let map = map_file(&**file, path, meta.size(), map_bytes)?;
     let source = Arc::new(Mapped { file: Arc::clone(file), map });
-    Ok((Pages { source, path: Arc::clone(path), meta }, file_len))
+    Ok((Pages::new(source, Arc::clone(path), meta), file_len))
 }
 
 /// Maps at least `needed` bytes. Like bbolt, it rounds them up to a power of two, or to a multiple
@@ -393,7 +394,7 @@ fn initialise<F: File>(file: &F, path: &Path, options: &Options) -> Result<(), E
     sync()?;
     bytes.clear();
     for txid in [0, 1] {
-        let root = BucketHeader { root: 3, sequence: 0 };
+        let root = StoredBucket { root: Pointer::unchecked(3), sequence: 0 };
         let meta = Meta { page_size, root, freelist: 2, high_water: PAGES_AT_FIRST, txid };
         bytes.extend(page(meta.encode(txid)));
     }
@@ -405,32 +406,36 @@ fn initialise<F: File>(file: &F, path: &Path, options: &Options) -> Result<(), E
 /// where the second one is. If the first one is invalid, the second one is searched for at every
 /// possible page size.
 pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<Meta, Error> {
-    let read = |offset: u64| -> Result<Result<Meta, &'static str>, Error> {
-        let mut bytes = [0; META_BYTES];
-        let mut len = 0;
-        while len < META_BYTES {
-            let offset = offset + len as u64;
-            match file.read_at(&mut bytes[len..], offset).map_err(Error::disk("read", path))? {
-                0 => break,
-                read => len += read,
+    let read =
+        |offset: u64| -> Result<Result<(Meta, [u8; SEALED_META_BYTES]), &'static str>, Error> {
+            let mut bytes = [0; SEALED_META_BYTES];
+            let mut len = 0;
+            while len < bytes.len() {
+                let offset = offset + len as u64;
+                match file.read_at(&mut bytes[len..], offset).map_err(Error::disk("read", path))? {
+                    0 => break,
+                    read => len += read,
+                }
             }
-        }
-        Ok(Meta::decode(&bytes[..len]))
+            Ok(Meta::decode(&bytes[..len]).map(|meta| (meta, bytes)))
+        };
+    // The older meta page is no way around a damaged seal: it lacks a commit that was complete.
+    let with_seal = |(meta, bytes): (Meta, [u8; SEALED_META_BYTES])| {
+        meta.with_seal(&bytes).map_err(|what| Error::damaged(path, meta.slot(), what))
     };
     let what = match read(0)? {
-        Ok(first) => {
-            let second = read(u64::from(first.page_size))?;
-            let newer = second
-                .ok()
-                .filter(|second| second.page_size == first.page_size && second.txid > first.txid);
-            return Ok(newer.unwrap_or(first));
+        Ok((first, bytes)) => {
+            let second = read(u64::from(first.page_size))?.ok();
+            let newer =
+                second.filter(|(it, _)| it.page_size == first.page_size && it.txid > first.txid);
+            return with_seal(newer.unwrap_or((first, bytes)));
         }
         Err(what) => what,
     };
     let mut page_size = PAGE_BYTES_MIN;
     while page_size <= PAGE_BYTES_MAX {
         match read(u64::from(page_size))? {
-            Ok(second) if second.page_size == page_size => return Ok(second),
+            Ok(second) if second.0.page_size == page_size => return with_seal(second),
             _ => page_size *= 2,
         }
     }

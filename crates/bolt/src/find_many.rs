@@ -4,8 +4,8 @@
 //! time, so a page is opened once for all its keys, and the processor fetches the pages of a level at the same time.
 
 use crate::Error;
-use crate::layout::Page;
-use crate::read::{DEPTH_MAX, Pages};
+use crate::layout::{Page, Pointer};
+use crate::pages::{DEPTH_MAX, Pages};
 
 /// Keys in ascending order, each with its position in the caller's list.
 type Keys<'k> = &'k [(&'k [u8], usize)];
@@ -24,14 +24,14 @@ pub(crate) fn find_many<'a, 'k>(
         for (page, keys) in level.drain(..) {
             let read = match page.is_leaf() {
                 true => read_leaf(page, keys, &mut values),
-                false => distribute(page, keys, &mut children),
+                false => distribute(page, pages.meta.is_sealed(), keys, &mut children),
             };
             read.ok_or_else(|| pages.damaged(page.id, "a row lies outside the page"))?;
         }
         if children.is_empty() {
             return Ok(values);
         }
-        pages.prefetch(children.iter().map(|(child, _)| *child));
+        pages.prefetch(children.iter().map(|(child, _)| child.id));
         for (child, keys) in children.drain(..) {
             level.push((pages.page(child)?, keys));
         }
@@ -42,8 +42,9 @@ pub(crate) fn find_many<'a, 'k>(
 /// Divides keys among the children of a branch. Returns `None` if a row is invalid.
 fn distribute<'k>(
     branch: Page<'_>,
+    is_sealed: bool,
     mut keys: Keys<'k>,
-    children: &mut Vec<(u64, Keys<'k>)>,
+    children: &mut Vec<(Pointer, Keys<'k>)>,
 ) -> Option<()> {
     while let Some(((first, _), later)) = keys.split_first() {
         let at = branch.search_branch(first)?;
@@ -53,7 +54,7 @@ fn distribute<'k>(
             count = 1 + later.iter().take_while(|(key, _)| *key < next_child).count();
         }
         let (taken, rest) = keys.split_at(count);
-        children.push((branch.branch_row(at)?.1, taken));
+        children.push((branch.child(at, is_sealed)?.1, taken));
         keys = rest;
     }
     Some(())

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::layout::{FREELIST_NONE, freelist_ids};
-use crate::read::Pages;
+use crate::layout::{FREELIST_NONE, Pointer, freelist_ids};
+use crate::pages::Pages;
 use crate::walk::{PageSet, walk};
 use crate::{Error, ReadTx};
 
@@ -15,7 +15,8 @@ pub fn free_pages(tx: &ReadTx) -> Result<Vec<u64>, Error> {
         let runs = Freelist::rebuild(pages)?.runs;
         return Ok(runs.into_iter().flat_map(|(id, length)| id..id + length).collect());
     }
-    let mut ids = freelist_ids(pages.raw(list)?.1).map_err(|what| pages.damaged(list, what))?;
+    let (_, bytes) = pages.raw(Pointer::unchecked(list))?;
+    let mut ids = freelist_ids(bytes).map_err(|what| pages.damaged(list, what))?;
     ids.sort_unstable();
     Ok(ids)
 }
@@ -57,10 +58,10 @@ impl Freelist {
         };
         if pages.meta.freelist != FREELIST_NONE {
             // Until the first commit is durable, the old meta page refers to this list.
-            let (header, _) = pages.raw(pages.meta.freelist)?;
+            let (header, _) = pages.raw(Pointer::unchecked(pages.meta.freelist))?;
             claim(pages.meta.freelist, u64::from(header.overflow) + 1)?;
         }
-        walk(pages, vec![pages.meta.root.root], claim)?;
+        walk(pages, pages.meta.root.root, claim)?;
         let mut list = Self::empty();
         let mut start = None;
         for id in 2..=high_water {

@@ -11,6 +11,14 @@
 //!
 //! A position is the distance from the first byte of the row's header to its key; a leaf's value
 //! follows its key.
+//!
+//! In a *sealed* file, whatever points to a page has the CRC-32C of that page, in bytes that bbolt ignores: a branch's row
+//! after its key, a bucket after its sequence, and a meta page in its seal. bbolt pads a meta page with zeros, so its first
+//! commit removes the seal, and the checksums that it has left behind no longer count.
+//!
+//! ```text
+//! seal    twice: checksum of the root page u32 | lower half of the meta page's FNV-1a u32 | CRC-32C of these two u32
+//! ```
 #![deny(clippy::indexing_slicing)]
 
 use std::ops::Range;
@@ -20,8 +28,12 @@ use crate::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub(crate) const PAGE_HEADER_BYTES: usize = 16;
 pub(crate) const ROW_HEADER_BYTES: usize = 16;
 pub(crate) const BUCKET_HEADER_BYTES: usize = 16;
-/// The number of bytes that are used on a meta page.
+/// The number of bytes that bbolt uses on a meta page.
 pub(crate) const META_BYTES: usize = PAGE_HEADER_BYTES + 64;
+/// The same with the seal. They lie in one sector, so that a power failure cannot part them.
+pub(crate) const SEALED_META_BYTES: usize = META_BYTES + 2 * SEAL_COPY_BYTES;
+const SEAL_COPY_BYTES: usize = 12;
+const CHECKSUM_BYTES: usize = 4;
 
 pub(crate) const PAGE_BYTES_MIN: u32 = 1024;
 /// On a larger page there could be more rows than its header can count.
@@ -80,7 +92,8 @@ pub enum InvalidMeta {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Meta {
     pub(crate) page_size: u32,
-    pub(crate) root: BucketHeader,
+    /// Its pointer has a checksum if the file is sealed.
+    pub(crate) root: StoredBucket,
     /// The page of the list of free pages, or [`FREELIST_NONE`].
     pub(crate) freelist: u64,
     /// One more than the highest page in use.
@@ -95,6 +108,22 @@ pub struct BucketHeader {
     pub root: u64,
     /// The bucket's sequence number.
     pub sequence: u64,
+}
+
+/// What leads to a page.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Pointer {
+    pub(crate) id: u64,
+    /// The CRC-32C of the page with its overflow pages, if the file is sealed.
+    pub(crate) checksum: Option<u32>,
+}
+
+/// A [`BucketHeader`] with the checksum of its root page.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct StoredBucket {
+    /// The id is 0 if the bucket is stored inline.
+    pub(crate) root: Pointer,
+    pub(crate) sequence: u64,
 }
 
 /// The first bytes of a page.
@@ -178,8 +207,8 @@ impl RawMeta {
         for number in [self.magic, self.version, self.page_size, self.flags] {
             out.extend_from_slice(&number.to_le_bytes());
         }
-        out.extend_from_slice(&self.root.encode());
-        for number in [self.freelist, self.high_water, self.txid, self.checksum] {
+        let BucketHeader { root, sequence } = self.root;
+        for number in [root, sequence, self.freelist, self.high_water, self.txid, self.checksum] {
             out.extend_from_slice(&number.to_le_bytes());
         }
         out
@@ -201,7 +230,7 @@ impl RawMeta {
     }
 
     /// Sets the magic number, the version and the checksum.
-    pub(crate) fn sealed(self) -> Self {
+    pub(crate) fn completed(self) -> Self {
         let meta = Self { magic: MAGIC, version: VERSION, ..self };
         let page = meta.encode(0);
         let covered = page.get(PAGE_HEADER_BYTES..META_BYTES - size_of::<u64>());
@@ -214,7 +243,7 @@ impl RawMeta {
             Err(InvalidMeta::Magic)
         } else if self.version != VERSION {
             Err(InvalidMeta::Version)
-        } else if self.checksum != self.sealed().checksum {
+        } else if self.checksum != self.completed().checksum {
             Err(InvalidMeta::Checksum)
         } else {
             Ok(())
@@ -225,12 +254,47 @@ impl RawMeta {
 impl Meta {
     /// Encodes the used part of the meta page `id`, which is 0 or 1.
     pub(crate) fn encode(&self, id: u64) -> Vec<u8> {
-        let Self { page_size, root, freelist, high_water, txid } = *self;
-        let raw = RawMeta { page_size, root, freelist, high_water, txid, ..RawMeta::default() };
-        raw.sealed().encode(id)
+        let raw = self.raw();
+        let mut page = raw.encode(id);
+        if let Some(root) = self.root.root.checksum {
+            page.extend(seal_copy(root, raw.checksum as u32).repeat(2));
+        }
+        page
     }
 
-    /// Reads the start of a meta page; the error says what is wrong with it.
+    fn raw(&self) -> RawMeta {
+        let Self { page_size, root, freelist, high_water, txid } = *self;
+        let root = BucketHeader { root: root.root.id, sequence: root.sequence };
+        RawMeta { page_size, root, freelist, high_water, txid, ..RawMeta::default() }.completed()
+    }
+
+    /// Adds the seal of the meta page from which this was decoded. One of its two copies is enough.
+    pub(crate) fn with_seal(mut self, page: &[u8]) -> Result<Self, &'static str> {
+        let seal = page.get(META_BYTES..SEALED_META_BYTES).ok_or("meta page is cut short")?;
+        let mut copies = seal.chunks(SEAL_COPY_BYTES);
+        let intact = copies.clone().find_map(|copy| {
+            let (root, meta) = (u32_at(copy, 0)?, u32_at(copy, 4)?);
+            (seal_copy(root, meta) == copy).then_some((root, meta))
+        });
+        let own = RawMeta::decode(page).map(|raw| raw.checksum as u32);
+        self.root.root.checksum = match intact {
+            // bbolt's surgery changes the fields of a meta page, and leaves the rest of it.
+            Some((root, meta)) => (Some(meta) == own).then_some(root),
+            None if copies.any(|copy| copy == [0; SEAL_COPY_BYTES]) => None,
+            None => {
+                return Err(
+                    "both copies of the seal are damaged; `etcdutl bbolt surgery unseal` removes it",
+                );
+            }
+        };
+        Ok(self)
+    }
+
+    pub(crate) fn is_sealed(&self) -> bool {
+        self.root.root.checksum.is_some()
+    }
+
+    /// Reads the start of a meta page, without its seal; the error says what is wrong with it.
     pub(crate) fn decode(page: &[u8]) -> Result<Self, &'static str> {
         let raw = RawMeta::decode(page).ok_or("meta page is cut short")?;
         raw.validate().map_err(|invalid| match invalid {
@@ -239,6 +303,7 @@ impl Meta {
             InvalidMeta::Checksum => "checksum of the meta page is wrong",
         })?;
         let RawMeta { page_size, root, freelist, high_water, txid, .. } = raw;
+        let root = StoredBucket { root: Pointer::unchecked(root.root), sequence: root.sequence };
         Self { page_size, root, freelist, high_water, txid }.validated()
     }
 
@@ -251,7 +316,7 @@ impl Meta {
             return Err("impossible high-water mark");
         }
         let pages = 2..self.high_water;
-        if !pages.contains(&self.root.root) {
+        if !pages.contains(&self.root.root.id) {
             return Err("root page out of range");
         }
         if self.freelist != FREELIST_NONE && !pages.contains(&self.freelist) {
@@ -266,17 +331,59 @@ impl Meta {
     }
 }
 
+fn seal_copy(root: u32, meta: u32) -> Vec<u8> {
+    let mut copy = [root, meta].map(u32::to_le_bytes).concat();
+    copy.extend(crc32c::crc32c(&copy).to_le_bytes());
+    copy
+}
+
 /// FNV-1a with 64 bits.
 fn fnv1a(bytes: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, step)
 }
 
-impl BucketHeader {
-    pub(crate) fn encode(&self) -> [u8; BUCKET_HEADER_BYTES] {
-        (u128::from(self.root) | (u128::from(self.sequence) << 64)).to_le_bytes()
+impl Pointer {
+    /// Leads to a page, whatever its checksum is.
+    pub(crate) const fn unchecked(id: u64) -> Self {
+        Self { id, checksum: None }
     }
 
+    /// Leads to a page with these bytes.
+    pub(crate) fn sealed(id: u64, bytes: &[u8]) -> Self {
+        Self { id, checksum: Some(crc32c::crc32c(bytes)) }
+    }
+
+    /// The bytes that its checksum takes.
+    pub(crate) fn checksum_bytes(&self) -> usize {
+        self.checksum.map_or(0, |_| CHECKSUM_BYTES)
+    }
+
+    pub(crate) fn encode_checksum(&self, out: &mut Vec<u8>) {
+        out.extend(self.checksum.into_iter().flat_map(u32::to_le_bytes));
+    }
+}
+
+impl StoredBucket {
+    /// The value of the bucket's row, without an inline page.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut value = [self.root.id, self.sequence].map(u64::to_le_bytes).concat();
+        self.root.encode_checksum(&mut value);
+        value
+    }
+
+    /// Reads the start of a row's value; `None` if it is too short.
+    pub(crate) fn decode(value: &[u8], is_sealed: bool) -> Option<Self> {
+        let BucketHeader { root: id, sequence } = BucketHeader::decode(value)?;
+        let checksum = match is_sealed && id != 0 {
+            true => Some(u32_at(value, BUCKET_HEADER_BYTES)?),
+            false => None,
+        };
+        Some(Self { root: Pointer { id, checksum }, sequence })
+    }
+}
+
+impl BucketHeader {
     /// Reads the start of a row's value; `None` if it is too short.
     #[must_use]
     pub fn decode(value: &[u8]) -> Option<Self> {
@@ -377,6 +484,14 @@ impl<'a> Page<'a> {
         Some((row.get(start..)?.get(..key_len)?, u64_at(row, 8)?))
     }
 
+    /// Key and pointer of the `index`-th row of a branch.
+    pub(crate) fn child(&self, index: usize, is_sealed: bool) -> Option<(&'a [u8], Pointer)> {
+        let (key, id) = self.branch_row(index)?;
+        let end = key.as_ptr().addr() - self.bytes.as_ptr().addr() + key.len();
+        let checksum = if is_sealed { Some(u32_at(self.bytes, end)?) } else { None };
+        Some((key, Pointer { id, checksum }))
+    }
+
     /// Where on the page the key and the value of the `index`-th row are.
     pub(crate) fn row_data(&self, index: usize) -> Option<Range<usize>> {
         let key = self.key(index)?;
@@ -434,7 +549,7 @@ mod tests {
 
     const META: Meta = Meta {
         page_size: 4096,
-        root: BucketHeader { root: 4, sequence: 7 },
+        root: StoredBucket { root: Pointer::unchecked(4), sequence: 7 },
         freelist: FREELIST_NONE,
         high_water: 9,
         txid: 3,
@@ -456,6 +571,34 @@ mod tests {
     }
 
     #[test]
+    fn no_flipped_bit_makes_or_breaks_a_seal() {
+        let read = |page: &[u8]| Meta::decode(page)?.with_seal(page);
+        for checksum in [None, Some(0), Some(0x1234_5678)] {
+            let mut meta = META;
+            meta.root.root.checksum = checksum;
+            let mut page = meta.encode(0);
+            page.resize(SEALED_META_BYTES, 0);
+            for bit in META_BYTES * 8..SEALED_META_BYTES * 8 {
+                page[bit / 8] ^= 1 << (bit % 8);
+                assert_eq!(read(&page), Ok(meta));
+                page[bit / 8] ^= 1 << (bit % 8);
+            }
+            page[META_BYTES] ^= 1;
+            page[META_BYTES + SEAL_COPY_BYTES] ^= 1;
+            read(&page).expect_err("no intact copy");
+        }
+    }
+
+    #[test]
+    fn a_seal_does_not_count_for_fields_that_a_tool_has_changed() {
+        let mut sealed = META;
+        sealed.root.root.checksum = Some(5);
+        let (mut page, changed) = (sealed.encode(0), Meta { high_water: 10, ..META });
+        page[..META_BYTES].copy_from_slice(&changed.encode(0));
+        assert_eq!(changed.with_seal(&page), Ok(changed));
+    }
+
+    #[test]
     fn impossible_meta_pages_are_refused_despite_their_checksum() {
         let refuse = |change: fn(&mut Meta)| {
             let mut meta = META;
@@ -465,8 +608,8 @@ mod tests {
         refuse(|meta| meta.page_size = 0);
         refuse(|meta| meta.page_size = 4095);
         refuse(|meta| meta.page_size = 512);
-        refuse(|meta| meta.root.root = 1);
-        refuse(|meta| meta.root.root = 9);
+        refuse(|meta| meta.root.root.id = 1);
+        refuse(|meta| meta.root.root.id = 9);
         refuse(|meta| meta.freelist = 9);
         refuse(|meta| meta.high_water = u64::MAX);
     }

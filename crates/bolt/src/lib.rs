@@ -18,12 +18,16 @@
 //! first write transaction finds them by walking the tree, also in a file that has such a list.
 //! That walk also protects the writer from a damaged tree, as it fails if a page is used twice.
 //!
+//! [`Db::seal`] gives each page a checksum, which is kept with the pointer to the page. So it also shows a page whose last
+//! write was lost or went elsewhere. bbolt still opens such a file. [`Scrub`] verifies the pages that no one reads.
+//!
 //! For offline tools, [`stats`] measures the buckets, [`raw`] reads single pages of a file that may
 //! not open, and [`surgery`] repairs them.
 //!
 //! Not implemented: bbolt's read-write cursors, `MoveBucket`, `Batch`, and commits that write a
 //! list of free pages.
 
+mod bounds;
 mod check;
 mod compact;
 mod cursor;
@@ -31,11 +35,15 @@ mod db;
 mod error;
 mod find_many;
 mod freelist;
+mod image;
 mod layout;
 mod node;
+mod pages;
 pub mod raw;
 mod read;
 mod readahead;
+mod scrub;
+mod seal;
 mod spill;
 mod stats;
 pub mod surgery;
@@ -48,8 +56,10 @@ pub use cursor::{Cursor, Item};
 pub use db::{Db, Options, open_read_only, read_file};
 pub use error::{Damage, Error};
 pub use freelist::free_pages;
+pub use image::Image;
 pub use read::{Bucket, ReadTx};
 pub use readahead::Readahead;
+pub use scrub::{Hole, Medium, Scrub};
 pub use stats::{BucketStats, PageStats, Stats, stats};
 pub use write::{BucketMut, WriteTx};
 

@@ -1,8 +1,8 @@
 //! Pages loaded into memory to be changed.
 
 use crate::Error;
-use crate::layout::{PAGE_HEADER_BYTES, Page, ROW_HEADER_BYTES};
-use crate::read::{DEPTH_MAX, Pages};
+use crate::layout::{PAGE_HEADER_BYTES, Page, Pointer, ROW_HEADER_BYTES};
+use crate::pages::{DEPTH_MAX, Pages};
 
 /// Removing a value of this size may free its memory at once. A transaction that removes many would otherwise hold them all.
 const LARGE_VALUE_BYTES: u32 = 4 << 10;
@@ -45,8 +45,14 @@ pub(crate) struct BranchRow {
     at: usize,
     key_len: u32,
     /// The page of the child; has no meaning once `child` is set.
-    pub(crate) id: u64,
+    pub(crate) pointer: Pointer,
     pub(crate) child: Option<Box<Node>>,
+}
+
+impl BranchRow {
+    fn new(at: usize, key: &[u8], pointer: Pointer) -> Self {
+        Self { at, key_len: key.len() as u32, pointer, child: None }
+    }
 }
 
 impl Node {
@@ -60,20 +66,20 @@ impl Node {
         }
     }
 
-    /// Creates a branch over pages, given their first keys and ids.
-    pub(crate) fn branch(children: &[(Vec<u8>, u64)]) -> Self {
+    /// Creates a branch over pages, given their first keys and pointers.
+    pub(crate) fn branch(children: &[(Vec<u8>, Pointer)]) -> Self {
         let mut node = Self { rows: Rows::Branch(Vec::new()), ..Self::empty_leaf() };
-        for (key, id) in children {
-            node.push_branch(key, *id);
+        for (key, pointer) in children {
+            node.push_branch(key, *pointer);
         }
         node
     }
 
-    /// Loads the page `id` of the file.
-    pub(crate) fn load(pages: &Pages, id: u64) -> Result<Self, Error> {
-        let page = pages.page(id)?;
+    /// Loads a page of the file. It is verified here, so that damage never gets a new checksum.
+    pub(crate) fn load(pages: &Pages, pointer: Pointer) -> Result<Self, Error> {
+        let page = pages.page(pointer)?;
         let mut node = Self::from_page(pages, page)?;
-        node.page = Some((id, page.bytes().len() as u64 / u64::from(pages.meta.page_size)));
+        node.page = Some(pages.extent(page));
         Ok(node)
     }
 
@@ -98,10 +104,9 @@ impl Node {
         } else {
             let mut rows = Vec::with_capacity(page.count() + 1);
             for index in 0..page.count() {
-                let (key, id) =
-                    page.branch_row(index).ok_or_else(|| pages.bad_row(page.id, index))?;
-                total += ROW_HEADER_BYTES + key.len();
-                rows.push(BranchRow { at: place(key), key_len: key.len() as u32, id, child: None });
+                let (key, pointer) = pages.child(page, index)?;
+                total += ROW_HEADER_BYTES + key.len() + pointer.checksum_bytes();
+                rows.push(BranchRow::new(place(key), key, pointer));
             }
             Rows::Branch(rows)
         };
@@ -137,7 +142,9 @@ impl Node {
         ROW_HEADER_BYTES
             + match &self.rows {
                 Rows::Leaf(rows) => rows[index].key_len as usize + rows[index].value_len as usize,
-                Rows::Branch(rows) => rows[index].key_len as usize,
+                Rows::Branch(rows) => {
+                    rows[index].key_len as usize + rows[index].pointer.checksum_bytes()
+                }
             }
     }
 
@@ -177,7 +184,7 @@ impl Node {
 
     /// Searches for the row of `key` in the tree under this node, as far as the nodes have been
     /// loaded. The error is the page where the search has to continue.
-    pub(crate) fn find(&self, key: &[u8]) -> Result<Option<(bool, &[u8])>, u64> {
+    pub(crate) fn find(&self, key: &[u8]) -> Result<Option<(bool, &[u8])>, Pointer> {
         let mut node = self;
         loop {
             match &node.rows {
@@ -188,7 +195,7 @@ impl Node {
                 Rows::Branch(rows) if rows.is_empty() => return Ok(None),
                 Rows::Branch(rows) => {
                     let row = &rows[node.search_branch(key)];
-                    node = row.child.as_deref().ok_or(row.id)?;
+                    node = row.child.as_deref().ok_or(row.pointer)?;
                 }
             }
         }
@@ -214,7 +221,7 @@ impl Node {
         let row = &mut rows[index];
         match &mut row.child {
             Some(child) => Ok(child),
-            empty => Ok(empty.insert(Box::new(Self::load(pages, row.id)?))),
+            empty => Ok(empty.insert(Box::new(Self::load(pages, row.pointer)?))),
         }
     }
 
@@ -270,11 +277,12 @@ impl Node {
         self.data = data;
     }
 
-    fn push_branch(&mut self, key: &[u8], id: u64) {
+    /// Adds a row after the last one of this branch.
+    pub(crate) fn push_branch(&mut self, key: &[u8], pointer: Pointer) {
         let Rows::Branch(rows) = &mut self.rows else { panic!("only a branch has pages") };
         let at = self.data.len();
         self.data.extend_from_slice(key);
-        rows.push(BranchRow { at, key_len: key.len() as u32, id, child: None });
+        rows.push(BranchRow::new(at, key, pointer));
     }
 
     /// Calls `write` for each loaded child of a branch, and replaces the child's row by rows for
@@ -298,10 +306,10 @@ impl Node {
                 Written::Unchanged => new.push(row),
                 Written::Pages(pages) => {
                     self.dirty = true;
-                    for (key, id) in pages {
+                    for (key, pointer) in pages {
                         let at = self.data.len();
                         self.data.extend_from_slice(&key);
-                        new.push(BranchRow { at, key_len: key.len() as u32, id, child: None });
+                        new.push(BranchRow::new(at, &key, pointer));
                     }
                 }
             }
@@ -343,8 +351,8 @@ impl Node {
 pub(crate) enum Written {
     /// The node has not changed.
     Unchanged,
-    /// The first keys and the ids of the pages that now hold the node's rows.
-    Pages(Vec<(Vec<u8>, u64)>),
+    /// The first keys and the pointers of the pages that now hold the node's rows.
+    Pages(Vec<(Vec<u8>, Pointer)>),
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use crate::layout::{
     FLAG_BRANCH, FLAG_FREELIST, FLAG_LEAF, FLAG_META, Meta, PAGE_BYTES_MAX, PAGE_BYTES_MIN,
     PAGE_HEADER_BYTES, Page, freelist_ids,
 };
-use crate::read::{Mapped, Source};
+use crate::pages::{Mapped, Source};
 
 /// How many pages are examined to find the page size of a file without a valid meta page.
 const PROBED_PAGES: u64 = 1024;

@@ -1,23 +1,23 @@
 //! Asks the disk for the pages that a scan is about to read.
 //!
 //! Left alone, the kernel answers each page fault by reading the surrounding hundreds of kilobytes while the scan waits. That
-//! reads the whole file, one piece at a time, even if the scan skips the values. A page that was asked for causes no such read.
+//! reads the whole file, one piece at a time, and its free pages too. A page that was asked for causes no such read.
 
 use std::ops::Range;
 
 use crate::ReadTx;
-use crate::read::Pages;
+use crate::layout::Pointer;
+use crate::pages::Pages;
 
 /// How many pages of the tree are asked for together.
 const BATCH_PAGES: usize = 512;
-/// How much of the start and of the end of a long row is asked for.
-const HEAD_BYTES: usize = 1024;
-const TAIL_BYTES: usize = 16;
+/// How much of a long page is asked for. Beyond that, the kernel's own reads are as good.
+const LONG_PAGE_BYTES_MAX: usize = 256 << 10;
 /// A gap up to this size between two wanted ranges is read too, because that is cheaper than another request.
 const GAP_BYTES_MAX: u64 = 16 << 10;
 
-/// Runs ahead of a scan that visits all rows of a bucket in order, and reads only both ends of long values. It only gives
-/// hints, so it just stops at a damaged page, which the scan then reports.
+/// Runs ahead of a scan that visits all rows of a bucket in order. It only gives hints, so it verifies no checksum, and just
+/// stops at a damaged page, which the scan then reports.
 #[derive(Debug)]
 pub struct Readahead<'tx> {
     pages: &'tx Pages,
@@ -60,10 +60,10 @@ impl Readahead<'_> {
         let mut level = self.levels.pop()?;
         let batch: Vec<u64> = level.by_ref().take(BATCH_PAGES).collect();
         self.push_level(level);
-        let (mut children, mut row_ends) = (Vec::new(), Vec::new());
+        let (mut children, mut long_pages) = (Vec::new(), Vec::new());
         let page_size = u64::from(self.pages.meta.page_size);
         for id in batch {
-            let page = self.pages.page(id).ok()?;
+            let page = self.pages.page(Pointer::unchecked(id)).ok()?;
             if page.is_leaf() {
                 self.rows_ahead += page.count();
             } else {
@@ -71,34 +71,27 @@ impl Readahead<'_> {
                 children.extend((0..page.count()).filter_map(|row| Some(page.branch_row(row)?.1)));
             }
             if page.bytes().len() as u64 > page_size {
-                let in_file = |at: usize| id * page_size + at as u64;
-                let ends =
-                    (0..page.count()).filter_map(|row| page.row_data(row)).flat_map(both_ends);
-                row_ends.extend(ends.map(|end| in_file(end.start)..in_file(end.end)));
+                let len = page.bytes().len().min(LONG_PAGE_BYTES_MAX) as u64;
+                long_pages.push(id * page_size..id * page_size + len);
             }
         }
-        prefetch(self.pages, row_ends);
+        prefetch(self.pages, long_pages);
         self.push_level(children.into_iter());
         Some(())
     }
 
     fn push_level(&mut self, level: std::vec::IntoIter<u64>) {
         if let Some(batch) = level.as_slice().chunks(BATCH_PAGES).next() {
-            prefetch_pages(self.pages, batch);
+            prefetch_pages(self.pages, batch.iter().copied());
             self.levels.push(level);
         }
     }
 }
 
-fn both_ends(row: Range<usize>) -> [Range<usize>; 2] {
-    let (head, tail) = (row.len().min(HEAD_BYTES), row.len().min(TAIL_BYTES));
-    [row.start..row.start + head, row.end - tail..row.end]
-}
-
 /// Asks for the pages `ids`, without their overflow pages.
-pub(crate) fn prefetch_pages(pages: &Pages, ids: &[u64]) {
+pub(crate) fn prefetch_pages(pages: &Pages, ids: impl Iterator<Item = u64>) {
     let page_size = u64::from(pages.meta.page_size);
-    let ids = ids.iter().filter(|id| **id < pages.meta.high_water);
+    let ids = ids.filter(|id| *id < pages.meta.high_water);
     prefetch(pages, ids.map(|id| id * page_size..(id + 1) * page_size).collect());
 }
 
@@ -125,7 +118,8 @@ mod tests {
     use platform::{Map, MemDisk};
 
     use super::*;
-    use crate::read::{Snapshot, Source};
+    use crate::pages::Source;
+    use crate::read::Snapshot;
     use crate::{Db, Options};
 
     /// A file that notes which of its pages were asked for.
@@ -139,6 +133,10 @@ mod tests {
 
         fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> std::io::Result<()> {
             self.0.read_exact_at(buf, offset)
+        }
+
+        fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> std::io::Result<()> {
+            self.0.read_uncached_at(buf, offset)
         }
     }
 
@@ -159,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ends_of_each_row_are_asked_for_in_time_but_not_the_inside_of_long_values() {
+    fn each_row_is_asked_for_in_time() {
         let mut db = Db::open(MemDisk::new(), Path::new("db"), Options::default()).expect("a file");
         let mut tx = db.begin_write().expect("a transaction");
         let mut bucket = tx.create_bucket_if_missing(b"rows").expect("a bucket");
@@ -182,8 +180,7 @@ mod tests {
         let mut cursor = tx.cursor(b"rows").expect("a page").expect("a bucket");
         while let Some(row) = cursor.next().expect("a row") {
             assert!(is_asked(row.key) && is_asked(&row.value[row.value.len() - 1..]));
-            let inside = row.value.get(8192..90_000).unwrap_or_default();
-            assert!(!inside.chunks(4096).any(is_asked));
+            assert!(row.value.chunks(4096).all(is_asked));
             readahead.next_row();
         }
     }

@@ -6,11 +6,11 @@ use std::ops::Range;
 use crate::Error;
 use crate::freelist::Freelist;
 use crate::layout::{
-    BucketHeader, FLAG_BRANCH, FLAG_LEAF, PAGE_HEADER_BYTES, PageHeader, ROW_BUCKET,
-    ROW_HEADER_BYTES,
+    FLAG_BRANCH, FLAG_LEAF, PAGE_HEADER_BYTES, PageHeader, Pointer, ROW_BUCKET, ROW_HEADER_BYTES,
+    StoredBucket,
 };
 use crate::node::{Node, Rows, Written};
-use crate::read::Pages;
+use crate::pages::Pages;
 
 /// The minimum number of rows that a split leaves on a page.
 const SPLIT_ROWS_MIN: usize = 2;
@@ -24,6 +24,8 @@ pub(crate) struct Spill<'a> {
     /// Pages replaced by this transaction: first page to length.
     pub(crate) freed: &'a mut BTreeMap<u64, u64>,
     pub(crate) txid: u64,
+    /// Whether the pointers to the written pages get checksums.
+    pub(crate) is_sealed: bool,
     pub(crate) high_water: u64,
     /// The bytes of all pages written, in the order of `written`.
     pub(crate) data: Vec<u8>,
@@ -146,7 +148,7 @@ pub(crate) fn free_page(page: Option<(u64, u64)>, freed: &mut BTreeMap<u64, u64>
 
 impl Spill<'_> {
     /// Writes a tree; returns its root page, `None` if nothing has changed.
-    pub(crate) fn tree(&mut self, root: Node, fill_percent: f64) -> Result<Option<u64>, Error> {
+    pub(crate) fn tree(&mut self, root: Node, fill_percent: f64) -> Result<Option<Pointer>, Error> {
         let Written::Pages(mut top) = self.write_node(root, fill_percent)? else { return Ok(None) };
         while top.len() > 1 {
             match self.write_node(Node::branch(&top), fill_percent)? {
@@ -155,7 +157,7 @@ impl Spill<'_> {
             }
         }
         Ok(Some(match top.first() {
-            Some((_, id)) => *id,
+            Some((_, root)) => *root,
             None => self.write_page(&Node::empty_leaf(), 0..0)?,
         }))
     }
@@ -178,7 +180,7 @@ impl Spill<'_> {
     }
 
     /// Writes some rows of a node to a page of their own.
-    fn write_page(&mut self, node: &Node, rows: Range<usize>) -> Result<u64, Error> {
+    fn write_page(&mut self, node: &Node, rows: Range<usize>) -> Result<Pointer, Error> {
         let page_size = self.pages.meta.page_size as usize;
         let size = rows.clone().map(|at| node.row_size(at)).sum::<usize>() + PAGE_HEADER_BYTES;
         if u32::try_from(size).is_err() {
@@ -192,7 +194,10 @@ impl Spill<'_> {
         assert_eq!(self.data.len() - start, size, "a page is as long as its rows");
         self.data.resize(start + pages * page_size, 0);
         self.written.push((id, start..self.data.len()));
-        Ok(id)
+        Ok(match self.is_sealed {
+            true => Pointer::sealed(id, &self.data[start..]),
+            false => Pointer::unchecked(id),
+        })
     }
 
     fn allocate(&mut self, pages: u64) -> u64 {
@@ -213,7 +218,7 @@ pub(crate) fn inline(root: &Node, sequence: u64, page_size: usize) -> Option<Vec
     if rows.iter().any(|row| row.bucket) || root.size() > page_size / 4 {
         return None;
     }
-    let mut value = BucketHeader { root: 0, sequence }.encode().to_vec();
+    let mut value = StoredBucket { root: Pointer::default(), sequence }.encode();
     encode(root, 0..rows.len(), 0, 0, &mut value);
     Some(value)
 }
@@ -227,7 +232,7 @@ fn encode(node: &Node, rows: Range<usize>, id: u64, overflow: u32, out: &mut Vec
     let mut position = (rows.len() * ROW_HEADER_BYTES) as u32;
     for at in rows.clone() {
         let key_len = node.key(at).len() as u32;
-        let value_len = match &node.rows {
+        let rest_len = match &node.rows {
             Rows::Leaf(leaf) => {
                 let value_len = node.value(leaf[at]).len() as u32;
                 let flags = if leaf[at].bucket { ROW_BUCKET } else { 0 };
@@ -239,16 +244,17 @@ fn encode(node: &Node, rows: Range<usize>, id: u64, overflow: u32, out: &mut Vec
             Rows::Branch(branch) => {
                 out.extend_from_slice(&position.to_le_bytes());
                 out.extend_from_slice(&key_len.to_le_bytes());
-                out.extend_from_slice(&branch[at].id.to_le_bytes());
-                0
+                out.extend_from_slice(&branch[at].pointer.id.to_le_bytes());
+                branch[at].pointer.checksum_bytes() as u32
             }
         };
-        position = position - ROW_HEADER_BYTES as u32 + key_len + value_len;
+        position = position - ROW_HEADER_BYTES as u32 + key_len + rest_len;
     }
     for at in rows {
         out.extend_from_slice(node.key(at));
-        if let Rows::Leaf(leaf) = &node.rows {
-            out.extend_from_slice(node.value(leaf[at]));
+        match &node.rows {
+            Rows::Leaf(leaf) => out.extend_from_slice(node.value(leaf[at])),
+            Rows::Branch(branch) => branch[at].pointer.encode_checksum(out),
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Counts the rows, pages and bytes of each bucket.
 
 use crate::compact::NESTING_MAX;
-use crate::layout::{PAGE_HEADER_BYTES, Page};
-use crate::read::Pages;
+use crate::layout::{PAGE_HEADER_BYTES, Page, Pointer};
+use crate::pages::Pages;
 use crate::walk::{PageSet, bucket_root};
 use crate::{Error, ReadTx};
 
@@ -85,14 +85,14 @@ struct Counter<'a> {
 }
 
 impl<'a> Counter<'a> {
-    fn tree(&mut self, root: u64, nesting: usize) -> Result<BucketStats<'a>, Error> {
+    fn tree(&mut self, root: Pointer, nesting: usize) -> Result<BucketStats<'a>, Error> {
         if nesting > NESTING_MAX {
-            return Err(self.pages.damaged(root, "buckets are nested too deep"));
+            return Err(self.pages.damaged(root.id, "buckets are nested too deep"));
         }
         let (mut own, mut children) = (Stats { buckets: 1, ..Stats::default() }, Vec::new());
         let mut ahead = vec![(root, 1)];
-        while let Some((id, depth)) = ahead.pop() {
-            let page = self.pages.page(id)?;
+        while let Some((pointer @ Pointer { id, .. }, depth)) = ahead.pop() {
+            let page = self.pages.page(pointer)?;
             if !self.reached.insert(id) {
                 return Err(self.pages.damaged(id, "page is reached twice"));
             }
@@ -105,9 +105,7 @@ impl<'a> Counter<'a> {
             }
             own.branches.add(self.measure(page)?);
             for index in (0..page.count()).rev() {
-                let (_, child) =
-                    page.branch_row(index).ok_or_else(|| self.pages.bad_row(id, index))?;
-                ahead.push((child, depth + 1));
+                ahead.push((self.pages.child(page, index)?.1, depth + 1));
             }
         }
         Ok(BucketStats { name: b"", own, children })

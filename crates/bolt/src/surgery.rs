@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use crate::layout::{
-    FLAG_LEAF, FLAG_META, FREELIST_NONE, Meta, PAGE_HEADER_BYTES, PageHeader, ROW_HEADER_BYTES,
-    RawMeta, encode_freelist,
+    FLAG_LEAF, FLAG_META, FREELIST_NONE, META_BYTES, Meta, PAGE_HEADER_BYTES, PageHeader,
+    ROW_HEADER_BYTES, RawMeta, SEALED_META_BYTES, encode_freelist,
 };
 use crate::raw::{PageError, PageKind, RawFile, RawPage};
 use crate::{Error, ReadTx, free_pages};
@@ -39,7 +39,20 @@ pub fn revert_meta(file: &RawFile) -> Result<Patch, PageError> {
 #[must_use]
 pub fn write_meta(id: u64, mut meta: RawMeta) -> Patch {
     meta.flags = FLAG_META.into();
-    Patch { page: id, bytes: meta.sealed().encode(id) }
+    Patch { page: id, bytes: meta.completed().encode(id) }
+}
+
+/// Removes the seal from both meta pages, so that the pages count as they are. No patch is needed if the file has no seal.
+pub fn unseal(file: &RawFile) -> Result<Vec<Patch>, PageError> {
+    let mut patches = Vec::new();
+    for page in [0, 1] {
+        let mut bytes = file.page_bytes(page, 0)?[..SEALED_META_BYTES].to_vec();
+        if bytes[META_BYTES..].iter().any(|byte| *byte != 0) {
+            bytes[META_BYTES..].fill(0);
+            patches.push(Patch { page, bytes });
+        }
+    }
+    Ok(patches)
 }
 
 /// Removes the list of free pages from the valid meta pages. A damaged one must not get a valid checksum.
@@ -49,7 +62,7 @@ pub fn abandon_freelist(file: &RawFile) -> Result<Vec<Patch>, PageError> {
         let mut meta = file.meta(page)?;
         if meta.validate().is_ok() {
             meta.freelist = FREELIST_NONE;
-            patches.push(Patch { page, bytes: meta.sealed().encode(page) });
+            patches.push(Patch { page, bytes: meta.completed().encode(page) });
         }
     }
     if patches.is_empty() {

@@ -1,8 +1,8 @@
 //! Visits every page that a bucket uses, and detects damaged ones.
 
 use crate::Error;
-use crate::layout::{BucketHeader, Page};
-use crate::read::Pages;
+use crate::layout::{Page, Pointer};
+use crate::pages::Pages;
 use crate::readahead::prefetch_pages;
 
 /// A set of page ids.
@@ -30,32 +30,31 @@ impl PageSet {
     }
 }
 
-/// Calls `visit` with the id and the length in pages of every page in the trees under `roots`,
+/// Calls `visit` with the id and the length in pages of every page in the tree under `root`,
 /// including those of nested buckets; a page comes before its children. If a tree has a cycle, the
 /// walk only ends if `visit` fails for a page that it has already seen.
 pub(crate) fn walk(
     pages: &Pages,
-    roots: Vec<u64>,
+    root: Pointer,
     mut visit: impl FnMut(u64, u64) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let mut ahead = roots;
-    while let Some(id) = ahead.pop() {
-        let (header, bytes) = pages.raw(id)?;
+    let mut ahead = vec![root];
+    while let Some(pointer @ Pointer { id, .. }) = ahead.pop() {
+        let (header, bytes) = pages.raw(pointer)?;
         visit(id, u64::from(header.overflow) + 1)?;
         let page = Page::new(id, bytes).map_err(|what| pages.damaged(id, what))?;
         let known = ahead.len();
         children(pages, page, &mut ahead)?;
-        prefetch_pages(pages, &ahead[known..]);
+        prefetch_pages(pages, ahead[known..].iter().map(|child| child.id));
     }
     Ok(())
 }
 
 /// Adds the children of `page` to `out`, including the root pages of buckets.
-pub(crate) fn children(pages: &Pages, page: Page<'_>, out: &mut Vec<u64>) -> Result<(), Error> {
+fn children(pages: &Pages, page: Page<'_>, out: &mut Vec<Pointer>) -> Result<(), Error> {
     for index in 0..page.count() {
         if !page.is_leaf() {
-            let row = page.branch_row(index).ok_or_else(|| pages.bad_row(page.id, index))?;
-            out.push(row.1);
+            out.push(pages.child(page, index)?.1);
             continue;
         }
         let row = pages.leaf_row(page, index)?;
@@ -67,11 +66,14 @@ pub(crate) fn children(pages: &Pages, page: Page<'_>, out: &mut Vec<u64>) -> Res
 }
 
 /// The root page of the bucket that a row's value describes; `None` if the bucket is stored inline.
-pub(crate) fn bucket_root(pages: &Pages, page: u64, value: &[u8]) -> Result<Option<u64>, Error> {
-    let header =
-        BucketHeader::decode(value).ok_or_else(|| pages.damaged(page, "bucket is cut short"))?;
-    if header.root != 0 {
-        return Ok(Some(header.root));
+pub(crate) fn bucket_root(
+    pages: &Pages,
+    page: u64,
+    value: &[u8],
+) -> Result<Option<Pointer>, Error> {
+    let root = pages.stored_bucket(page, value)?.root;
+    if root.id != 0 {
+        return Ok(Some(root));
     }
     let inline = Page::inline(page, value).map_err(|what| pages.damaged(page, what))?;
     for index in 0..inline.count() {

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use platform::Disk;
 
 use crate::db::Db;
-use crate::layout::{BucketHeader, FREELIST_NONE, Meta, Page};
+use crate::layout::{FREELIST_NONE, Meta, Page, Pointer, StoredBucket};
 use crate::node::Node;
-use crate::read::Pages;
+use crate::pages::Pages;
 use crate::spill::{self, Spill};
 use crate::walk::walk;
 use crate::{Error, KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -24,6 +24,8 @@ pub struct WriteTx<'db, D: Disk> {
     before: Before,
     /// Whether nothing was changed since [`WriteTx::rebalance`].
     is_balanced: bool,
+    /// Whether the file is sealed after the commit.
+    is_sealed: bool,
 }
 
 /// The state from which a transaction starts, and the pages of it that the transaction replaces.
@@ -36,14 +38,16 @@ struct Before {
 
 /// The part of a bucket that this transaction has loaded or changed.
 #[derive(Debug)]
-struct BucketState {
-    /// The header as it is in the file; the root page is 0 if the bucket is new or stored inline.
-    header: BucketHeader,
+pub(crate) struct BucketState {
+    /// The bucket as it is in the file; the root page is 0 if the bucket is new or stored inline.
+    stored: StoredBucket,
+    /// The root page, unless `root` replaces it. Only the sealing makes it differ from that of `stored`.
+    pub(crate) root_page: Pointer,
     sequence: u64,
     /// The root node, if it has been loaded. Invariant: it is, if the bucket has no root page.
-    root: Option<Node>,
-    buckets: BTreeMap<Vec<u8>, Self>,
-    fill_percent: f64,
+    pub(crate) root: Option<Node>,
+    pub(crate) buckets: BTreeMap<Vec<u8>, Self>,
+    pub(crate) fill_percent: f64,
 }
 
 /// A bucket of a [`WriteTx`].
@@ -56,8 +60,19 @@ pub struct BucketMut<'tx> {
 impl<'db, D: Disk> WriteTx<'db, D> {
     pub(crate) fn new(db: &'db mut Db<D>, pages: Pages) -> Self {
         let root = BucketState::in_file(pages.meta.root);
+        let is_sealed = pages.meta.is_sealed();
         let before = Before { pages, freed: BTreeMap::new() };
-        Self { db, root, before, is_balanced: false }
+        Self { db, root, before, is_balanced: false, is_sealed }
+    }
+
+    /// Commits buckets in which every pointer has a checksum, in the place of the file's. They no longer use `freed`.
+    pub(crate) fn commit_sealed(
+        mut self,
+        root: BucketState,
+        freed: BTreeMap<u64, u64>,
+    ) -> Result<(), Error> {
+        self.before.freed = freed;
+        Self { root, is_sealed: true, ..self }.commit()
     }
 
     fn root(&mut self) -> BucketMut<'_> {
@@ -93,9 +108,8 @@ impl<'db, D: Disk> WriteTx<'db, D> {
     /// The data pages are durable before the meta page that leads to them is written. After an
     /// error the database refuses further writes: what is on the disk is not known.
     pub fn commit(self) -> Result<(), Error> {
-        let Self { db, mut root, mut before, is_balanced } = self;
+        let Self { db, mut root, mut before, is_balanced, is_sealed } = self;
         let mut meta = before.pages.meta;
-        meta.txid += 1;
         let (freelist, buffer) = db.begin_commit();
         if !is_balanced {
             root.rebalance(&mut before)?;
@@ -104,23 +118,29 @@ impl<'db, D: Disk> WriteTx<'db, D> {
             pages: &before.pages,
             freelist,
             freed: &mut before.freed,
-            txid: meta.txid,
+            txid: meta.txid + 1,
+            is_sealed,
             high_water: meta.high_water,
             data: buffer,
             written: Vec::new(),
         };
         root.settle(&mut spill)?;
-        let header = root.write_tree(&mut spill)?;
+        let stored = root.write_tree(&mut spill)?;
         meta.high_water = spill.high_water;
         let Spill { data, written, .. } = spill;
-        let Some(header) = header else {
+        meta.root = stored.unwrap_or(meta.root);
+        if written.is_empty() {
             assert!(before.freed.is_empty(), "freeing a page changes the root");
+            if stored.is_some() {
+                // A file of one page was sealed. Its next commit stores the seal.
+                db.adopt(meta, before.freed)?;
+            }
             db.end_commit(data);
             return Ok(());
-        };
-        meta.root = header;
+        }
+        meta.txid += 1;
         if meta.freelist != FREELIST_NONE {
-            let (header, _) = before.pages.raw(meta.freelist)?;
+            let (header, _) = before.pages.raw(Pointer::unchecked(meta.freelist))?;
             before.freed.insert(meta.freelist, u64::from(header.overflow) + 1);
             meta.freelist = FREELIST_NONE;
         }
@@ -132,10 +152,11 @@ impl<'db, D: Disk> WriteTx<'db, D> {
 }
 
 impl BucketState {
-    fn in_file(header: BucketHeader) -> Self {
+    pub(crate) fn in_file(stored: StoredBucket) -> Self {
         Self {
-            header,
-            sequence: header.sequence,
+            stored,
+            root_page: stored.root,
+            sequence: stored.sequence,
             root: None,
             buckets: BTreeMap::new(),
             fill_percent: FILL_PERCENT_DEFAULT,
@@ -143,20 +164,20 @@ impl BucketState {
     }
 
     fn new() -> Self {
-        Self { root: Some(Node::empty_leaf()), ..Self::in_file(BucketHeader::default()) }
+        Self { root: Some(Node::empty_leaf()), ..Self::in_file(StoredBucket::default()) }
     }
 
     fn root_mut(&mut self, pages: &Pages) -> Result<&mut Node, Error> {
         match &mut self.root {
             Some(root) => Ok(root),
-            empty => Ok(empty.insert(Node::load(pages, self.header.root)?)),
+            empty => Ok(empty.insert(Node::load(pages, self.root_page)?)),
         }
     }
 
     fn find<'a>(&'a self, pages: &'a Pages, key: &[u8]) -> Result<Option<(bool, &'a [u8])>, Error> {
         let found = match &self.root {
             Some(root) => root.find(key),
-            None => Err(self.header.root),
+            None => Err(self.root_page),
         };
         match found {
             Ok(row) => Ok(row),
@@ -169,20 +190,20 @@ impl BucketState {
 
     /// Writes the bucket to pages of its own, whatever its size, after the buckets inside it have been written; `None` if
     /// nothing has changed.
-    fn write_tree(self, spill: &mut Spill<'_>) -> Result<Option<BucketHeader>, Error> {
-        let Self { header, sequence, root, fill_percent, .. } = self;
+    fn write_tree(self, spill: &mut Spill<'_>) -> Result<Option<StoredBucket>, Error> {
+        let Self { stored, root_page, sequence, root, fill_percent, .. } = self;
         let page = match root {
             Some(root) => spill.tree(root, fill_percent)?,
             None => None,
         };
-        let after = BucketHeader { root: page.unwrap_or(header.root), sequence };
-        Ok((after != header).then_some(after))
+        let after = StoredBucket { root: page.unwrap_or(root_page), sequence };
+        Ok((after != stored).then_some(after))
     }
 
     /// Writes the bucket; returns the new value of its row, `None` if that has not changed.
     fn write(mut self, spill: &mut Spill<'_>) -> Result<Option<Vec<u8>>, Error> {
         self.settle(spill)?;
-        if self.sequence != self.header.sequence && self.header.root == 0 {
+        if self.sequence != self.stored.sequence && self.stored.root.id == 0 {
             self.root_mut(spill.pages)?.dirty = true;
         }
         let page_size = spill.pages.meta.page_size as usize;
@@ -192,7 +213,7 @@ impl BucketState {
             spill::free_page(root.page, spill.freed);
             return Ok(Some(value));
         }
-        Ok(self.write_tree(spill)?.map(|header| header.encode().to_vec()))
+        Ok(self.write_tree(spill)?.map(|stored| stored.encode()))
     }
 
     /// Merges the nodes that have become too small, in this bucket and in those inside it.
@@ -284,10 +305,10 @@ impl<'tx> BucketMut<'tx> {
             Some((false, _)) => return Err(Error::IncompatibleValue),
             Some((true, value)) => value,
         };
-        let root = BucketHeader::decode(value).map_or(0, |header| header.root);
-        if root != 0 {
+        let root = pages.stored_bucket(pages.meta.root.root.id, value)?.root;
+        if root.id != 0 {
             // Buckets inside it may have been removed earlier in this transaction: their pages are visited again here.
-            walk(pages, vec![root], |id, count| {
+            walk(pages, root, |id, count| {
                 freed.insert(id, count);
                 Ok(())
             })?;
@@ -332,11 +353,9 @@ impl<'tx> BucketMut<'tx> {
 
 /// Opens the bucket that a row's value describes.
 fn open(pages: &Pages, value: &[u8]) -> Result<BucketState, Error> {
-    let root_page = pages.meta.root.root;
-    let header = BucketHeader::decode(value)
-        .ok_or_else(|| pages.damaged(root_page, "bucket is cut short"))?;
-    let mut state = BucketState::in_file(header);
-    if header.root == 0 {
+    let root_page = pages.meta.root.root.id;
+    let mut state = BucketState::in_file(pages.stored_bucket(root_page, value)?);
+    if state.root_page.id == 0 {
         let page = Page::inline(root_page, value).map_err(|what| pages.damaged(root_page, what))?;
         state.root = Some(Node::from_page(pages, page)?);
     }

@@ -221,8 +221,9 @@ fn verify_copy(tx: &ReadTx, model: &Model) {
     let disk = MemDisk::new();
     let file = disk.open(Path::new("copy"), Open::Create(0o600)).expect("create");
     let (mut offset, mut buf) = (0, [0; 1500]);
+    let mut image = tx.image();
     loop {
-        match tx.read_copy_at(offset, &mut buf).expect("read copy") {
+        match image.read_at(offset, &mut buf).expect("read copy") {
             0 => break,
             len => file.write_all_at(&buf[..len], offset).expect("write"),
         }
@@ -256,6 +257,8 @@ fn run(ops: &[Op]) {
                 verify(&db.begin_read(), &committed);
             }
             Op::Reopen => {
+                // The first commits of a run are to a file without checksums.
+                db.seal(|_| ()).expect("seal");
                 verify_copy(&db.begin_read(), &committed);
                 readers.clear();
                 drop(db);

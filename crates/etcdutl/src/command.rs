@@ -9,10 +9,11 @@ pub(crate) mod dump_metrics;
 pub(crate) mod inspect;
 pub(crate) mod migrate;
 pub(crate) mod restore;
+pub(crate) mod verify;
 
 use std::borrow::Cow;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cobra::{Input, Shell};
 use stdio::output;
@@ -68,6 +69,12 @@ fn path(bytes: &[u8]) -> &Path {
         // This is an argument that is not valid text on Windows. Like the others, it is kept until the program ends.
         Cow::Owned(path) => path.leak(),
     })
+}
+
+/// The database that the first argument names, which may be its data directory.
+fn db_path(input: &Input) -> PathBuf {
+    let path = path(&input.args[0]);
+    if path.is_dir() { crate::database::db_path(path) } else { path.to_owned() }
 }
 
 /// The path in a flag; `None` if it is empty.

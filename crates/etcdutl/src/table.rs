@@ -43,6 +43,8 @@ const COMMANDS: &[Command<Action>] = &[
     leaf("migrate", "Migrates schema of etcd data dir files to make them compatible with different etcd version", migrate::run).flags(MIGRATE),
     // DIFF(etcd): etcd has no point-in-time backups.
     backup::BACKUP.extra(),
+    // DIFF(etcd): etcd's pages have no checksums.
+    inspection::VERIFY.extra(),
     // DIFF(etcd): these are separate programs in etcd.
     inspection::BBOLT.extra(),
     inspection::DUMP_DB.extra(),

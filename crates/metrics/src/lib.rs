@@ -10,9 +10,11 @@ mod family;
 mod go;
 mod member;
 mod process;
+mod scrub;
 pub mod text;
 
 pub use calls::{CallCounters, call_labels};
 pub use expiry::ExpiryCollector;
 pub use member::Metrics;
 pub use process::ProcessCollector;
+pub use scrub::ScrubMetrics;

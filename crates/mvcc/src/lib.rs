@@ -10,6 +10,7 @@ mod bump;
 mod compact;
 mod event;
 mod hash;
+mod hole;
 mod index;
 mod range;
 mod reader;
@@ -26,6 +27,7 @@ pub use bump::{BUMPED_REVISION_MAX, bump_revision, stored_revision};
 pub use compact::CompactionProgress;
 pub use event::{Event, EventBatch, EventKind};
 pub use hash::KvHash;
+pub use hole::describe_hole;
 pub use range::{RangeArgs, RangeChunk, RangeResult, SortOrder, SortTarget};
 pub use reader::{Pinned, Reader};
 pub use rev::Rev;
@@ -44,10 +46,10 @@ pub enum Error {
     /// The store has freed its index to make room for that of a snapshot, see [`Store::retire`].
     #[error("mvcc: this member is installing a snapshot; try again, or use another member")]
     Retired,
-    /// The backend is damaged or its disk failed; the caller stops the process.
+    /// The backend is damaged or its disk failed. A read is refused; apply stops the process.
     #[error(transparent)]
     Backend(#[from] backend::Error),
-    /// The backend holds a row that etcd would not write; the caller stops the process.
+    /// The backend holds a row that etcd would not write. That is handled like damage.
     #[error("mvcc: damaged row in bucket {bucket}: {what}")]
     Damaged {
         /// The bucket's name.
@@ -55,4 +57,12 @@ pub enum Error {
         /// What is wrong with the row.
         what: &'static str,
     },
+}
+
+impl Error {
+    /// Whether the store is damaged. All other errors are about the request, or pass.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Backend(_) | Self::Damaged { .. })
+    }
 }

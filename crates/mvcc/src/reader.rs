@@ -50,8 +50,8 @@ impl Reader {
     /// Reads a range and passes each row, a serialized `mvccpb.KeyValue`, to `sink`.
     ///
     /// # Errors
-    /// [`Error::Compacted`] or [`Error::Future`], before `sink` gets a row; [`Error::Retired`],
-    /// after any part of the rows. After any other error the caller stops the process.
+    /// [`Error::Compacted`] or [`Error::Future`], before `sink` gets a row; [`Error::Retired`]
+    /// or [damage](Error::is_damage), after any part of the rows.
     pub fn range(
         &self,
         args: &RangeArgs<'_>,
@@ -139,10 +139,10 @@ impl Reader {
         }
     }
 
-    /// Whether a read through any handle of this store has failed at a damaged page or row.
+    /// Whether a read through any handle of this store has failed at a damaged row, or anyone at a damaged page.
     #[must_use]
     pub fn has_met_damage(&self) -> bool {
-        self.shared.has_met_damage.load(Ordering::Relaxed)
+        self.shared.has_met_damage.load(Ordering::Relaxed) || self.backend.has_met_damage()
     }
 
     /// The reader of the backend below the store.
@@ -152,8 +152,8 @@ impl Reader {
     }
 
     #[cold]
-    fn note(&self, error: &Error) {
-        if matches!(error, Error::Backend(_) | Error::Damaged { .. }) {
+    pub(crate) fn note(&self, error: &Error) {
+        if matches!(error, Error::Damaged { .. }) {
             self.shared.has_met_damage.store(true, Ordering::Relaxed);
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Rows come in revision order, but the index needs key order. So they are sorted in batches, each batch is packed into a
 //! run, and the runs are merged. The runs shrink while the index grows, so that a start needs little more memory than the
-//! index itself. Of a long row only both ends are read: the key is before the value, and the lease after it.
+//! index itself.
 
 mod batch;
 mod merge;

@@ -191,6 +191,8 @@ pub enum Kind {
     },
     /// `canceled`: the watcher's user may no longer read its keys.
     Denied(api::Error),
+    /// The watcher has ended at damaged rows. Its stream must fail, so that the client resumes at another member.
+    Damaged,
     /// No events: everything up to the header's revision has been sent.
     Progress,
     /// Events; never empty.

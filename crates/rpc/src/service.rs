@@ -193,9 +193,18 @@ fn store_error(error: &mvcc::Error) -> Status {
         mvcc::Error::Compacted => Error::Compacted.into(),
         mvcc::Error::Future => Error::FutureRev.into(),
         mvcc::Error::Retired => Status::new(Code::Unavailable, error.to_string()),
-        damaged => {
-            tracing::error!(error = %damaged, "failed to read the backend");
-            Status::new(Code::Unknown, damaged.to_string())
+        mvcc::Error::Backend(_) | mvcc::Error::Damaged { .. } => {
+            tracing::error!(%error, "failed to read the backend");
+            damaged()
         }
     }
+}
+
+/// The status of a read that has met damage. Its code makes clients try another member.
+// DIFF(etcd): etcd cannot tell, and answers with the damaged bytes.
+pub(crate) fn damaged() -> Status {
+    Status::new(
+        Code::Unavailable,
+        "etcdserver: this member's database is damaged; use another member",
+    )
 }

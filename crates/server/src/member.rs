@@ -263,6 +263,7 @@ impl Member {
         )?;
         let (to_disk, disk) =
             threads::disk::start(&shared, log_disk, writer, wal_dir.clone(), &reclaimer)?;
+        let scrub = threads::scrub::start(&shared, &peers.requests)?;
         let (to_scans, scans) = threads::scans::start(&shared)?;
         let outputs = Outputs {
             commit: to_commit,
@@ -312,6 +313,7 @@ impl Member {
             commit,
             scans,
             watch,
+            scrub,
             transport,
             monitor,
             exporter,

@@ -1,10 +1,11 @@
-//! What the server adds to the storage crates: disks that measure or fail, locked memory, and defragmentation in steps.
+//! What the server adds to the storage crates: disks that measure or fail, locked memory, sealing with progress, and defragmentation in steps.
 
 pub(crate) mod defrag;
 #[cfg(feature = "failpoints")]
 mod failpoint_disk;
 pub(crate) mod memory_lock;
 pub(crate) mod metered_disk;
+pub(crate) mod seal;
 mod step_size;
 
 use std::path::PathBuf;

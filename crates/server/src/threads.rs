@@ -13,6 +13,7 @@ pub(crate) mod peers;
 pub(crate) mod publisher;
 pub(crate) mod reclaim;
 pub(crate) mod scans;
+pub(crate) mod scrub;
 pub(crate) mod trace_export;
 pub(crate) mod watch;
 
@@ -26,6 +27,7 @@ use transport::Transport;
 use self::access_log::AccessLogWriter;
 use self::certificate_check::CertificateCheck;
 use self::consensus::ConsensusHandle;
+use self::scrub::ScrubHandle;
 use self::trace_export::Exporter;
 use crate::heal::monitor::MonitorHandle;
 use crate::shared::spawn::join;
@@ -42,6 +44,7 @@ pub(crate) struct Threads {
     pub(crate) commit: JoinHandle<()>,
     pub(crate) scans: JoinHandle<()>,
     pub(crate) watch: JoinHandle<()>,
+    pub(crate) scrub: ScrubHandle,
     pub(crate) transport: Arc<Transport>,
     pub(crate) monitor: Option<MonitorHandle>,
     pub(crate) exporter: Option<Exporter>,
@@ -52,6 +55,7 @@ pub(crate) struct Threads {
 impl Threads {
     /// Answers open calls, hands leadership over, and writes everything that is in memory to disk.
     pub(crate) fn stop(self) {
+        self.scrub.stop();
         if let Some(check) = self.certificate_check {
             check.stop();
         }

@@ -502,6 +502,10 @@ declare! {
         AUTO_DEFRAG_RATIO: Text = flag("auto-defrag-ratio", "0").changeable(10).not_in_etcd()
             => derived(auto_defrag_ratio);
 
+        /// How often the whole database is read from the disk, slowly, to find damage. 0 turns this off.
+        SCRUB_INTERVAL: Duration = flag("scrub-interval", "24h").not_in_etcd()
+            => extra(scrub_interval, with_scrub_interval);
+
         /// Enable the defrag during etcd server bootstrap on condition that it will free at least the provided
         /// threshold of disk space.
         BOOTSTRAP_DEFRAG_THRESHOLD_MEGABYTES: Uint<u64> = flag("bootstrap-defrag-threshold-megabytes", "0")

@@ -160,7 +160,7 @@ pub struct Process {
     pub history: Option<replica::heal::History>,
     log: LogWriter<MemDisk>,
     wal_dir: PathBuf,
-    disk: MemDisk,
+    pub(crate) disk: MemDisk,
     committer: Committer<MemDisk>,
     /// The watchers.
     pub hub: Hub,
@@ -302,9 +302,8 @@ impl Process {
                 WatchInput::Restored(reader) => self.hub.handle_restore(reader),
             }
         }
-        if let Err(err) = self.hub.sync(now, &mut responses) {
-            panic!("reading the store for watchers: {err}");
-        }
+        // The server only logs the error. The watcher that has met the damage gets a response.
+        let _ = self.hub.sync(now, &mut responses);
         out.extend(responses.into_iter().map(Output::WatchResponse));
     }
 }

@@ -362,7 +362,7 @@ impl World {
                 watcher.heard = Some(heard.max(compact_revision - 1));
                 self.close_stream(number);
             }
-            Kind::Canceled | Kind::Refused(_) | Kind::Denied(_) => {
+            Kind::Canceled | Kind::Refused(_) | Kind::Denied(_) | Kind::Damaged => {
                 self.observer.violation(format!("w{number} is canceled for no reason"));
             }
         }

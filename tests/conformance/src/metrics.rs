@@ -64,7 +64,8 @@ fn changes(told: &Told) -> Changes<'_> {
 }
 
 fn is_etcds(series: &str) -> bool {
-    series.starts_with("etcd_") || series.starts_with("os_fd_")
+    (series.starts_with("etcd_") && !series.starts_with("etcd_server_scrub_"))
+        || series.starts_with("os_fd_")
 }
 
 fn is_compared(series: &str) -> bool {

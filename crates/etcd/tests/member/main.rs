@@ -6,6 +6,7 @@ mod activity;
 mod advice;
 mod auth;
 mod beside_etcd;
+mod checksums;
 mod corruption;
 mod crash;
 mod debug_pages;

@@ -5,26 +5,18 @@
 
 mod row;
 
-use std::path::PathBuf;
-
 use bolt::raw::{PageKind, RawPage};
 use cobra::Input;
 use data_encoding::HEXLOWER;
 use mvcc::Rev;
 use stdio::output;
 
-use super::Out;
 use super::bbolt::buckets;
+use super::{Out, db_path};
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::rows::{self, Direction};
 use crate::{damage, progress};
-
-/// The first argument is a data directory or a database.
-fn db_path(input: &Input) -> PathBuf {
-    let path = super::path(&input.args[0]);
-    if path.is_dir() { database::db_path(path) } else { path.to_owned() }
-}
 
 fn open(input: &Input) -> Result<bolt::ReadTx> {
     database::open_unchecked(&db_path(input), LockTimeout::of(input))

@@ -4,7 +4,7 @@ use cobra::Arguments::{AtLeast, Between, Exactly, One};
 use cobra::{Arguments, Command, Flag, Input, Kind};
 
 use crate::command::bbolt::{buckets, check, compact, encoding, meta, pages, stats, surgery};
-use crate::command::{Action, Out, dump_db, dump_logs, dump_metrics};
+use crate::command::{Action, Out, dump_db, dump_logs, dump_metrics, verify};
 use crate::failure::Result;
 
 pub(super) const fn leaf(
@@ -23,6 +23,9 @@ pub(super) const fn text(name: &'static str, usage: &'static str) -> Flag {
 pub(super) const fn number(name: &'static str, usage: &'static str) -> Flag {
     Flag::new(name, Kind::Uint, "0", usage)
 }
+
+#[rustfmt::skip]
+pub(super) const VERIFY: Command<Action> = leaf("verify <data dir or db file>", One, "Verifies the checksums of a database, and names the damaged revisions and keys", verify::run);
 
 #[rustfmt::skip]
 pub(super) const DUMP_LOGS: Command<Action> = leaf("dump-logs <data dir>", One, "Prints the write-ahead log of a member", dump_logs::run).flags(&[
@@ -103,6 +106,7 @@ const SURGERY: &[Command<Action>] = &[
         Flag::new("from-index", Kind::Int, "0", "First element to remove, counted from 0").required(),
         Flag::new("to-index", Kind::Int, "0", "Element before which to stop, -1 for the end of the page").required(),
     ]),
+    leaf("unseal <bbolt-file>", One, "Removes the checksums, so that the pages count as they are", surgery::unseal).flags(&[OUTPUT]),
     Command::parent("freelist <subcommand>", "Removes or adds the list of free pages", &[
         leaf("abandon <bbolt-file>", One, "Removes the list of free pages", surgery::abandon_freelist).flags(&[OUTPUT]),
         leaf("rebuild <bbolt-file>", One, "Adds a list of the pages that no bucket uses", surgery::rebuild_freelist).flags(&[OUTPUT]),

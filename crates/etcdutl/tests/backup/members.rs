@@ -29,18 +29,26 @@ fn flag(cluster: &Cluster, count: usize) -> String {
     format!("--endpoints {}", addresses(cluster, count).join(","))
 }
 
-/// Changes a value in the file of the first member. Its pages stay well-formed.
-fn damage(cluster: &Cluster) {
+/// Changes a value in the file of the first member, at a time when it has no checksums.
+fn damage(cluster: &mut Cluster) {
     let path = cluster.data(0).join("member/snap/db");
     wait_for("GOOD-VALUE", || {
         String::from_utf8_lossy(&fs::read(&path).expect("read")).into_owned()
     });
+    cluster.stop(0);
+    let raw = bolt::raw::RawFile::open(&platform::OsDisk, &path).expect("a database");
+    let (patches, page_size) = (bolt::surgery::unseal(&raw).expect("meta pages"), raw.page_size());
+    drop(raw);
     let (bytes, file) =
         (fs::read(&path).expect("read"), fs::File::options().write(true).open(&path));
     let file = file.expect("open");
     for (at, _) in (0..).zip(bytes.windows(10)).filter(|(_, text)| *text == b"GOOD-VALUE") {
         file.write_all_at(b"EVIL", at).expect("write");
     }
+    for patch in patches {
+        file.write_all_at(&patch.bytes, patch.page * u64::from(page_size)).expect("write");
+    }
+    cluster.restart(0);
 }
 
 /// Starts a load balancer that gives connections to the endpoints in turn. With the switch on, it drops what they send.
@@ -104,7 +112,7 @@ fn the_follower_leaves_a_member_that_answers_probes_but_sends_no_revisions() {
 #[test]
 fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     let mut setup = Setup::new();
-    let cluster = start_cluster(&mut setup);
+    let mut cluster = start_cluster(&mut setup);
     let (all, good) = (flag(&cluster, 3), "\"k\" \"GOOD-VALUE\"\n");
     setup.store = "backlog";
     setup.follow(&all, "stored a base").stop();
@@ -116,7 +124,7 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     setup.put("last", "");
     setup.wait_stored(3);
     follower.stop();
-    damage(&cluster);
+    damage(&mut cluster);
 
     // With no other member to ask, the base is stored. The segments contradict it.
     setup.follow(&format!("{} --base-interval 1ms", flag(&cluster, 1)), "stored a base").stop();

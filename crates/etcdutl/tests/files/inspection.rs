@@ -8,7 +8,9 @@ use platform::OsDisk;
 use crate::{DB, Folder, PAGE_BYTES, position};
 
 /// Each command, on the file `DB` and the page `ID`.
-const COMMANDS: [&str; 24] = [
+const COMMANDS: [&str; 26] = [
+    "verify DB",
+    "bbolt surgery unseal DB --output out",
     "bbolt check DB",
     "bbolt info DB",
     "bbolt stats DB",

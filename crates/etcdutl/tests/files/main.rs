@@ -4,6 +4,7 @@ mod inspection;
 mod logs;
 mod metrics;
 mod set_aside;
+mod verify;
 mod version;
 
 use std::fs;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use known_bugs::known_bug;
 
 use super::group::Group;
-use super::{Hub, Response};
+use super::{Hub, Kind, Response};
 use crate::hash::parse;
 use crate::view::{View, decode};
 use crate::{Error, Event, EventKind, Rev};
@@ -58,7 +58,7 @@ impl Hub {
     /// says so, and handle new commands and events between the calls.
     ///
     /// # Errors
-    /// If the backend fails or is damaged; the caller stops the process.
+    /// If the store is damaged. The watcher that was furthest behind has then got [`Kind::Damaged`], and the others go on.
     pub fn sync(&mut self, now: Duration, out: &mut Vec<Response>) -> Result<(), Error> {
         self.tick(now, out);
         if self.needs_users() {
@@ -69,13 +69,19 @@ impl Hub {
         let compact = reader.compact_revision();
         self.cancel_all_compacted(compact, out);
         let chosen = self.choose();
-        let Some(first) = chosen.first() else {
+        let Some(&first) = chosen.first() else {
             self.answer_progress(out);
             return Ok(());
         };
-        let first = self.watchers[*first].min_revision;
         let mut pass = Pass::new(self, reader.view(), compact, &chosen);
-        let end = pass.walk(first)?;
+        let end = match pass.walk(self.watchers[first].min_revision) {
+            Ok(end) => end,
+            Err(damage) => {
+                reader.note(&damage);
+                self.end_watcher(first, Kind::Damaged, out);
+                return Err(damage);
+            }
+        };
         if reader.is_retired() {
             // The events may lack their previous values. The watchers catch up from the next store.
             return Ok(());

@@ -212,11 +212,18 @@ impl Hub {
         let Some(stream) = self.stream_keys.get(&stream).copied() else {
             return;
         };
-        if let Some(watcher) = self.streams[stream].watchers.remove(&watch_id) {
-            self.remove_watcher(watcher);
-            let current = self.reader.current_revision();
-            self.respond(stream, watch_id, current, Kind::Canceled, out);
+        if let Some(&watcher) = self.streams[stream].watchers.get(&watch_id) {
+            self.end_watcher(watcher, Kind::Canceled, out);
         }
+    }
+
+    /// Removes a watcher, and tells its client why.
+    pub(super) fn end_watcher(&mut self, key: WatcherKey, why: Kind, out: &mut Vec<Response>) {
+        let Watcher { stream, watch_id, .. } = self.watchers[key];
+        self.streams[stream].watchers.remove(&watch_id);
+        self.remove_watcher(key);
+        let current = self.reader.current_revision();
+        self.respond(stream, watch_id, current, why, out);
     }
 
     fn close(&mut self, stream: StreamId) {

@@ -45,11 +45,6 @@ impl Hub {
         // The age of the user's token does not matter: a watch outlives its token.
         let checks = self.users.checks(user, self.users.revision());
         let Err(error) = checks.keys(Access::Read, first, range_end) else { return };
-        let stream = watcher.stream;
-        let watch_id = watcher.watch_id;
-        self.streams[stream].watchers.remove(&watch_id);
-        self.remove_watcher(key);
-        let current = self.reader.current_revision();
-        self.respond(stream, watch_id, current, Kind::Denied(error), out);
+        self.end_watcher(key, Kind::Denied(error), out);
     }
 }

@@ -285,6 +285,7 @@ impl World {
                     writeln!(said, "canceled, compacted at {compact_revision}")
                 }
                 Kind::Denied(error) => writeln!(said, "canceled: {error}"),
+                Kind::Damaged => writeln!(said, "damaged"),
                 Kind::Progress => writeln!(said, "progress"),
                 Kind::Events { events, prev_kv, fragment } => {
                     let fragment = if fragment { ", may be split" } else { "" };

@@ -293,7 +293,7 @@ impl World {
                     assert!(response.revision >= 1);
                     continue;
                 }
-                Kind::Denied(_) => panic!("there are no users"),
+                Kind::Denied(_) | Kind::Damaged => panic!("there are no users, and no damage"),
                 Kind::Refused(_) | Kind::Canceled => {
                     assert!(response.revision >= 1);
                     continue;

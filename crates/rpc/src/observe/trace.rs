@@ -119,7 +119,7 @@ impl Traces {
                     None
                 }
                 Kind::Refused(_) => operations.pop_front(),
-                Kind::Canceled | Kind::Compacted { .. } | Kind::Denied(_) => {
+                Kind::Canceled | Kind::Compacted { .. } | Kind::Denied(_) | Kind::Damaged => {
                     watchers.remove(watch_id)
                 }
                 Kind::Progress | Kind::Events { .. } => None,

@@ -176,7 +176,7 @@ pub(crate) fn on_view(
 ) -> Result<Next> {
     if call.rpc == api::service::Rpc::MaintenanceSnapshot {
         let version = core.link.state.storage_version.read().clone().unwrap_or_default();
-        let cursor = SnapshotCursor::new(view.tx, version, core.now);
+        let cursor = SnapshotCursor::new(&view.tx, version, core.now);
         return Ok(Next::Stream(CallStream::Snapshot(SnapshotStream { cursor: Some(cursor) })));
     }
     let metrics = Arc::clone(&core.link.metrics);

@@ -62,10 +62,15 @@ pub(crate) fn serve_read_only(
     }
     let begun = Instant::now();
     let outcome = apply::evaluate_read_only(&core.link.reader, request, &|| {});
-    let result = outcome.map_err(Into::into).and_then(|it| respond(core, call, request, it));
+    let result = outcome.map_err(read_status).and_then(|it| respond(core, call, request, it));
     let took = begun.elapsed();
     core.frame.took = took;
     end(core, call, request, ReadEnd::InTurn(took), result)
+}
+
+/// The status for an error of [`apply::evaluate_read_only`].
+fn read_status(error: Error) -> api::Status {
+    if error == Error::Corrupt { super::damaged() } else { error.into() }
 }
 
 /// Runs a long transaction that only reads on another thread. Its outcome does not count as the memory of ranges.
@@ -76,8 +81,8 @@ fn serve_on_worker(core: &CoreState, call: &CallInfo, request: &pb::TxnRequest) 
     let (flag, job) =
         Job::new(to_core, *call, request.encode_to_vec().into(), None, move |frame, _| {
             let yielder = Yielder::default();
-            let outcome = apply::evaluate_read_only(&reader, &txn, &|| yielder.yield_if_due())?;
-            frame.txn = Some(Box::new(outcome));
+            let outcome = apply::evaluate_read_only(&reader, &txn, &|| yielder.yield_if_due());
+            frame.txn = Some(Box::new(outcome.map_err(read_status)?));
             Ok(())
         });
     Next::Job(flag, job)

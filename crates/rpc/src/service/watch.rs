@@ -158,6 +158,7 @@ pub(crate) fn respond(
             reason = Status::from(*error).to_string();
             message.cancel_reason = &reason;
         }
+        Kind::Damaged => return Err(super::damaged()),
         Kind::Progress => {}
         Kind::Events { events, prev_kv, fragment } => {
             let max = core.link.limits.max_receive_bytes().min(FRAGMENT_BYTES_MAX);

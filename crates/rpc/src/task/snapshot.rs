@@ -1,6 +1,5 @@
 //! Reads a snapshot of the backend in pieces. The cursor goes back and forth between a worker thread and the core.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -18,7 +17,7 @@ const BLOBS_AHEAD: usize = 8;
 /// The position up to which a snapshot was read.
 #[derive(Debug)]
 pub(crate) struct SnapshotCursor {
-    tx: Arc<bolt::ReadTx>,
+    image: bolt::Image,
     offset: u64,
     sha: Sha256,
     version: String,
@@ -30,9 +29,9 @@ pub(crate) struct SnapshotCursor {
 
 impl SnapshotCursor {
     /// Begins a snapshot of a backend with this storage version.
-    pub(crate) fn new(tx: Arc<bolt::ReadTx>, version: String, now: Instant) -> Box<Self> {
+    pub(crate) fn new(tx: &bolt::ReadTx, version: String, now: Instant) -> Box<Self> {
         Box::new(Self {
-            tx,
+            image: tx.image(),
             offset: 0,
             sha: Sha256::new(),
             version,
@@ -44,14 +43,17 @@ impl SnapshotCursor {
 
     /// Reads the next pieces, which blocks the thread.
     pub(crate) fn read(&mut self) -> Result<(), Status> {
-        let size = self.tx.size();
+        let size = self.image.size();
         let yielder = Yielder::default();
         while self.blobs.len() < BLOBS_AHEAD && self.offset < size {
             let mut blob = vec![0; BLOB_BYTES];
-            let read = self
-                .tx
-                .read_copy_at(self.offset, &mut blob)
-                .map_err(|error| Status::new(Code::Unknown, error.to_string()))?;
+            let read = self.image.read_at(self.offset, &mut blob).map_err(|error| match error {
+                bolt::Error::Damaged(_) => {
+                    tracing::error!(%error, "failed to read the backend for a snapshot");
+                    crate::service::damaged()
+                }
+                _ => Status::new(Code::Unknown, error.to_string()),
+            })?;
             if read == 0 {
                 break;
             }

@@ -14,13 +14,14 @@ pub(crate) fn send(
     message: raft::Message,
     view: apply::SnapshotView,
 ) {
-    let db = Database { tx: view.tx, metrics: Arc::clone(metrics), opened: Instant::now() };
+    let db =
+        Database { image: view.tx.image(), metrics: Arc::clone(metrics), opened: Instant::now() };
     transport.send_resumable_snapshot(message, db);
 }
 
 /// The whole file of a database as a transaction sees it.
 struct Database {
-    tx: Arc<bolt::ReadTx>,
+    image: bolt::Image,
     metrics: Arc<Metrics>,
     opened: Instant,
 }
@@ -35,10 +36,10 @@ impl Drop for Database {
 
 impl SnapshotDb for Database {
     fn size(&self) -> u64 {
-        self.tx.size()
+        self.image.size()
     }
 
     fn read_at(&mut self, into: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.tx.read_copy_at(offset, into).map_err(io::Error::other)
+        self.image.read_at(offset, into).map_err(io::Error::other)
     }
 }

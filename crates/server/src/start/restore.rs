@@ -22,6 +22,7 @@ use crate::config::version_hold::VersionHold;
 use crate::monitors::corruption;
 use crate::shared::Shared;
 use crate::storage::Storage;
+use crate::storage::seal::seal;
 
 /// The parts of a member, ready to be given to their threads.
 pub(crate) struct Restored<D: Disk> {
@@ -47,7 +48,8 @@ pub(crate) fn restore<D: Disk>(
 ) -> Result<Restored<D>, StartError> {
     let Shared { config, extra, resources, clock, .. } = *shared;
     let Loaded { member_id, cluster, storage, boot, peers, forced, .. } = loaded;
-    let Storage { backend, committer, log, snapshotter, wal_dir, db } = storage;
+    let Storage { mut backend, mut committer, log, snapshotter, wal_dir, db } = storage;
+    seal(&mut backend, &mut committer)?;
     if config.self_heal && !matches!(start, Start::Damaged(_) | Start::Forced) {
         replica::heal::check_pages(&backend.reader()).map_err(StartError::Database)?;
     }

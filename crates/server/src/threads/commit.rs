@@ -21,6 +21,7 @@ use crate::shared::spawn::start_thread;
 use crate::storage::defrag::{CommitTimes, Defragmentation};
 use crate::storage::memory_lock::MemoryLock;
 use crate::storage::metered_disk::{Meter, MeteredDisk};
+use crate::storage::seal::seal;
 
 /// What the thread is asked to do, in order. There is at most one batch at a time, because the backend freezes the next
 /// one only after the previous one was committed.
@@ -184,7 +185,11 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
             Ok(path) => path,
             Err(err) => fatal("failed to find database snapshot file", &err),
         };
-        let installed = self.committer.install(&path, self.options.clone());
+        let installed =
+            self.committer.install(&path, self.options.clone()).and_then(|mut backend| {
+                seal(&mut backend, &mut self.committer)?;
+                Ok(backend)
+            });
         reach!(applyAfterOpenSnapshot);
         self.meter.take();
         match installed {

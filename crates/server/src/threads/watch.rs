@@ -12,7 +12,6 @@ use platform::Clock;
 use rpc::{CoreMessage, Inbox, State, Token, WatchInput};
 
 use crate::StartError;
-use crate::heal::DamageExit;
 use crate::shared::Shared;
 #[cfg(feature = "failpoints")]
 use crate::shared::failpoint::reach;
@@ -31,7 +30,6 @@ pub(crate) fn start(
     let (queue, inputs) = mpsc::sync_channel(WATCH_INPUTS_MAX);
     let thread = WatchThread {
         hub,
-        on_damage: DamageExit::new(shared.config),
         clock: shared.clock,
         inputs,
         state: Arc::clone(&shared.state),
@@ -44,7 +42,6 @@ pub(crate) fn start(
 
 struct WatchThread<C> {
     hub: Hub,
-    on_damage: DamageExit,
     clock: C,
     inputs: Receiver<WatchInput>,
     state: Arc<State>,
@@ -76,7 +73,7 @@ impl<C: Clock> WatchThread<C> {
                 reach!(beforeSyncWatchers);
             }
             if let Err(err) = self.hub.sync(now, &mut responses) {
-                self.on_damage.exit("failed to read the store for watchers", &err);
+                tracing::error!(error = %err, "failed to read the store for watchers");
             }
             if !responses.is_empty() {
                 let sent = Sent::count(&responses);

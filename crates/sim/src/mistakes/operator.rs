@@ -269,7 +269,7 @@ impl World {
         let Some(process) = source else { return };
         let view = process.reader.backend().snapshot();
         let mut database = vec![0; view.size() as usize];
-        if bolt::check(&view).is_empty() && view.read_copy_at(0, &mut database).is_ok() {
+        if view.image().read_at(0, &mut database).is_ok() {
             self.operator.backups.insert(slot, database);
         }
     }

@@ -53,7 +53,7 @@ pub enum Act {
     Add(usize, bool),
     /// The operator promotes that learner.
     Promote(usize),
-    /// A value changes within a well-formed page, while the process runs.
+    /// A value changes without a wrong checksum, while the process runs.
     DamageValue(usize),
     /// A page with old rows is zeroed, while the process runs.
     DamagePage(usize),

@@ -73,13 +73,27 @@ pub(super) fn has_damaged_value(disk: &MemDisk) -> bool {
     read(disk, Path::new(DATABASE)).is_ok_and(|it| find_marks(&it).iter().any(|it| !it.is_intact))
 }
 
-/// Changes the value of one write in the database. `choice` is a random number. Returns whether there was one.
+/// Whether the database has a damaged page. Unlike a read through the member's own handle, this does not tell its monitor.
+pub(super) fn has_damaged_page(disk: &MemDisk) -> bool {
+    let path = Path::new(DATABASE);
+    let view = disk.open(path, Open::Read).ok().map(|file| bolt::read_file(file, path));
+    view.is_some_and(|view| !view.is_ok_and(|view| bolt::check(&view).is_empty()))
+}
+
+/// The bytes that replace an intact mark and the four dots after it, and leave the checksum of their page as it is. That
+/// stands for a fault of the memory before the page was written.
+fn silent_damage() -> Vec<u8> {
+    let difference = crc32c::crc32c(INTACT) ^ crc32c::crc32c(DAMAGED);
+    [DAMAGED, &difference.to_le_bytes().map(|byte| byte ^ b'.')].concat()
+}
+
+/// Changes the value of one write in the database, which no checksum shows. `choice` is a random number. Returns whether there was one.
 pub(super) fn damage_value(disk: &MemDisk, choice: u64) -> Outcome<bool> {
     let marks = find_marks(&read(disk, Path::new(DATABASE))?);
     let Some(chosen) = marks.get(choice as usize % marks.len().max(1)) else { return Ok(false) };
     let file = disk.open(Path::new(DATABASE), Open::ReadWrite)?;
     for mark in marks.iter().filter(|mark| mark.write == chosen.write) {
-        file.write_all_at(DAMAGED, (mark.end - INTACT.len()) as u64)?;
+        file.write_all_at(&silent_damage(), (mark.end - INTACT.len()) as u64)?;
     }
     file.sync_all()?;
     Ok(true)

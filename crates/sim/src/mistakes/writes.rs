@@ -63,8 +63,9 @@ pub(super) struct Row {
 pub(super) fn rows(process: &Process) -> Option<Vec<Row>> {
     let args = RangeArgs { key: b"w", range_end: b"x", ..RangeArgs::default() };
     let mut rows = Vec::new();
-    // A read through the member's own handle would tell its monitor of damage that no client has met.
-    replica::heal::check_pages(process.reader.backend()).ok()?;
+    if super::volume::has_damaged_page(&process.disk) {
+        return None;
+    }
     let read = guarded(|| {
         Ok(process.reader.range(&args, |row| {
             let Ok(row) = KeyValueRef::decode(&row) else { return };

@@ -100,7 +100,7 @@ impl Process {
         out.extend(output.answers.drain(..).map(|(token, answer)| Output::Answer(token, answer)));
         for (message, view) in output.snapshots.drain(..) {
             let mut database = vec![0; view.tx.size() as usize];
-            view.tx.read_copy_at(0, &mut database).map_err(disk_error)?;
+            view.tx.image().read_at(0, &mut database).map_err(disk_error)?;
             out.push(Output::SendSnapshot(message, database.into()));
         }
         self.untold.add(&mut output, self.applier.applied_index());

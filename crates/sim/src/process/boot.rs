@@ -142,7 +142,7 @@ impl Process {
             };
             Ok(Start { cluster, conf_state: raft::ConfState::default(), boot, snapshot_index: 0 })
         };
-        let (backend, committer, mut log, mut start) = if has_log {
+        let (mut backend, mut committer, mut log, mut start) = if has_log {
             let paths = boot::Paths { db, wal_dir: wal_dir.clone() };
             let opened =
                 boot::restart(disk, &snapshotter, &paths, (backend, committer), log_options)
@@ -170,6 +170,7 @@ impl Process {
             let id = identity.metadata.node_id;
             super::force::new_cluster(id, &mut start.boot, &mut log)?;
         }
+        committer.seal(&mut backend, |_| ()).map_err(disk_error)?;
         let (applier, hub) = Applier::restore(
             backend,
             apply_options(&identity, settings, seed),

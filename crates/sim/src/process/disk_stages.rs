@@ -106,7 +106,9 @@ impl Process {
                         .db_path(snapshot.metadata.index)
                         .map_err(disk_error)?;
                     let options = self.applier.backend().options().clone();
-                    Input::Installed(self.committer.install(&path, options).map_err(disk_error)?)
+                    let mut backend = self.committer.install(&path, options).map_err(disk_error)?;
+                    self.committer.seal(&mut backend, |_| ()).map_err(disk_error)?;
+                    Input::Installed(backend)
                 }
             };
             self.inputs.push_back(done);

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bolt::Scope;
 use bolt::raw::{PageKind, RawFile};
-use bolt::surgery::{self, Cleared};
+use bolt::surgery::{self, Cleared, Patch};
 use cobra::Input;
 
 use super::output_file::write_patched;
@@ -18,6 +18,9 @@ use crate::{damage, progress};
 
 const ABANDON_ADVICE: &str =
     "Please consider executing `etcdutl bbolt surgery freelist abandon ...`";
+
+const UNSEALED: &str = "WARNING: The copy has no checksums, so any damage that is left in it now counts as data. \
+    `etcdutl verify` on the original lists that damage.";
 
 pub(crate) fn revert_meta_page(input: &Input, out: Out<'_>) -> Result {
     let file = open_raw(input)?;
@@ -37,7 +40,7 @@ pub(crate) fn copy_page(input: &Input, out: Out<'_>) -> Result {
     let file = open_raw(input)?;
     let patch = surgery::copy_page(&file, from, to)
         .map_err(Failure::context("copy-page command failed"))?;
-    write_patched(input, &file, &[patch])?;
+    write_unsealed(input, &file, patch, out)?;
     if file.has_freelist() {
         writeln!(out, "WARNING: the free list might have changed.\n{ABANDON_ADVICE}")?;
     }
@@ -107,7 +110,7 @@ fn row_range(start: i64, end: i64, count: i64) -> Result<Range<usize>> {
 }
 
 fn write_cleared(input: &Input, file: &RawFile, cleared: Cleared, out: Out<'_>) -> Result {
-    write_patched(input, file, &[cleared.patch])?;
+    write_unsealed(input, file, cleared.patch, out)?;
     if cleared.abandons_pages {
         writeln!(
             out,
@@ -115,6 +118,24 @@ fn write_cleared(input: &Input, file: &RawFile, cleared: Cleared, out: Out<'_>) 
         )?;
     }
     Ok(())
+}
+
+/// Writes a copy with a changed page. That no longer matches its checksum, so the copy has no seal.
+fn write_unsealed(input: &Input, file: &RawFile, patch: Patch, out: Out<'_>) -> Result {
+    let mut patches = surgery::unseal(file)?;
+    let was_sealed = !patches.is_empty();
+    patches.push(patch);
+    write_patched(input, file, &patches)?;
+    if was_sealed {
+        writeln!(out, "{UNSEALED}")?;
+    }
+    Ok(())
+}
+
+pub(crate) fn unseal(input: &Input, out: Out<'_>) -> Result {
+    let file = open_raw(input)?;
+    write_patched(input, &file, &surgery::unseal(&file)?)?;
+    Ok(writeln!(out, "{UNSEALED}")?)
 }
 
 pub(crate) fn abandon_freelist(input: &Input, out: Out<'_>) -> Result {

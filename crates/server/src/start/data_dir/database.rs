@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use backend::{Backend, Committer};
-use platform::Disk;
+use platform::{Disk, File, Open};
 use tracing::{info, warn};
 
 use crate::{Config, StartError};
@@ -16,7 +16,10 @@ const LOCK_TIME_USUAL: Duration = Duration::from_secs(10);
 /// How long a process that is ending may hold the lock without a warning.
 const LOCK_TIME_QUIET: Duration = Duration::from_secs(1);
 
-/// Opens the database. If it is damaged and there is no log, the first start was interrupted before the database was
+/// The size of a file without a commit, on a system with the largest pages.
+const UNUSED_BYTES_MAX: u64 = 4 << 16;
+
+/// Opens the database. If it is damaged and tiny, and there is no log, the first start was interrupted before the database was
 /// ever used, and it is created anew.
 pub(super) fn open<D: Disk>(
     disk: &D,
@@ -31,7 +34,7 @@ pub(super) fn open<D: Disk>(
     };
     match wait_for_lock(db, || Backend::open(disk.clone(), db, options.clone())) {
         Err(backend::Error::Bolt(err @ bolt::Error::Damaged(_)))
-            if !wal::exists(disk, wal_dir)? =>
+            if !wal::exists(disk, wal_dir)? && is_tiny(disk, db) =>
         {
             warn!(path = %db.display(), error = %err, "removing the database of an interrupted first start");
             disk.remove(db).map_err(|err| StartError::disk("remove", db, err))?;
@@ -39,6 +42,10 @@ pub(super) fn open<D: Disk>(
         }
         other => Ok(other?),
     }
+}
+
+fn is_tiny(disk: &impl Disk, db: &Path) -> bool {
+    disk.open(db, Open::Read).and_then(|file| file.len()).is_ok_and(|len| len <= UNUSED_BYTES_MAX)
 }
 
 /// Opens the database, and waits while another process has it locked, because that process may be about to end.

@@ -1,0 +1,80 @@
+//! A committed state as the bytes of a file, which is what a snapshot sends.
+
+use crate::scrub::{Medium, Scrub};
+use crate::{Error, ReadTx};
+
+/// How many bytes of pages are verified at a time.
+const STEP_BYTES: u64 = 1 << 20;
+
+/// A complete database of [`ReadTx::size`] bytes. Both meta pages are generated for this state, so that later commits have no
+/// influence. Pages that this state does not use contain whatever the file contains at the moment.
+///
+/// The pages are verified at the pace at which bytes are read, so the first bytes come at once. The last byte comes only
+/// if all pages are sound, and no receiver accepts a snapshot without it.
+#[derive(Debug)]
+pub struct Image {
+    tx: ReadTx,
+    scrub: Scrub,
+}
+
+impl ReadTx {
+    /// The bytes of this state.
+    #[must_use]
+    pub fn image(&self) -> Image {
+        Image { tx: self.clone(), scrub: Scrub::new(Medium::Map) }
+    }
+}
+
+impl Image {
+    /// The length in bytes.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.tx.size()
+    }
+
+    /// Fills `buf` with the bytes from `offset` on. Returns how many were read, which is 0 only at the end.
+    pub fn read_at(&mut self, offset: u64, buf: &mut [u8]) -> Result<usize, Error> {
+        let left = usize::try_from(self.size().saturating_sub(offset)).unwrap_or(usize::MAX);
+        let len = buf.len().min(left);
+        self.verify(if len == left { u64::MAX } else { offset + len as u64 })?;
+        let page_size = u64::from(self.tx.page_size());
+        let mut done = 0;
+        while done < len {
+            let at = offset + done as u64;
+            let rest = &mut buf[done..len];
+            let (id, within) = (at / page_size, (at % page_size) as usize);
+            if id >= 2 {
+                // Read the file and not the map: a page that is free in this state may be written
+                // at this moment, which the map's contract does not allow.
+                let read = self.tx.pages().source.read_exact_at(rest, at);
+                read.map_err(Error::disk("read", self.tx.path()))?;
+                return Ok(len);
+            }
+            let take = rest.len().min(page_size as usize - within);
+            rest[..take].copy_from_slice(&self.meta_page(id)[within..][..take]);
+            done += take;
+        }
+        Ok(done)
+    }
+
+    /// Goes on until pages of this many bytes are verified, or all.
+    fn verify(&mut self, bytes: u64) -> Result<(), Error> {
+        while self.scrub.bytes() < bytes && !self.scrub.is_done() {
+            if let Some(hole) = self.scrub.step(&self.tx, STEP_BYTES).into_iter().next() {
+                // A caller that tries again must meet the damage again.
+                self.scrub = Scrub::from_hole(Medium::Map, &hole);
+                return Err(Error::Damaged(Box::new(hole.damage)));
+            }
+        }
+        Ok(())
+    }
+
+    fn meta_page(&self, id: u64) -> Vec<u8> {
+        // The second meta page gets a lower transaction id, so that both are valid and the first one is used.
+        let mut meta = self.tx.pages().meta;
+        meta.txid = meta.txid.saturating_sub(id);
+        let mut page = meta.encode(id);
+        page.resize(meta.page_size as usize, 0);
+        page
+    }
+}

@@ -1,0 +1,280 @@
+//! A sealed file gives the right answer or an error, whatever happens to its pages.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use bolt::{Db, Error, Hole, Medium, Options, ReadTx, Scrub};
+use platform::{Disk, Fault, File, MemDisk, Open};
+
+const PATH: &str = "/d/db";
+const PAGE: usize = 1024;
+const KEYS: u32 = 700;
+
+/// The rows, by bucket and key.
+type Rows = BTreeMap<(&'static [u8], Vec<u8>), Vec<u8>>;
+
+fn open(disk: &MemDisk) -> Result<Db<MemDisk>, Error> {
+    let options = Options { page_size: PAGE as u32, map_bytes: 0, alloc_bytes: 0, no_sync: false };
+    Db::open(disk.clone(), Path::new(PATH), options)
+}
+
+fn bytes_of(disk: &MemDisk) -> Vec<u8> {
+    let file = disk.open(Path::new(PATH), Open::Read).expect("open");
+    let mut bytes = vec![0; file.len().expect("len") as usize];
+    file.read_exact_at(&mut bytes, 0).expect("read");
+    bytes
+}
+
+fn write(disk: &MemDisk, bytes: &[u8], offset: usize) {
+    let file = disk.open(Path::new(PATH), Open::Create(0o600)).expect("open");
+    file.write_all_at(bytes, offset as u64).expect("write");
+    file.sync_all().expect("sync");
+    disk.sync_dir(Path::new("/d")).expect("sync");
+}
+
+fn disk_with(bytes: &[u8]) -> MemDisk {
+    let disk = MemDisk::new();
+    write(&disk, bytes, 0);
+    disk
+}
+
+fn key(number: u32) -> Vec<u8> {
+    format!("key-{number:06}-{}", "k".repeat(30)).into_bytes()
+}
+
+/// Writes every `step`-th key: a tree of three levels with some long rows, a bucket of one page, and an inline one.
+fn fill(db: &mut Db<MemDisk>, rows: &mut Rows, round: u8, step: usize) -> Result<(), Error> {
+    let mut tx = db.begin_write()?;
+    let mut changed = rows.clone();
+    for (name, count) in [(&b"deep"[..], KEYS), (b"flat", 8), (b"inline", 1)] {
+        let mut bucket = tx.create_bucket_if_missing(name)?;
+        for number in (0..count).step_by(step) {
+            let value = vec![round; if number % 300 == 42 { 3 * PAGE } else { 20 }];
+            bucket.put(&key(number), &value)?;
+            changed.insert((name, key(number)), value);
+        }
+    }
+    tx.commit()?;
+    *rows = changed;
+    Ok(())
+}
+
+/// A file that was sealed between its commits, as it was before the last one and after it.
+fn sample() -> (Vec<u8>, Vec<u8>, Rows) {
+    let (disk, mut rows) = (MemDisk::new(), Rows::new());
+    let mut db = open(&disk).expect("open");
+    fill(&mut db, &mut rows, 1, 1).expect("commit");
+    db.seal(|_| ()).expect("seal");
+    for round in 2..5 {
+        fill(&mut db, &mut rows, round, 21).expect("commit");
+    }
+    let before = bytes_of(&disk);
+    fill(&mut db, &mut rows, 5, 21).expect("commit");
+    (before, bytes_of(&disk), rows)
+}
+
+fn holes(tx: &ReadTx, medium: Medium, step_bytes: u64) -> Vec<Hole> {
+    let (mut scrub, mut holes) = (Scrub::new(medium), Vec::new());
+    while !scrub.is_done() {
+        holes.extend(scrub.step(tx, step_bytes));
+    }
+    holes
+}
+
+fn is_in(hole: &Hole, bucket: &[u8], key: &[u8]) -> bool {
+    let has_key = *hole.from <= *key && hole.to.as_deref().is_none_or(|to| key < to);
+    hole.bucket.is_empty() || (hole.bucket == [bucket] && has_key)
+}
+
+/// Checks that exactly the rows in holes fail, in each way to read them, and that the others are right. Returns whether there
+/// is a hole.
+fn check_reads(tx: &ReadTx, rows: &Rows) -> bool {
+    let holes = holes(tx, Medium::Map, 20 * PAGE as u64);
+    for ((bucket, key), value) in rows.iter().step_by(3).chain(rows.iter().rev().take(9)) {
+        let is_lost = holes.iter().any(|hole| is_in(hole, bucket, key));
+        match tx.get(bucket, key) {
+            Ok(found) => assert!(found == Some(&value[..]) && !is_lost),
+            Err(error) => assert!(matches!(error, Error::Damaged(_)) && is_lost, "{error}"),
+        }
+    }
+    let deep = || rows.iter().filter(|((bucket, _), _)| *bucket == b"deep");
+    if let Ok(bucket) = tx.bucket(b"deep") {
+        let bucket = bucket.expect("a bucket");
+        if let Ok(values) = bucket.get_many(deep().map(|((_, key), _)| &key[..])) {
+            assert!(values.into_iter().eq(deep().map(|(_, value)| Some(&value[..]))));
+        }
+        let (mut cursor, mut expected) = (bucket.cursor(), deep());
+        while let Ok(item) = cursor.next() {
+            let expected = expected.next().map(|((_, key), value)| (&key[..], &value[..]));
+            assert_eq!(item.map(|item| (item.key, item.value)), expected);
+            if item.is_none() {
+                break;
+            }
+        }
+    }
+    let is_damaged = !holes.is_empty();
+    let mut copy = vec![0; tx.size() as usize];
+    assert_eq!(tx.image().read_at(0, &mut copy).is_err(), is_damaged);
+    assert_eq!(tx.has_met_damage(), is_damaged);
+    assert_eq!(bolt::check(tx).is_empty(), !is_damaged);
+    is_damaged
+}
+
+fn check_file(bytes: &[u8], rows: &Rows) -> bool {
+    check_reads(&open(&disk_with(bytes)).expect("open").begin_read(), rows)
+}
+
+/// The pages after the meta pages, and whether each is in use.
+fn pages(bytes: &[u8]) -> Vec<(usize, bool)> {
+    let tx = open(&disk_with(bytes)).expect("open").begin_read();
+    let free = bolt::free_pages(&tx).expect("a sound file");
+    (2..tx.size() as usize / PAGE).map(|id| (id, !free.contains(&(id as u64)))).collect()
+}
+
+#[test]
+fn a_flipped_bit_in_any_page_is_never_served() {
+    let (_, mut bytes, rows) = sample();
+    assert!(!check_file(&bytes, &rows));
+    for (id, is_used) in pages(&bytes) {
+        // The places go through the header, the rows' headers and the data.
+        let at = id * PAGE + id * 37 % [16, 200, PAGE][id % 3];
+        bytes[at] ^= 1 << (id % 8);
+        assert_eq!(check_file(&bytes, &rows), is_used, "byte {at}");
+        bytes[at] ^= 1 << (id % 8);
+    }
+}
+
+#[test]
+fn a_lost_or_misplaced_write_is_never_served() {
+    let (before, after, rows) = sample();
+    let page = |bytes: &[u8], id: usize| bytes.get(id * PAGE..(id + 1) * PAGE).map(<[u8]>::to_vec);
+    let mut written = pages(&after);
+    written.retain(|(id, is_used)| *is_used && page(&before, *id) != page(&after, *id));
+    assert!(written.len() > 30, "{written:?}");
+    for pair in written.windows(2) {
+        let (id, other) = (pair[0].0, pair[1].0);
+        let lost = page(&before, id).unwrap_or(vec![0; PAGE]);
+        let mut misplaced = page(&after, other).expect("a page");
+        // With the id of its new place, only the checksum tells.
+        misplaced[..8].copy_from_slice(&after[id * PAGE..][..8]);
+        for wrong in [lost, misplaced] {
+            let mut bytes = after.clone();
+            bytes[id * PAGE..][..PAGE].copy_from_slice(&wrong);
+            assert_eq!(check_file(&bytes, &rows), bytes != after, "page {id}");
+        }
+    }
+}
+
+#[test]
+fn damage_after_the_first_read_is_met_and_never_gets_a_new_checksum() {
+    let (_, bytes, mut rows) = sample();
+    let disk = disk_with(&bytes);
+    let mut db = open(&disk).expect("open");
+    fill(&mut db, &mut rows, 6, 100).expect("commit");
+    let tx = db.begin_read();
+    assert!(!check_reads(&tx, &rows));
+    let now = bytes_of(&disk);
+    let value = [key(400), vec![6; 20]].concat();
+    let at = now.windows(value.len()).position(|bytes| bytes == value).expect("the row");
+    write(&disk, &[7], at + value.len() - 1);
+    assert!(check_reads(&tx, &rows));
+    let on_disk = holes(&tx, Medium::Disk, 0);
+    assert!(matches!(&on_disk[..], [hole] if is_in(hole, b"deep", &key(400))), "{on_disk:?}");
+
+    let mut copy = open(&MemDisk::new()).expect("open");
+    bolt::compact(&tx, &mut copy, 10_000).expect_err("a copy of the damaged page");
+    let mut change = db.begin_write().expect("begin");
+    let mut bucket = change.bucket(b"deep").expect("a root").expect("a bucket");
+    bucket.put(&key(400), b"new").expect_err("a change of the damaged page");
+    bucket.put(&key(1), b"new").expect("a change of another page");
+    change.commit().expect("commit");
+    rows.insert((b"deep", key(1)), b"new".to_vec());
+    assert!(check_reads(&db.begin_read(), &rows));
+}
+
+#[test]
+fn the_last_piece_of_a_snapshot_is_withheld_wherever_the_damage_is() {
+    let (_, mut bytes, _) = sample();
+    let (first, _) = *pages(&bytes).iter().find(|(_, is_used)| *is_used).expect("a page");
+    bytes[first * PAGE + PAGE - 1] ^= 1;
+    let tx = open(&disk_with(&bytes)).expect("open").begin_read();
+    let mut image = tx.image();
+    for _ in 0..3 {
+        image.read_at(tx.size() - 1, &mut [0]).expect_err("damage");
+    }
+}
+
+#[test]
+fn a_scrub_passes_every_row_while_commits_move_the_pages() {
+    let (_, bytes, mut rows) = sample();
+    let mut db = open(&disk_with(&bytes)).expect("open");
+    let (mut scrub, mut steps) = (Scrub::new(Medium::Disk), 0);
+    while !scrub.is_done() {
+        assert!(scrub.step(&db.begin_read(), 10 * PAGE as u64).is_empty());
+        fill(&mut db, &mut rows, steps, 50).expect("commit");
+        steps += 1;
+    }
+    let used = db.begin_read().size_in_use();
+    assert!((used * 3 / 4..2 * used).contains(&scrub.bytes()), "{} of {used}", scrub.bytes());
+}
+
+#[test]
+fn an_interrupted_sealing_leaves_the_file_sealed_or_as_it_was() {
+    let (disk, mut rows) = (MemDisk::new(), Rows::new());
+    fill(&mut open(&disk).expect("open"), &mut rows, 1, 1).expect("commit");
+    let bytes = bytes_of(&disk);
+    for after in 0.. {
+        let disk = disk_with(&bytes);
+        let mut db = open(&disk).expect("open");
+        disk.set_fault(Some(Fault { after, error: ErrorKind::StorageFull }));
+        let result = db.seal(|_| ());
+        disk.set_fault(None);
+        drop(db);
+        for disk in [disk.crashed(), disk] {
+            let mut db = open(&disk).expect("open");
+            assert!(db.begin_read().is_sealed() || result.is_err());
+            assert!(!check_reads(&db.begin_read(), &rows));
+            db.seal(|_| ()).expect("seal");
+            assert!(db.begin_read().is_sealed() && !check_reads(&db.begin_read(), &rows));
+        }
+        if result.is_ok() {
+            assert!(after > 2, "sealing takes several operations");
+            return;
+        }
+    }
+}
+
+#[test]
+fn rows_that_are_out_of_order_are_not_sealed() {
+    for number in [0, 5, 333] {
+        let disk = MemDisk::new();
+        fill(&mut open(&disk).expect("open"), &mut Rows::new(), 1, 1).expect("commit");
+        let mut bytes = bytes_of(&disk);
+        let row = [key(number), vec![1; 20]].concat();
+        let at = bytes.windows(row.len()).position(|bytes| bytes == row).expect("the row");
+        bytes[at] = b'z';
+        let disk = disk_with(&bytes);
+        let error = open(&disk).expect("open").seal(|_| ()).expect_err("out of order");
+        assert!(matches!(error, Error::Damaged(_)), "{error}");
+        assert!(bytes_of(&disk) == bytes, "the file is unchanged");
+    }
+}
+
+#[test]
+fn after_a_commit_without_checksums_the_file_is_sealed_anew() {
+    let (_, bytes, mut rows) = sample();
+    let disk = disk_with(&bytes);
+    let raw = bolt::raw::RawFile::open(&disk, Path::new(PATH)).expect("open");
+    let patches = bolt::surgery::unseal(&raw).expect("meta pages");
+    drop(raw);
+    patches.iter().for_each(|patch| write(&disk, &patch.bytes, patch.page as usize * PAGE));
+    let mut db = open(&disk).expect("open");
+    // As after etcd, the pages that this commit does not touch keep their checksums.
+    fill(&mut db, &mut rows, 9, 300).expect("commit");
+    assert!(!db.begin_read().is_sealed());
+    db.seal(|_| ()).expect("seal");
+    drop(db);
+    let tx = open(&disk).expect("open").begin_read();
+    assert!(tx.is_sealed() && !check_reads(&tx, &rows));
+}

@@ -1,0 +1,146 @@
+//! Tests with a flipped bit in a member's database: the answer is right or an error, and the scrub reports the damage.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+
+use api::etcdserverpb as pb;
+use pb::compare::{CompareTarget, TargetUnion};
+use pb::request_op::Request;
+use pb::watch_request::RequestUnion;
+use testkit::etcd::{Client, Failure, Launch, Server, refused};
+use testkit::{Scratch, eventually};
+
+const DAMAGED_PAGES: &str = "etcd_server_scrub_damaged_pages";
+
+fn value(number: usize) -> Vec<u8> {
+    format!("value of {number:02}, ").repeat(60).into_bytes()
+}
+
+/// Starts a member whose file has the keys `00` to `39`, at the revisions 2 to 41.
+fn filled(launch: &Launch) -> Server {
+    let server = launch.start();
+    let client = server.client();
+    for number in 0..40 {
+        client.put(format!("{number:02}").as_bytes(), &value(number)).expect("put");
+    }
+    // This call returns when the file has all rows.
+    let _: pb::HashResponse = client.call("Maintenance/Hash", &pb::HashRequest {}).expect("a hash");
+    server
+}
+
+/// Flips a bit in the value of key `20`, also in its outdated copies in free pages.
+fn flip(scratch: &Scratch) {
+    let path = scratch.data().join("member/snap/db");
+    let (bytes, value) = (fs::read(&path).expect("read"), value(20));
+    let file = fs::File::options().write(true).open(&path).expect("open");
+    let places = (0..).zip(bytes[..1 << 20].windows(value.len())).filter(|(_, it)| *it == value);
+    for (at, _) in places {
+        file.write_all_at(b"w", at).expect("write");
+    }
+}
+
+fn unavailable() -> Failure {
+    let text = "etcdserver: this member's database is damaged; use another member";
+    Failure::Status(14, text.to_owned())
+}
+
+/// A transaction that compares the value of key `20`, and does `otherwise` if it differs.
+fn compare(client: &Client, otherwise: Request) -> Result<pb::TxnResponse, Failure> {
+    let compare = pb::Compare {
+        key: "20".into(),
+        target: CompareTarget::Value.into(),
+        target_union: Some(TargetUnion::Value(value(20).into())),
+        ..Default::default()
+    };
+    let failure = vec![pb::RequestOp { request: Some(otherwise) }];
+    client.call("KV/Txn", &pb::TxnRequest { compare: vec![compare], success: vec![], failure })
+}
+
+/// The first response after `created`, of a watcher of all keys.
+fn watch(client: &Client, start_revision: i64) -> Result<pb::WatchResponse, Failure> {
+    let (key, range_end) = ("0".into(), "9".into());
+    let create = pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
+    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut stream = client.stream("Watch/Watch", &request);
+    assert!(stream.next::<pb::WatchResponse>()?.created);
+    stream.next()
+}
+
+#[test]
+fn reads_that_meet_damage_fail_and_all_others_go_on() {
+    let scratch = Scratch::new("flipped-bit");
+    let server = filled(&Launch::new(&scratch.data()));
+    let client = server.client();
+    assert_eq!(server.metrics()["etcd_server_scrub_db_sealed"], 1.0);
+    assert_eq!(client.get(b"20"), Ok(Some(value(20).into())));
+    flip(&scratch);
+
+    assert_eq!(client.get(b"20"), Err(unavailable()));
+    assert_eq!(client.all().map(drop), Err(unavailable()));
+    let read = Request::RequestRange(pb::RangeRequest { key: "00".into(), ..Default::default() });
+    assert_eq!(compare(&client, read), Err(unavailable()));
+    assert_eq!(watch(&client, 2), Err(unavailable()));
+    let hash =
+        client.call::<pb::HashKvResponse>("Maintenance/HashKV", &pb::HashKvRequest::default());
+    assert_eq!(hash, Err(unavailable()));
+    let request = pb::SnapshotRequest {};
+    let snapshot = client.call::<pb::SnapshotResponse>("Maintenance/Snapshot", &request);
+    assert_eq!(snapshot, Err(unavailable()));
+    let request = pb::DefragmentRequest {};
+    client.call::<pb::DefragmentResponse>("Maintenance/Defragment", &request).expect_err("damage");
+
+    assert_eq!(watch(&client, 35).map(|response| response.events.len()), Ok(7));
+    assert_eq!(client.get(b"00"), Ok(Some(value(0).into())));
+    client.put(b"20", b"new").expect("a put that reads no row");
+    assert_eq!(client.get(b"20"), Ok(Some("new".into())));
+    eventually("the damage in the metrics", || {
+        (server.metrics()[DAMAGED_PAGES] == 1.0).then_some(())
+    });
+}
+
+#[test]
+fn apply_stops_at_damage_instead_of_taking_the_other_branch() {
+    let scratch = Scratch::new("flipped-compare");
+    let server = filled(&Launch::new(&scratch.data()));
+    flip(&scratch);
+    let write = Request::RequestPut(pb::PutRequest { key: "wrong".into(), ..Default::default() });
+    compare(&server.client(), write).expect_err("no answer");
+    let end = server.wait();
+    assert!(!end.status.success() && end.log().contains("etcdutl verify"), "{}", end.log());
+}
+
+#[test]
+fn the_scrub_finds_damage_that_no_one_reads_and_the_member_does_not_start_on_it() {
+    let scratch = Scratch::new("scrubbed");
+    let launch = Launch::new(&scratch.data()).flags(&["--scrub-interval=1s"]);
+    let mut server = filled(&launch);
+    let last_pass = || server.metrics()["etcd_server_scrub_last_pass_timestamp_seconds"];
+    eventually("a pass", || (last_pass() > 0.0).then_some(()));
+    assert_eq!(server.metrics()[DAMAGED_PAGES], 0.0);
+    flip(&scratch);
+    server.wait_for("scrub: found a damaged page");
+    eventually("the damage in the metrics", || {
+        (server.metrics()[DAMAGED_PAGES] == 1.0).then_some(())
+    });
+    let log = server.terminate().log();
+    assert!(log.contains("\"rows\":\"the revisions "), "{log}");
+    let reason = refused(&launch.end());
+    assert!(
+        reason.contains("its checksum is wrong") && reason.contains("etcdutl verify"),
+        "{reason}"
+    );
+}
+
+#[test]
+fn a_damaged_database_is_kept_when_its_log_is_missing() {
+    let scratch = Scratch::new("damaged-without-log");
+    let launch = Launch::new(&scratch.data());
+    filled(&launch).terminate();
+    fs::remove_dir_all(scratch.data().join("member/wal")).expect("the log");
+    let path = scratch.data().join("member/snap/db");
+    let file = fs::File::options().write(true).open(&path).expect("open");
+    file.write_all_at(&vec![0xa5; 2 * rustix::param::page_size()], 0).expect("write");
+    let before = fs::read(&path).expect("read");
+    assert!(refused(&launch.end()).contains("not a meta page"));
+    assert!(fs::read(&path).expect("read") == before, "the file is unchanged");
+}

@@ -1,0 +1,66 @@
+//! Tests of `verify`, and of the other commands on a file with checksums.
+
+use crate::{COMMANDS, DB, Folder, PAGE_BYTES, position};
+
+fn sealed(name: &str) -> Folder {
+    let folder = Folder::new(name);
+    assert!(folder.succeeds("verify data").contains("have no checksums"));
+    let (mut backend, mut committer) = folder.open(DB);
+    committer.seal(&mut backend, |_| ()).expect("seal");
+    drop((backend, committer));
+    folder
+}
+
+#[test]
+fn commands_that_change_a_sealed_file_keep_it_sealed() {
+    let folder = sealed("keep-sealed");
+    for command in COMMANDS {
+        folder.succeeds(command);
+    }
+    for data in ["data", "new"] {
+        let text = folder.succeeds(&format!("verify {data}"));
+        assert_eq!(text, "OK: all pages match their checksums\n");
+    }
+}
+
+#[test]
+fn a_flipped_bit_is_found_with_its_revisions_and_keys() {
+    let folder = sealed("flipped");
+    let mut bytes = folder.read(DB);
+    let at = position(&bytes, b"key 50") + 100;
+    bytes[at] ^= 1;
+    folder.write(DB, &bytes);
+    let page = at / PAGE_BYTES;
+    let text = folder.refuses("verify data", "restore a backup");
+    let (first, rest) = text.split_once('\n').expect("lines");
+    let revisions: Vec<_> =
+        rest.lines().filter_map(|line| line.strip_prefix("  revision ")?.split_once(':')).collect();
+    let (from, to) = (revisions[0].0, revisions[revisions.len() - 1].0);
+    let expected =
+        format!("page {page}: its checksum is wrong. It holds the revisions {from} to {to}.");
+    assert_eq!(first, expected);
+    assert!(revisions.contains(&("52", " \"key 50\"")) && revisions.len() < 20, "{text}");
+    for command in COMMANDS {
+        folder.refuses(command, "its checksum is wrong");
+    }
+
+    let surgeries = [("unseal", "as-is"), (&format!("clear-page --pageId {page}"), "cleared")];
+    for (surgery, copy) in surgeries {
+        let text = folder.succeeds(&format!("bbolt surgery {surgery} {DB} --output {copy}"));
+        assert!(text.contains("The copy has no checksums"), "{text}");
+        assert!(folder.succeeds(&format!("verify {copy}")).contains("have no checksums"));
+    }
+}
+
+#[test]
+fn a_seal_that_is_beyond_repair_can_be_removed() {
+    let folder = sealed("broken-seal");
+    let mut bytes = folder.read(DB);
+    for meta in [0, PAGE_BYTES] {
+        bytes[meta + 80..meta + 104].fill(0xa5);
+    }
+    folder.write(DB, &bytes);
+    folder.refuses("verify data", "`etcdutl bbolt surgery unseal` removes it");
+    folder.succeeds(&format!("bbolt surgery unseal {DB} --output copy"));
+    assert_eq!(folder.succeeds("hashkv copy"), folder.succeeds("hashkv backup.db"));
+}

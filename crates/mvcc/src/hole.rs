@@ -1,0 +1,29 @@
+//! Says which revisions a damaged page stands for.
+
+use std::ops::RangeInclusive;
+
+use backend::{Bucket, Hole};
+
+use crate::Rev;
+
+/// The revisions of which rows may be in a hole; `None` if it is in another bucket. They end at `i64::MAX` if no row follows.
+fn revisions(hole: &Hole) -> Option<RangeInclusive<i64>> {
+    if hole.bucket != [Bucket::Key.name()] {
+        return None;
+    }
+    let first = Rev::from_key(&hole.from).map_or(1, |(rev, _)| rev.main);
+    let next = hole.to.as_deref().and_then(Rev::from_key);
+    Some(first..=next.map_or(i64::MAX, |(rev, _)| rev.main.saturating_sub((rev.sub == 0).into())))
+}
+
+/// Names the rows of a hole for an operator.
+#[must_use]
+pub fn describe_hole(hole: &Hole) -> String {
+    match (revisions(hole).map(RangeInclusive::into_inner), hole.bucket.first()) {
+        (Some((first, i64::MAX)), _) => format!("the revisions from {first} on"),
+        (Some((first, last)), _) if first == last => format!("revision {first}"),
+        (Some((first, last)), _) => format!("the revisions {first} to {last}"),
+        (None, Some(bucket)) => format!("rows of the bucket {}", bucket.escape_ascii()),
+        (None, None) => "the list of buckets".to_owned(),
+    }
+}

@@ -1,0 +1,37 @@
+//! Seals a database that etcd or an earlier release has written, with progress in the log.
+
+use std::time::{Duration, Instant};
+
+use backend::{Backend, Committer};
+use gotext::std_duration;
+use platform::Disk;
+use tracing::{info, warn};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Seals the database unless it is sealed. A member calls this before it reads the keys: at its start, and after a snapshot.
+pub(crate) fn seal<D: Disk>(
+    backend: &mut Backend,
+    committer: &mut Committer<D>,
+) -> Result<(), backend::Error> {
+    let file = committer.view();
+    if file.is_sealed() {
+        return Ok(());
+    }
+    let (path, size) = (file.path().display(), file.size());
+    let begun = Instant::now();
+    let mut due = PROGRESS_INTERVAL;
+    committer.seal(backend, |bytes| {
+        if begun.elapsed() >= due {
+            due = begun.elapsed() + PROGRESS_INTERVAL;
+            info!(%path, "read-bytes" = bytes, "size-bytes" = size, "sealing the database");
+        }
+    })?;
+    if !committer.view().is_sealed() {
+        let advice = "make room on this disk, and restart the member";
+        warn!(%path, advice, "the disk is too full to seal the database, so damage in it goes unnoticed");
+    } else if backend.consistent_index().index > 0 {
+        info!(%path, "size-bytes" = size, took = std_duration(begun.elapsed()), "sealed the database");
+    }
+    Ok(())
+}

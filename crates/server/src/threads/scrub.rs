@@ -1,0 +1,96 @@
+//! The thread `scrub`, which runs the [`Scrubber`] and reports what it finds.
+
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread::JoinHandle;
+
+use backend::Scrubber;
+use metrics::ScrubMetrics;
+use platform::{Clock, OsClock};
+use tracing::{error, info};
+
+use crate::StartError;
+use crate::peers::requests::PeerRequests;
+use crate::shared::Shared;
+use crate::shared::spawn::{join, start_thread};
+
+/// How many damaged pages a step logs. A damaged disk can have millions.
+const LOGGED_MAX: usize = 10;
+const ADVICE: &str = "run `etcdctl defrag` on this member first, which succeeds while the system's cache still has a good copy. \
+    Otherwise replace the member, or restore a backup if it is the only one. Do not just restart it: it will not start";
+
+/// The running thread.
+#[derive(Debug)]
+pub(crate) struct ScrubHandle {
+    stop: Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl ScrubHandle {
+    pub(crate) fn stop(self) {
+        drop(self.stop);
+        join(self.thread);
+    }
+}
+
+/// Starts the thread. It takes the store from `requests`, which follows the snapshots.
+pub(crate) fn start(
+    shared: &Shared<'_>,
+    requests: &Arc<PeerRequests>,
+) -> Result<ScrubHandle, StartError> {
+    let mut thread = ScrubThread {
+        scrubber: Scrubber::new(shared.extra.scrub_interval(), shared.clock.monotonic()),
+        has_met_damage: false,
+        clock: shared.clock,
+        metrics: ScrubMetrics::new(&shared.metrics),
+    };
+    thread.step(&requests.reader());
+    let requests = Arc::clone(requests);
+    let (stop, stopped) = mpsc::channel();
+    let thread = start_thread("scrub", move || {
+        while stopped.recv_timeout(Scrubber::PAUSE) == Err(RecvTimeoutError::Timeout) {
+            thread.step(&requests.reader());
+        }
+    })?;
+    Ok(ScrubHandle { stop, thread })
+}
+
+struct ScrubThread {
+    scrubber: Scrubber,
+    /// [`mvcc::Reader::has_met_damage`] at the last step.
+    has_met_damage: bool,
+    clock: OsClock,
+    metrics: ScrubMetrics,
+}
+
+impl ScrubThread {
+    fn step(&mut self, store: &mvcc::Reader) {
+        let Self { scrubber, metrics, clock, .. } = self;
+        let has_met_damage = store.has_met_damage();
+        if !std::mem::replace(&mut self.has_met_damage, has_met_damage) && has_met_damage {
+            scrubber.hurry();
+        }
+        let (bytes, passes, damaged) =
+            (scrubber.bytes(), scrubber.passes(), scrubber.damaged_pages());
+        let file = store.backend().snapshot();
+        let mut found = 0;
+        scrubber.step(&file, clock.monotonic(), |hole| {
+            found += 1;
+            if found <= LOGGED_MAX {
+                let rows = mvcc::describe_hole(hole);
+                error!(error = %hole.damage, rows, advice = ADVICE, "scrub: found a damaged page");
+            }
+        });
+        // Its own findings are no reason to hurry.
+        self.has_met_damage |= found > 0;
+        if damaged > 0 && scrubber.damaged_pages() == 0 {
+            info!("scrub: the damaged pages are gone");
+        }
+        metrics.is_sealed.set(file.is_sealed().into());
+        metrics.damaged_pages.set(scrubber.damaged_pages() as i64);
+        metrics.read_bytes.inc_by(scrubber.bytes() - bytes);
+        if scrubber.passes() > passes {
+            metrics.last_pass.set(clock.unix_time().as_secs().cast_signed());
+        }
+    }
+}
