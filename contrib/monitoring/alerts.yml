@@ -83,6 +83,12 @@ groups:
         annotations:
           summary: "The data of member {{ $labels.server_id }} of {{ $labels.job }} differs from that of the others. Replace the member."
 
+      - alert: EtcdDamagedPages
+        expr: etcd_server_scrub_damaged_pages > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The database of {{ $labels.instance }} is damaged. Do not restart it. `etcdctl doctor` says what to do."
+
       - alert: EtcdSelfHealNeedsOperator
         expr: etcd_server_self_heal_alarm == 1
         for: 1m

@@ -135,6 +135,18 @@ tests:
         exp_samples:
           - {labels: '{alertname="EtcdDefragmentationStuck"}', value: 1}
 
+  - name: the scrub finds damage, which a defragmentation ends
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_scrub_damaged_pages{job="etcd", instance="m1"}', values: 0x5 2x5 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="EtcdDamagedPages"}', value: 1}
+      - {expr: *firing, eval_time: 15m, exp_samples: []}
+
   - name: a member needs an operator
     interval: 1m
     input_series:

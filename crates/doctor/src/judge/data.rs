@@ -1,4 +1,4 @@
-//! Alarms, and whether the members have the same keys.
+//! Alarms, damaged pages, and whether the members have the same keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,11 +8,13 @@ use crate::facts::{Hash, Hashes};
 
 /// The error in a status that the check of the quorum reports.
 const NO_LEADER: &str = "etcdserver: no leader";
+const DAMAGED_PAGES: &str = "etcd_server_scrub_damaged_pages";
 const NO_MAJORITY: &str = "# No majority agrees. Save a snapshot of each member, choose the right one, and restore it with `etcdutl snapshot restore`.";
 
 pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let mut alarms: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
     for seen in &cluster.seen {
+        damaged_pages(cluster, *seen, sheet);
         for error in seen.last.status.errors.iter().filter(|error| *error != NO_LEADER) {
             match parse_alarm(error) {
                 Some((kind, id)) => _ = alarms.entry(kind).or_default().insert(id),
@@ -48,6 +50,39 @@ pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         };
         remedy.push(cluster.command("alarm disarm"));
         sheet.find(Critical, format!("the alarm {kind} is raised: {effect}"), evidence, remedy);
+    }
+}
+
+/// Reports what a member's scrub has found. A member of etcd has no scrub.
+fn damaged_pages(cluster: &Cluster<'_>, seen: Seen<'_>, sheet: &mut Sheet) {
+    let number = |name| seen.last.metrics.as_ref().ok()?.number(name);
+    if let Some(pages @ 1..) = number(DAMAGED_PAGES) {
+        let others = cluster.seen.iter().filter(|other| {
+            let damaged = other.last.metrics.as_ref().ok().and_then(|it| it.number(DAMAGED_PAGES));
+            !other.member.entry.is_learner && damaged.unwrap_or(0) == 0
+        });
+        let last_resort = match others.count() > cluster.voters().count() / 2 {
+            true => format!("# If that fails, replace {}, as \"Replace a member\" in docs/runbooks.md says.", seen.name()),
+            false => "# If that fails, see docs/checksums.md. Remove no member: too few sound ones would be left.".to_owned(),
+        };
+        sheet.find(
+            Critical,
+            format!("the database of {} is damaged", seen.name()),
+            [format!("damaged pages: {pages}; the member's log names their revisions")],
+            [
+                "# Do not restart it. This succeeds while the system's cache still has a good copy:".to_owned(),
+                seen.command("defrag"),
+                last_resort,
+            ],
+        );
+    }
+    if number("etcd_server_scrub_db_sealed") == Some(0) {
+        sheet.find(
+            Warning,
+            format!("the database of {} has no checksums", seen.name()),
+            ["its disk was too full to seal it"],
+            ["# Make room on that disk, and restart the member."],
+        );
     }
 }
 

@@ -161,6 +161,21 @@ fn only_a_majority_of_all_voters_names_the_member_to_replace() {
 }
 
 #[test]
+fn a_member_with_damaged_pages_is_to_be_replaced_only_beside_a_sound_majority() {
+    let damage = |it: &mut Observation| it.last.metrics = page("etcd_server_scrub_damaged_pages 2");
+    let mut facts = changed(damage);
+    assert_eq!(found(&facts), [("alarms", Critical)]);
+    let remedy = &report(&facts).findings[0].remedy;
+    assert!(remedy.contains("m3:2379 defrag\n") && remedy.contains("replace m3"), "{remedy}");
+    damage(member(&mut facts, 2).observation.as_mut().expect("observed"));
+    assert_eq!(found(&facts), [("alarms", Critical); 2]);
+    assert!(report(&facts).findings.iter().all(|it| it.remedy.contains("Remove no member")));
+
+    let facts = changed(|it| it.last.metrics = page("etcd_server_scrub_db_sealed 0"));
+    assert_eq!(found(&facts), [("alarms", Warning)]);
+}
+
+#[test]
 fn among_different_releases_no_member_is_to_be_removed_for_its_data() {
     let mut facts = changed(|it| "3.7.1".clone_into(&mut it.last.status.version));
     facts.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
