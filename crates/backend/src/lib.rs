@@ -70,7 +70,7 @@ pub enum Error {
 fn advice(error: &bolt::Error) -> &'static str {
     match error {
         bolt::Error::Damaged(_) => {
-            "; with the member stopped, `etcdutl verify` shows what is affected, and how to repair it"
+            "; no member starts on this file. `etcdctl doctor` says how to repair a running member, and `etcdutl verify` a stopped one"
         }
         _ => "",
     }

@@ -15,10 +15,10 @@ use crate::failure::{Failure, Result};
 use crate::{damage, progress};
 
 const STEP_BYTES: u64 = 16 << 20;
-const ADVICE: &str = "The file was not changed, and no member starts on it.\n\
+const ADVICE: &str = "The file was not changed, and no member starts on it. If it is a backup, use another one.\n\
     If the other members are sound, replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
     Otherwise restore a backup, with `etcdutl snapshot restore` or `etcdutl backup restore`.\n\
-    Without either, `etcdutl bbolt surgery unseal` writes a copy that accepts the pages as they are, and `clear-page` one without a page's rows.";
+    Without either, see \"Save the only copy\" in docs/checksums.md.";
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let (path, timeout) = (db_path(input), LockTimeout::of(input));
