@@ -1,13 +1,14 @@
 //! Reads entries from the segments of a log while that is being written.
 //!
 //! A log can have several records for one index, because a new leader may replace entries. A lookup therefore names the term,
-//! too: in raft, all entries with the same index and term are equal.
+//! too: in raft, all entries with the same index and term are equal. Only `--force-new-cluster` breaks that rule, for entries
+//! that were not committed. So a lookup reads on until the log says that its entries are.
 
 use std::path::Path;
 
 use bytes::Bytes;
 use platform::{Disk, File as _, Open};
-use raft::{Entry, EntryId};
+use raft::{Entry, EntryId, HardState};
 
 use crate::decoder::{Decoder, Next, Source};
 use crate::error::IoContext;
@@ -71,45 +72,67 @@ impl Lookup {
         let marked = bookmark.and_then(|it| names.iter().position(|name| *name == it.segment));
         let mut excerpt = Excerpt::default();
         for &name in names.iter().skip(marked.unwrap_or(0)) {
-            let path = dir.join(name.to_string());
-            let file = disk.open(&path, Open::Read).context("open", &path)?;
-            let len = file.len().context("stat", &path)?;
-            let mut decoder = Decoder::new(dir, vec![Source { name, file: &file, len }]);
-            if let Some(bookmark) = bookmark.filter(|it| it.segment == name && it.offset <= len) {
-                decoder.resume(bookmark.offset, bookmark.crc);
-            }
-            if self.search(name, &mut decoder, &mut excerpt)? {
-                break;
+            match self.search(disk, dir, name, bookmark, &mut excerpt) {
+                Ok(false) => {}
+                // Beyond its entries, the lookup can meet a record that is being written.
+                Err(error) if !self.is_full(&excerpt) => return Err(error),
+                _ => break,
             }
         }
         Ok(excerpt)
     }
 
-    /// Adds the wanted entries of one segment. Returns whether the excerpt is complete.
-    fn search<F: platform::File>(
+    fn is_full(&self, excerpt: &Excerpt) -> bool {
+        let last = excerpt.entries.last();
+        last.is_some_and(|last| last.index >= self.last_index || excerpt.bytes >= self.bytes_max)
+    }
+
+    /// Adds the wanted entries of one segment. Returns whether the excerpt is complete and committed.
+    fn search<D: Disk>(
         &self,
+        disk: &D,
+        dir: &Path,
         segment: SegmentName,
-        decoder: &mut Decoder<'_, F>,
+        bookmark: Option<Bookmark>,
         excerpt: &mut Excerpt,
     ) -> Result<bool, Error> {
+        let path = dir.join(segment.to_string());
+        let file = disk.open(&path, Open::Read).context("open", &path)?;
+        let len = file.len().context("stat", &path)?;
+        let mut decoder = Decoder::new(dir, vec![Source { name: segment, file: &file, len }]);
+        if let Some(bookmark) = bookmark.filter(|it| it.segment == segment && it.offset <= len) {
+            decoder.resume(bookmark.offset, bookmark.crc);
+        }
         while let Next::Record(kind, data) = decoder.next()? {
+            let next = self.first.index.saturating_add(excerpt.entries.len() as u64);
+            if kind == RecordType::State
+                && self.is_full(excerpt)
+                && HardState::decode_slice(data).is_ok_and(|state| state.commit >= next - 1)
+            {
+                return Ok(true);
+            }
             if kind != RecordType::Entry {
                 continue;
             }
             let entry = Entry::decode(Bytes::copy_from_slice(data))
                 .map_err(|_| decoder.error(Reason::Malformed("raftpb.Entry")))?;
-            let index = self.first.index.saturating_add(excerpt.entries.len() as u64);
-            if entry.id() != (EntryId { index, ..self.first }) {
+            let index = entry.index;
+            let is_wanted = (self.first.index..next).contains(&index)
+                || (index == next && !self.is_full(excerpt));
+            if entry.term != self.first.term || !is_wanted {
                 continue;
             }
-            excerpt.bytes += size_of::<Entry>() + entry.data.len();
+            let replaced = excerpt.entries.drain((index - self.first.index) as usize..);
+            excerpt.bytes -= replaced.map(|entry| memory_of(&entry)).sum::<usize>();
+            excerpt.bytes += memory_of(&entry);
             excerpt.entries.push(entry);
             let (offset, crc) = (decoder.offset(), decoder.crc());
             excerpt.bookmark = Some(Bookmark { index, segment, offset, crc });
-            if index >= self.last_index || excerpt.bytes >= self.bytes_max {
-                return Ok(true);
-            }
         }
         Ok(false)
     }
+}
+
+fn memory_of(entry: &Entry) -> usize {
+    size_of::<Entry>() + entry.data.len()
 }

@@ -42,6 +42,25 @@ fn every_entry_is_found_and_none_that_was_replaced() {
     }
 }
 
+/// `--force-new-cluster` replaces the uncommitted entries by others of the same term.
+#[test]
+fn an_entry_that_was_replaced_within_its_term_is_not_found() {
+    let disk = disk();
+    let mut wal = create(&disk, SEGMENT_BYTES);
+    let entries = |indexes: std::ops::RangeInclusive<u64>, byte| {
+        Vec::from_iter(indexes.map(|index| entry(2, index, vec![byte; 150])))
+    };
+    for dropped in entries(1..=20, 0) {
+        wal.save(&state(2, 1, dropped.index.min(4)), &[dropped], true).expect("saved");
+    }
+    wal.save(&state(2, 1, 6), &entries(5..=6, 1), true).expect("saved");
+    let log = [entries(1..=4, 0), entries(5..=6, 1)].concat();
+    for (first, bytes_max) in (1..=6).flat_map(|it| [(it, 0), (it, 500), (it, usize::MAX)]) {
+        let found = lookup(2, first, 6, bytes_max).read(&disk, dir()).expect("no fault").entries;
+        assert!(!found.is_empty() && log[first as usize - 1..].starts_with(&found), "{first}");
+    }
+}
+
 #[test]
 fn a_bookmark_saves_reading_what_lies_before_it() {
     let disk = disk();
