@@ -133,6 +133,8 @@ pub struct Applier {
     /// When a compaction has done its last step, and when it may begin its next batch.
     compaction_stepped_at: Duration,
     compaction_batch_at: Duration,
+    /// A compaction that has met a damaged page tries again at this time.
+    compaction_paused_until: Duration,
     /// The term in which this member is the leader; `None` if it is not.
     pub(crate) leads: Option<u64>,
     has_leader: bool,
@@ -149,6 +151,8 @@ pub struct Applier {
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 /// The same while a defragmentation waits for the compaction. Then there is no pause between batches either.
 const AWAITED_STEP_INTERVAL: Duration = Duration::from_micros(200);
+/// The time until a compaction reads a damaged page again.
+const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
 
 impl Applier {
     /// A handle for reading keys from any thread.
@@ -289,12 +293,12 @@ impl Applier {
             self.propose_compaction(now, out);
         }
         let is_due = now >= self.next_compaction_step() || self.commits.is_compaction_awaited();
-        if is_due && !self.backend.is_behind_compaction() {
+        if is_due && now >= self.compaction_paused_until && !self.backend.is_behind_compaction() {
             if !self.store.is_within_compaction_batch() {
                 self.compaction_batch_at = now + self.options.settings.compaction_sleep_interval;
             }
             let index_steps = self.store.index_steps();
-            let has_worked = self.step_compaction(out);
+            let has_worked = self.step_compaction(now, out);
             self.compaction_stepped_at = now;
             self.stats.index_prunes += u64::from(self.store.index_steps() > index_steps);
             self.stats.compaction_steps += u64::from(has_worked);
@@ -306,7 +310,8 @@ impl Applier {
     #[must_use]
     pub fn next_tick(&self) -> Option<Duration> {
         let may_compact = self.is_busy() && !self.backend.is_behind_compaction();
-        (may_compact && self.installing.is_none()).then(|| self.next_compaction_step())
+        (may_compact && self.installing.is_none())
+            .then(|| self.next_compaction_step().max(self.compaction_paused_until))
     }
 
     fn next_compaction_step(&self) -> Duration {
@@ -373,10 +378,15 @@ impl Applier {
     }
 
     /// Does one step of compaction. Returns whether there was anything to compact.
-    fn step_compaction(&mut self, out: &mut Output) -> bool {
+    fn step_compaction(&mut self, now: Duration, out: &mut Output) -> bool {
         let limit = self.options.settings.compaction_batch_limit;
         let progress = match self.store.compaction_step(&mut self.backend, limit) {
             Ok(progress) => progress,
+            // No answer depends on how far a compaction has come, so it can wait until the page is mended.
+            Err(mvcc::Error::Backend(_)) => {
+                self.compaction_paused_until = now + DAMAGE_PAUSE;
+                return false;
+            }
             Err(err) => panic!("compacting: {err}"),
         };
         if let CompactionProgress::Finished { revision, hash, rows } = progress {

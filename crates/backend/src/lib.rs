@@ -22,6 +22,7 @@ mod bucket;
 mod committer;
 mod defrag;
 mod hash;
+mod mender;
 mod overlay;
 mod reader;
 mod scrubber;
@@ -34,6 +35,7 @@ pub use bolt::Hole;
 pub use bucket::Bucket;
 pub use committer::{Batch, CommitStep, Committed, Committer, DefragProgress};
 pub use hash::{hash, skip_local};
+pub use mender::Mender;
 pub use reader::{Reader, Row};
 pub use scrubber::Scrubber;
 

@@ -298,6 +298,13 @@ pub fn open_read_only<D: Disk>(disk: &D, path: &Path) -> Result<ReadTx, Error> {
     read_file(file, path)
 }
 
+/// Like [`open_read_only`], for [`ReadTx::mend`]. The file stays locked against readers, too.
+pub fn open_to_mend<D: Disk>(disk: &D, path: &Path) -> Result<ReadTx, Error> {
+    let file = disk.open(path, Open::ReadWrite).map_err(Error::disk("open", path))?;
+    check_lock(file.try_lock(), path)?;
+    read_file(file, path)
+}
+
 /// Opens a view of the database in an open file, which need not have a name. It takes no lock, so nothing may write to the
 /// file. Errors call it `path`.
 pub fn read_file(file: impl File, path: &Path) -> Result<ReadTx, Error> {

@@ -9,7 +9,7 @@
 //! and leaf pages; a leaf row is a key with a value, or with a bucket inside this bucket. A page
 //! too small for its rows is followed by overflow pages.
 //!
-//! A page that a meta page can reach is never changed. [`WriteTx`] loads the pages it touches into
+//! A page that a meta page can reach gets no other content. [`WriteTx`] loads the pages it touches into
 //! nodes, and commit writes them elsewhere, makes them durable, and then writes the meta page. The
 //! pages thus replaced are reused once no [`ReadTx`] can see them. A [`ReadTx`] is a meta page and
 //! a memory map, nothing more; there is no lock between it and the writer.
@@ -19,7 +19,8 @@
 //! That walk also protects the writer from a damaged tree, as it fails if a page is used twice.
 //!
 //! [`Db::seal`] gives each page a checksum, which is kept with the pointer to the page. So it also shows a page whose last
-//! write was lost or went elsewhere. bbolt still opens such a file. [`Scrub`] verifies the pages that no one reads.
+//! write was lost or went elsewhere. bbolt still opens such a file. [`Scrub`] verifies the pages that no one reads,
+//! and [`ReadTx::mend`] writes a damaged leaf again.
 //!
 //! For offline tools, [`stats`] measures the buckets, [`raw`] reads single pages of a file that may
 //! not open, and [`surgery`] repairs them.
@@ -37,6 +38,7 @@ mod find_many;
 mod freelist;
 mod image;
 mod layout;
+mod mend;
 mod node;
 mod pages;
 pub mod raw;
@@ -53,10 +55,11 @@ mod write;
 pub use check::{Scope, check, check_scope, check_with};
 pub use compact::{Copier, compact, compact_with_fill};
 pub use cursor::{Cursor, Item};
-pub use db::{Db, Options, open_read_only, read_file};
+pub use db::{Db, Options, open_read_only, open_to_mend, read_file};
 pub use error::{Damage, Error};
 pub use freelist::free_pages;
 pub use image::Image;
+pub use mend::LONG_LEAF_ROWS_MAX;
 pub use read::{Bucket, ReadTx};
 pub use readahead::Readahead;
 pub use scrub::{Hole, Medium, Scrub};

@@ -24,6 +24,8 @@ pub(crate) trait Source: Send + Sync + std::fmt::Debug {
     fn map(&self) -> &dyn Map;
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()>;
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()>;
+    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+    fn sync_data(&self) -> io::Result<()>;
 }
 
 /// A [`Source`] on a disk's file.
@@ -44,6 +46,14 @@ impl<F: File> Source for Mapped<F> {
 
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         self.file.read_uncached_at(buf, offset)
+    }
+
+    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.file.write_all_at(bytes, offset)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.file.sync_data()
     }
 }
 
@@ -105,6 +115,11 @@ impl Pages {
         }
         self.verify(pointer, || crc32c::crc32c(bytes))?;
         Ok((header, bytes))
+    }
+
+    /// The same pages, with a note of damage that no one else sees. No read has met what is damaged only on the disk.
+    pub(crate) fn unobserved(&self) -> Self {
+        Self { has_met_damage: Arc::default(), ..self.clone() }
     }
 
     /// Checks a page as it is on the disk, which may differ from what the system's cache shows.

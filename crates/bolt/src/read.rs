@@ -121,7 +121,12 @@ impl ReadTx {
         self.pages().meta.is_sealed()
     }
 
-    /// Whether any transaction has met a damaged page since the file was opened.
+    /// Forgets that damage was met, since it has been mended.
+    pub fn forget_damage(&self) {
+        self.pages().has_met_damage.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether any transaction has met a damaged page since the file was opened, or since [`ReadTx::forget_damage`].
     #[must_use]
     pub fn has_met_damage(&self) -> bool {
         self.pages().has_met_damage.load(Ordering::Relaxed)

@@ -135,6 +135,14 @@ mod tests {
             self.0.read_exact_at(buf, offset)
         }
 
+        fn write_all_at(&self, _: &[u8], _: u64) -> std::io::Result<()> {
+            unreachable!("reading ahead writes nothing")
+        }
+
+        fn sync_data(&self) -> std::io::Result<()> {
+            unreachable!("reading ahead writes nothing")
+        }
+
         fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> std::io::Result<()> {
             self.0.read_uncached_at(buf, offset)
         }

@@ -23,6 +23,23 @@ pub struct Hole {
     pub to: Option<Vec<u8>>,
     /// The page, and what is wrong with it.
     pub damage: Damage,
+    pub(crate) pointer: Pointer,
+    /// The transaction in which the page is used.
+    pub(crate) txid: u64,
+}
+
+impl ReadTx {
+    /// All damaged pages that reads can meet.
+    #[must_use]
+    pub fn holes(&self) -> Vec<Hole> {
+        const STEP_BYTES: u64 = 16 << 20;
+        let (mut scrub, mut holes) = (Scrub::new(Medium::Map), Vec::new());
+        // Buckets that share pages could make the pass endless.
+        while !scrub.is_done() && scrub.bytes() <= 2 * self.size() {
+            holes.extend(scrub.step(self, STEP_BYTES));
+        }
+        holes
+    }
 }
 
 /// Where a [`Scrub`] reads the pages.
@@ -63,6 +80,7 @@ impl Scrub {
         let Some(position) = self.position.take() else { return Vec::new() };
         let mut step = Step {
             pages: tx.pages(),
+            on_disk: tx.pages().unobserved(),
             medium: self.medium,
             bytes_max: bytes,
             bytes: 0,
@@ -90,6 +108,7 @@ impl Scrub {
 
 struct Step<'a> {
     pages: &'a Pages,
+    on_disk: Pages,
     medium: Medium,
     bytes_max: u64,
     bytes: u64,
@@ -122,7 +141,8 @@ impl<'a> Step<'a> {
                 other => Damage { path, page, what: other.to_string() },
             };
             let (from, to) = (bounds.from.to_vec(), bounds.to.map(<[u8]>::to_vec));
-            self.holes.push(Hole { bucket: self.bucket.clone(), from, to, damage });
+            let (bucket, txid) = (self.bucket.clone(), self.pages.meta.txid);
+            self.holes.push(Hole { bucket, from, to, damage, pointer, txid });
             self.bytes += u64::from(self.pages.meta.page_size);
             ControlFlow::Continue(())
         })
@@ -134,7 +154,7 @@ impl<'a> Step<'a> {
         }
         if self.medium == Medium::Disk {
             // This comes first, because a sector that cannot be read ends the process if it is met in the map.
-            self.pages.verify_on_disk(at)?;
+            self.on_disk.verify_on_disk(at)?;
         }
         let page = self.pages.page(at)?;
         bounds.require(self.pages, page)?;

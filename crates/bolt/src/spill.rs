@@ -115,13 +115,16 @@ fn is_small(node: &Node, threshold: Threshold) -> bool {
 }
 
 /// Moves the rows of the child `index + 1` of a branch to the child `index`. Returns false if it leaves them apart, because one
-/// is a leaf of several pages in which the other would not save any.
+/// is a leaf of several pages in which the other would not save any, or because one is damaged.
 fn merge(
     node: &mut Node,
     index: usize,
     pages: &Pages,
     freed: &mut BTreeMap<u64, u64>,
 ) -> Result<bool, Error> {
+    if [index, index + 1].into_iter().any(|at| node.child_mut(pages, at).is_err()) {
+        return Ok(false);
+    }
     let left = node.child_mut(pages, index)?;
     let (left_is_leaf, left_size) = (left.is_leaf(), left.size());
     let right = node.child_mut(pages, index + 1)?;
@@ -224,7 +227,7 @@ pub(crate) fn inline(root: &Node, sequence: u64, page_size: usize) -> Option<Vec
 }
 
 /// Appends a page without its padding.
-fn encode(node: &Node, rows: Range<usize>, id: u64, overflow: u32, out: &mut Vec<u8>) {
+pub(crate) fn encode(node: &Node, rows: Range<usize>, id: u64, overflow: u32, out: &mut Vec<u8>) {
     let flags = if node.is_leaf() { FLAG_LEAF } else { FLAG_BRANCH };
     let count = u16::try_from(rows.len()).expect("a split leaves no more rows than fit");
     PageHeader { id, flags, count, overflow }.encode(out);

@@ -27,7 +27,15 @@ pub fn stored_revision(rows: &backend::Reader) -> Result<i64, Error> {
         Some(row) => hash::parse(row.key)?.0.main,
         None => 0,
     };
-    Ok(last.max(compact_mark(rows, SCHEDULED_COMPACT_KEY)?.unwrap_or(0)))
+    Ok(last.max(stored_compact_revision(rows)?.unwrap_or(0)))
+}
+
+/// The revision of the last compaction that was requested in a database.
+///
+/// # Errors
+/// If the backend fails or is damaged.
+pub fn stored_compact_revision(rows: &backend::Reader) -> Result<Option<i64>, Error> {
+    compact_mark(rows, SCHEDULED_COMPACT_KEY)
 }
 
 /// Makes `revision` the current and the compact revision. The next start removes the compacted rows.

@@ -23,7 +23,7 @@ mod view;
 pub mod watch;
 
 pub use backend::Row;
-pub use bump::{BUMPED_REVISION_MAX, bump_revision, stored_revision};
+pub use bump::{BUMPED_REVISION_MAX, bump_revision, stored_compact_revision, stored_revision};
 pub use compact::CompactionProgress;
 pub use event::{Event, EventBatch, EventKind};
 pub use hash::KvHash;

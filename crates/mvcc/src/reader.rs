@@ -142,7 +142,13 @@ impl Reader {
     /// Whether a read through any handle of this store has failed at a damaged row, or anyone at a damaged page.
     #[must_use]
     pub fn has_met_damage(&self) -> bool {
-        self.shared.has_met_damage.load(Ordering::Relaxed) || self.backend.has_met_damage()
+        self.has_met_damaged_row() || self.backend.has_met_damage()
+    }
+
+    /// Whether a read has failed at a row that is missing or malformed, although its page is sound.
+    #[must_use]
+    pub fn has_met_damaged_row(&self) -> bool {
+        self.shared.has_met_damage.load(Ordering::Relaxed)
     }
 
     /// The reader of the backend below the store.

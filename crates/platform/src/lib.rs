@@ -177,7 +177,8 @@ pub trait Map: Send + Sync + std::fmt::Debug + 'static {
         self.len() == 0
     }
     /// The bytes at `offset`. The caller must only ask for ranges that lie inside the file, and
-    /// that are not written while the slice exists: bolt's copy-on-write ensures both.
+    /// that are not written while the slice exists: bolt's copy-on-write ensures both. Only a page that damage has changed
+    /// is written again, with the bytes that it had before.
     ///
     /// # Panics
     /// If the range is outside the map.

@@ -77,6 +77,7 @@ impl Applier {
             bytes_since_snapshot: 0,
             compaction_stepped_at: now,
             compaction_batch_at: now,
+            compaction_paused_until: now,
             leads: None,
             has_leader: false,
             published_at: None,

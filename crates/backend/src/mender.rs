@@ -1,0 +1,124 @@
+//! Mends damaged leaves with rows from other databases. A page's checksum proves the rows, so any source will do: one that is
+//! damaged elsewhere, one that lags, or one that is wrong.
+//!
+//! A question has the bucket and the two bounds of a hole, and an answer has keys and values in turn. Each of these fields
+//! follows its length.
+
+use bolt::{Hole, LONG_LEAF_ROWS_MAX, ReadTx};
+use bytes::{BufMut, Bytes};
+
+use crate::{Bucket, Error, Reader};
+
+/// The largest page that a system has.
+const PAGE_BYTES_MAX: usize = 64 << 10;
+/// A pass ends after this many holes that no source could fill. A failing disk can have millions.
+const FAILURES_MAX: usize = 64;
+
+/// The damaged pages of a file.
+#[derive(Debug)]
+pub struct Mender {
+    file: ReadTx,
+    holes: Vec<Hole>,
+}
+
+impl Mender {
+    /// Reads the whole file.
+    #[must_use]
+    pub fn new(file: ReadTx) -> Self {
+        Self { holes: file.holes(), file }
+    }
+
+    /// The pages that are still damaged.
+    #[must_use]
+    pub fn holes(&self) -> &[Hole] {
+        &self.holes
+    }
+
+    /// Mends what one source can mend, and returns those holes. `ask` passes a question to the source's
+    /// [`Reader::rows_for`], and returns `None` if the source does not answer.
+    ///
+    /// # Errors
+    /// If the disk fails. The process must stop then.
+    pub fn mend(
+        &mut self,
+        mut ask: impl FnMut(Bytes) -> Option<Bytes>,
+    ) -> Result<Vec<Hole>, Error> {
+        let mut mended = Vec::new();
+        let mut holes = std::mem::take(&mut self.holes).into_iter();
+        while self.holes.len() < FAILURES_MAX
+            && let Some(hole) = holes.next()
+        {
+            let Some(answer) = question(&hole).map_or(Some(Bytes::new()), &mut ask) else {
+                self.holes.push(hole);
+                break;
+            };
+            let mut fields = fields(&answer);
+            let rows: Vec<_> = std::iter::from_fn(|| fields.next().zip(fields.next())).collect();
+            match self.file.mend(&hole, &rows)? {
+                true => mended.push(hole),
+                false => self.holes.push(hole),
+            }
+        }
+        self.holes.extend(holes);
+        if !mended.is_empty() {
+            self.file.sync_mended()?;
+        }
+        Ok(mended)
+    }
+}
+
+impl Reader {
+    /// Answers a question of a [`Mender`], from the file, with no more rows than a leaf can have. If this database is damaged, too, the answer
+    /// ends there.
+    #[must_use]
+    pub fn rows_for(&self, question: &[u8]) -> Bytes {
+        let [name, from, to] = fields(question).take(4).collect::<Vec<_>>()[..] else {
+            return Bytes::new();
+        };
+        let Some(bucket) = Bucket::ALL.into_iter().find(|bucket| bucket.name() == name) else {
+            return Bytes::new();
+        };
+        let mut answer = Vec::new();
+        let mut long_rows = 0;
+        // A scan of all layers reads ahead, and so would lose the last row before a damaged page.
+        let file = self.file();
+        if let Ok(Some(mut cursor)) = file.cursor(bucket.name()) {
+            let mut next = cursor.seek(from);
+            while let Ok(Some(row)) = next
+                && (to.is_empty() || row.key < to)
+                && long_rows <= LONG_LEAF_ROWS_MAX
+            {
+                put_field(&mut answer, row.key);
+                put_field(&mut answer, row.value);
+                long_rows += usize::from(answer.len() > PAGE_BYTES_MAX);
+                next = cursor.next();
+            }
+        }
+        answer.into()
+    }
+}
+
+/// `None` for the page that lists the buckets. It points to other pages, so it differs in each file.
+fn question(hole: &Hole) -> Option<Bytes> {
+    let [bucket] = &hole.bucket[..] else { return None };
+    let mut question = Vec::new();
+    for field in [&bucket[..], &hole.from, hole.to.as_deref().unwrap_or_default()] {
+        put_field(&mut question, field);
+    }
+    Some(question.into())
+}
+
+fn put_field(out: &mut Vec<u8>, field: &[u8]) {
+    out.put_u32(field.len() as u32);
+    out.put_slice(field);
+}
+
+/// The fields up to the first one that is cut short.
+fn fields(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (len, rest) = bytes.split_first_chunk()?;
+        let (field, rest) = rest.split_at_checked(u32::from_be_bytes(*len) as usize)?;
+        bytes = rest;
+        Some(field)
+    })
+}

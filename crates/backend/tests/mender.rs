@@ -1,0 +1,136 @@
+//! Damaged pages are mended with the right rows, and with no others.
+
+use std::path::Path;
+
+use backend::{Backend, Bucket, Committer, Mender, Options, Reader};
+use bytes::Bytes;
+use platform::{Disk, File, MemDisk, Open};
+
+const PATH: &str = "/d/db";
+const PAGE_BYTES: usize = 4096;
+
+struct Database {
+    disk: MemDisk,
+    backend: Backend,
+    committer: Committer<MemDisk>,
+}
+
+impl Database {
+    /// A sealed database with rows of many sizes. The size of its commits decides which rows share a page.
+    fn new(rows: u32, batch: u32, fill: u8) -> Self {
+        let disk = MemDisk::new();
+        let options = Options { map_bytes: 16 << 20, alloc_bytes: 0, ..Options::default() };
+        let (mut backend, mut committer) =
+            Backend::open(disk.clone(), Path::new(PATH), options).expect("open");
+        committer.seal(&mut backend, |_| ()).expect("seal");
+        let mut database = Self { disk, backend, committer };
+        for number in 0..rows {
+            let len = if number % 40 == 7 { 70_000 } else { number as usize * 37 % 900 };
+            database.backend.put(Bucket::Key, &number.to_be_bytes(), vec![fill; len].into());
+            if number % batch == 0 || number == rows - 1 {
+                database.commit();
+            }
+        }
+        database
+    }
+
+    fn commit(&mut self) {
+        let batch = self.backend.freeze().expect("rows");
+        self.backend.handle_committed(self.committer.commit(batch).expect("commit"));
+    }
+
+    fn bytes(&self) -> Vec<u8> {
+        let file = self.disk.open(Path::new(PATH), Open::Read).expect("open");
+        let mut bytes = vec![0; file.len().expect("a length") as usize];
+        file.read_exact_at(&mut bytes, 0).expect("read");
+        bytes
+    }
+
+    /// The leaves of the bucket `key`.
+    fn leaves(&self) -> Vec<u64> {
+        let free = bolt::free_pages(&self.committer.view()).expect("sound");
+        let is_leaf = |(id, page): &(u64, &[u8])| {
+            page[..8] == id.to_le_bytes()
+                && page[8..10] == [2, 0]
+                && page[16] == 0
+                && !free.contains(id)
+        };
+        (0..).zip(self.bytes().chunks(PAGE_BYTES)).filter(is_leaf).map(|(id, _)| id).collect()
+    }
+
+    fn zero(&self, page: u64) {
+        let file = self.disk.open(Path::new(PATH), Open::ReadWrite).expect("open");
+        file.write_all_at(&[0; PAGE_BYTES], page * PAGE_BYTES as u64).expect("write");
+    }
+
+    /// Returns the number of pages that are still damaged.
+    fn mend(&self, ask: impl FnMut(Bytes) -> Option<Bytes>) -> usize {
+        let mut mender = Mender::new(self.committer.view());
+        mender.mend(ask).expect("the disk works");
+        mender.holes().len()
+    }
+
+    fn mend_from(&self, donor: &Reader) -> usize {
+        self.mend(|question| Some(donor.rows_for(&question)))
+    }
+}
+
+#[test]
+fn each_leaf_gets_its_very_bytes_from_a_database_with_other_pages_and_later_rows() {
+    let (own, donor) = (Database::new(200, 3, 1), Database::new(260, 50, 1));
+    let (sound, leaves) = (own.bytes(), own.leaves());
+    assert!(leaves.len() > 20);
+    leaves.iter().for_each(|page| own.zero(*page));
+    assert_eq!(own.mend_from(&donor.backend.reader()), 0);
+    assert!(own.bytes() == sound);
+}
+
+#[test]
+fn wrong_rows_and_broken_answers_change_nothing() {
+    let own = Database::new(200, 3, 1);
+    let (right, wrong) = (Database::new(200, 3, 1), Database::new(200, 3, 2));
+    let leaves = own.leaves();
+    leaves.iter().for_each(|page| own.zero(*page));
+    let damaged = own.bytes();
+    assert_eq!(own.mend_from(&wrong.backend.reader()), leaves.len());
+    assert_eq!(own.mend(|_| None), leaves.len());
+    let changes: [fn(&mut Vec<u8>); 3] = [|it| it.truncate(9), |it| it[0] = 0xff, |it| it[7] ^= 1];
+    for change in changes {
+        let left = own.mend(|question| {
+            let mut answer = right.backend.reader().rows_for(&question).to_vec();
+            change(&mut answer);
+            Some(answer.into())
+        });
+        assert_eq!(left, leaves.len());
+    }
+    assert!(own.bytes() == damaged);
+    assert!(right.backend.reader().rows_for(b"\0\0\0\x03key\xff").is_empty());
+}
+
+#[test]
+fn databases_with_damage_in_neighbouring_pages_mend_each_other() {
+    let both = [(); 2].map(|()| Database::new(200, 3, 1));
+    let sound = both[0].bytes();
+    for (number, page) in both[0].leaves().into_iter().enumerate() {
+        both[number % 2].zero(page);
+    }
+    assert_eq!(both[0].mend_from(&both[1].backend.reader()), 0);
+    assert_eq!(both[1].mend_from(&both[0].backend.reader()), 0);
+    assert!(both.iter().all(|database| database.bytes() == sound));
+}
+
+#[test]
+fn a_commit_does_not_fail_at_the_damaged_neighbour_of_a_page_that_it_empties() {
+    for leaf in 0..Database::new(39, 39, 1).leaves().len() {
+        let mut own = Database::new(39, 39, 1);
+        own.zero(own.leaves()[leaf]);
+        let rows = own.backend.reader();
+        for key in (0..39_u32).filter(|number| number % 8 != 0).map(u32::to_be_bytes) {
+            if rows.get(Bucket::Key, &key).is_ok() {
+                own.backend.write().delete(Bucket::Key, &key);
+            }
+        }
+        own.commit();
+        assert_eq!(own.mend_from(&Database::new(39, 39, 1).backend.reader()), 0);
+    }
+}

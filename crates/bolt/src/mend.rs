@@ -1,0 +1,75 @@
+//! Writes a damaged page again, with the very bytes that it had.
+//!
+//! The checksum in the parent proves the bytes, so it does not matter where they come from. No commit is needed, and a crash
+//! leaves the page mended or damaged.
+
+use crate::layout::Pointer;
+use crate::node::Node;
+use crate::spill::encode;
+use crate::{Error, Hole, ReadTx};
+
+/// How many rows bbolt leaves together on a leaf, however long they are.
+pub const LONG_LEAF_ROWS_MAX: usize = 5;
+
+impl ReadTx {
+    /// Mends a page that is damaged only on the disk, with the copy in the system's cache. Returns whether there was one.
+    ///
+    /// # Errors
+    /// As [`ReadTx::mend`].
+    pub fn mend_from_cache(&self, hole: &Hole) -> Result<bool, Error> {
+        match self.pages().raw(hole.pointer) {
+            Ok((_, cached)) => self.write_if_proven(hole, &Vec::from(cached)),
+            Err(_) => Ok(false),
+        }
+    }
+
+    /// Mends a leaf, given the rows that another database has in the hole. Returns whether they were the right ones. At the end
+    /// of a bucket, later rows may follow them. The page is durable after [`ReadTx::sync_mended`].
+    ///
+    /// # Errors
+    /// If the disk fails, or the file was opened only for reading.
+    ///
+    /// # Panics
+    /// If another transaction has found the hole. Only a live one keeps the page from being reused.
+    pub fn mend(&self, hole: &Hole, rows: &[(&[u8], &[u8])]) -> Result<bool, Error> {
+        let page_size = self.page_size() as usize;
+        let mut leaf = Node::empty_leaf();
+        let mut long_rows = 0;
+        for (count, (key, value)) in (1..).zip(rows) {
+            if leaf.put(key, value, false).is_err() || long_rows > LONG_LEAF_ROWS_MAX {
+                break;
+            }
+            long_rows += usize::from(leaf.size() > page_size);
+            if hole.to.is_some() && count < rows.len() {
+                continue;
+            }
+            let pages = leaf.size().div_ceil(page_size);
+            let mut bytes = Vec::with_capacity(pages * page_size);
+            encode(&leaf, 0..leaf.len(), hole.pointer.id, pages as u32 - 1, &mut bytes);
+            bytes.resize(pages * page_size, 0);
+            if self.write_if_proven(hole, &bytes)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Makes the mended pages durable.
+    ///
+    /// # Errors
+    /// If the disk fails. The process must stop then, as after a failed commit.
+    pub fn sync_mended(&self) -> Result<(), Error> {
+        self.pages().source.sync_data().map_err(Error::disk("sync", self.path()))
+    }
+
+    fn write_if_proven(&self, hole: &Hole, bytes: &[u8]) -> Result<bool, Error> {
+        assert_eq!(hole.txid, self.txid(), "a hole is mended in the transaction that found it");
+        let offset = hole.pointer.id.saturating_mul(self.page_size().into());
+        let is_inside = offset.saturating_add(bytes.len() as u64) <= self.size();
+        if !is_inside || Pointer::sealed(hole.pointer.id, bytes) != hole.pointer {
+            return Ok(false);
+        }
+        let written = self.pages().source.write_all_at(bytes, offset);
+        written.map(|()| true).map_err(Error::disk("write", self.path()))
+    }
+}
