@@ -64,7 +64,7 @@ heartbeat-interval: 100
 election-timeout: 1000
 # The healthy member with the highest number leads. The default is 0. [ours]
 #leader-priority: 1
-# Replace damaged or lost data with that of the other members. Read docs/self-healing.md first. [ours]
+# Repair damaged or lost data with that of the other members. Read docs/self-healing.md first. [ours]
 #self-heal: true
 
 # --- Monitoring

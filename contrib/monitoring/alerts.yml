@@ -96,12 +96,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot heal by itself. `etcdctl endpoint self-heal` says what to do."
 
-      # A member restarts to heal, so the increase of a counter could be missed.
+      # A member restarts to heal, so only a counter that is kept on its disk can be used.
       - alert: EtcdSelfHealed
-        expr: time() - (etcd_server_self_heal_last_replacement_timestamp_seconds > 0) < 3600
+        expr: |
+          time() - (etcd_server_self_heal_last_replacement_timestamp_seconds > 0) < 3600
+            or sum without (kind) (increase(etcd_server_self_heal_repairs_total[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has replaced damaged or lost data. Check its disk."
+          summary: "{{ $labels.instance }} has repaired or replaced damaged or lost data. Check its disk."
 
       - alert: EtcdAuditsNotConfirmed
         expr: etcd_server_self_heal_last_audit_verdict{verdict="confirmed"} == 0

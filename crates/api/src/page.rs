@@ -66,6 +66,8 @@ pages! {
         Promote = "/members/promote/",
         HashKv = "/members/hashkv",
         History = "/members/history",
+        Rows = "/members/rows",
+        Database = "/members/database",
         DefragTurn = "/members/defrag",
         DowngradeEnabled = "/downgrade/enabled",
         LeaseRenew = "/leases",

@@ -1,22 +1,29 @@
 //! The decisions of `--self-heal`, which the server and the simulator both carry out.
 //!
-//! There is one remedy for all losses: the member is removed, and a *successor* with a new id joins as a learner. To raft the
-//! old member has crashed for good, so no quorum can count a vote or an entry that it has forgotten.
+//! Raft's promises are in the log, so a member whose log is intact is *repaired* under its id. It mends damaged leaves with rows
+//! from any member ([`backend::Mender`]), and otherwise takes a copy of a database that a majority confirms.
 //!
-//! Two conditions guard that remedy. The other voters must have a quorum without the member, and their [`History`] must
+//! A member that has lost its log, or that no other gives data, is *replaced*: it is removed, and a *successor* with a new id
+//! joins as a learner. To raft the old member has crashed for good, so no quorum can count a vote or an entry that it has forgotten.
+//!
+//! Two conditions guard a copy and a replacement. The other voters must have a quorum without the member, and their [`History`] must
 //! contain all that the member holds. Otherwise the member keeps its data, runs if it can, and raises an alarm.
 //!
 //! ```text
 //! Sound --damage--> Damaged, Lost, Removed --both conditions hold--> Replacing --removed, added--> Verifying --> Sound
 //!   ^                  |        |                                       ^                              |
-//!   +--they do not-----+        +--other history--> Foreign             +--the new data is damaged-----+
+//!   +--repaired, or----+        +--other history--> Foreign             +--the new data is damaged-----+
+//!      they do not
 //! ```
+//!
+//! Raft cannot tell two histories apart, so its messages pass only between members that [`History::admits`].
 //!
 //! [`Precheck`] and [`Admission`] decide before the member starts, and [`Monitor`] while it runs. They record the stage in a journal
 //! ([`Files`]) before they act on it, so each step can be repeated after a crash.
 
 mod admission;
 mod audit;
+mod copy;
 mod files;
 mod history;
 mod holdings;
@@ -30,12 +37,13 @@ mod vacancy;
 mod witness;
 
 pub use admission::{Admission, Answer, Applicant, Join, Round, Start, Step};
-pub use audit::{Audit, Verdict, check_pages, local_hash};
+pub use audit::{Audit, Verdict, check_database, check_pages};
+pub use copy::revision_to_compare;
 pub use files::{Files, Loss};
 pub use history::History;
 pub use monitor::{Action, Facts, Monitor, MonitorOptions};
 pub use obstacle::{Obstacle, Refusal};
 pub use precheck::Precheck;
-pub use status::{LastAudit, Replacement, Status};
+pub use status::{LastAudit, Repairs, Replacement, Status};
 pub use successor::is_replaced;
 pub use witness::{PeerHash, Testimony, Witness};

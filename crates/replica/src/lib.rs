@@ -21,6 +21,7 @@ mod leases;
 mod log_cache;
 mod log_writer;
 mod message;
+mod opening;
 mod pace;
 mod reads;
 pub mod relay;
@@ -31,6 +32,7 @@ pub use log_writer::LogWriter;
 pub use message::{
     ConfProposal, Effect, Event, LeaseAnswer, LeaseQuestion, LogStep, Persist, Proposal, ReadDelay,
 };
+pub use opening::Opening;
 pub use replica::{
     Boot, BootError, HELD_PROPOSALS_MAX, INFLIGHT_MESSAGES_MAX, Options, Promoter, Replica,
     UNAPPLIED_MAX,

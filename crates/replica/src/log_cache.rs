@@ -11,6 +11,8 @@ use raft::{
 };
 use wal::{Excerpt, Lookup};
 
+use crate::Opening;
+
 /// Entries leave the memory in about this many groups for each time the limit.
 const GROUPS: usize = 8;
 /// The fewest and the most bytes that are read for a follower at once. Each excerpt costs it a round trip.
@@ -33,6 +35,7 @@ pub(crate) struct LogCache {
     bytes_max: usize,
     /// The memory of all entries that have been committed since the start.
     committed_bytes: u64,
+    opening: Opening,
     /// What has been read for each follower; `None` while a lookup is under way.
     excerpts: BTreeMap<u64, Option<Excerpt>>,
 }
@@ -55,6 +58,7 @@ impl LogCache {
             bytes: 0,
             bytes_max,
             committed_bytes: 0,
+            opening: Opening::default(),
             excerpts: BTreeMap::new(),
         }
     }
@@ -71,13 +75,20 @@ impl LogCache {
         self.committed_bytes
     }
 
+    pub(crate) fn opening(&self) -> Opening {
+        self.opening
+    }
+
     /// Extends the log, or replaces its uncommitted end.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
+        let recent = &self.recent;
+        self.opening.follow(entries, |index| recent.term(index.checked_sub(1)?).ok());
         self.recent.append(entries);
     }
 
     /// Replaces the whole log by a snapshot.
     pub(crate) fn replace(&mut self, snapshot: Snapshot) -> Result<(), StorageError> {
+        self.opening = Opening::default();
         self.recent.apply_snapshot(snapshot.clone())?;
         let index = snapshot.metadata.index;
         self.terms = [EntryId { term: self.recent.term(index)?, index }].into();

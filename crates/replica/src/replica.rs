@@ -99,6 +99,12 @@ impl Replica {
         self.committed
     }
 
+    /// How the last term of the log begins. With self-healing, the history must have it before the effects of a flush are performed.
+    #[must_use]
+    pub fn opening(&self) -> crate::Opening {
+        self.node.storage().opening()
+    }
+
     /// The last index that [`Event::Applied`] has reported.
     #[must_use]
     pub fn applied(&self) -> u64 {

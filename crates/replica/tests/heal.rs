@@ -251,7 +251,7 @@ impl Running {
         let witnesses = (2..).zip(witnesses).collect();
         let audit = Audit { is_current: true, own, damage: None, hashes: vec![hash(5)], witnesses };
         let actions = self.with_facts(|monitor, facts| monitor.on_audit(facts, audit));
-        actions.expect("a journal").iter().any(|action| matches!(action, Action::Stop(_)))
+        actions.expect("a journal").iter().any(|action| matches!(action, Action::Stop(..)))
     }
 }
 
@@ -404,5 +404,29 @@ fn a_member_stays_out_of_a_cluster_with_another_token() {
         let step = join(&empty_files(), 4, is_founder, token, list);
         assert_eq!(matches!(step, Step::Propose { .. }), joins, "{token:?} {step:?}");
         assert_eq!(matches!(step, Step::Refuse(Refusal::OtherToken(_))), !joins);
+    }
+}
+
+#[test]
+fn a_leader_whose_data_is_in_doubt_sends_no_snapshot_although_the_quorum_needs_it() {
+    for (damage, theirs, hands_over) in [(None, 6, false), (Some("a page".to_owned()), 5, true)] {
+        let mut running = Running::new(stopped_files(None));
+        let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
+        let witnesses = [(2, witness(false, PeerHash::Known(hash(theirs))))].into();
+        let audit = Audit { damage, hashes: vec![hash(5)], witnesses, ..Audit::default() };
+        let mut actions = running
+            .with_facts(|monitor, facts| monitor.on_audit(facts, audit.clone()))
+            .expect("a journal");
+        for to in [2, 3] {
+            running.monitor.hold_snapshot(raft::Message { to, ..raft::Message::default() });
+        }
+        actions.extend(running.with_facts(Monitor::poll).expect("a poll"));
+        actions.extend(
+            running.with_facts(|monitor, facts| monitor.on_audit(facts, audit)).expect("a journal"),
+        );
+        assert!(!actions.iter().any(|action| matches!(action, Action::SendSnapshot(_))));
+        let is_handover =
+            |it: &Action| matches!(it, Action::Consensus(replica::Event::TransferLeader(2)));
+        assert_eq!(actions.iter().any(is_handover), hands_over);
     }
 }

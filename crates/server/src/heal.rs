@@ -2,7 +2,7 @@
 //!
 //! [`admission`] runs before the member starts, and [`monitor`] while it runs. A member that finds damage cannot stop in an
 //! orderly way, because that would write to the damaged database. It records the damage and ends ([`DamageExit`]), and the next
-//! start replaces it. In a dry run only the monitor runs.
+//! start repairs or replaces it. In a dry run only the monitor runs.
 
 mod admission;
 mod audit;
@@ -67,7 +67,7 @@ pub(crate) fn launch_dry<T>(
     let started = start(&plain_start(config), Some(Arc::new(HealRecord::new(history, true))));
     started.inspect_err(|error| {
         if is_damage(error) {
-            warn!(%error, "self-heal: without the dry run, this member would now try to be replaced");
+            warn!(%error, "self-heal: without the dry run, this member would now try to be repaired or replaced");
         }
     })
 }
@@ -103,6 +103,15 @@ fn is_damage(error: &StartError) -> bool {
             !matches!(source, BootError::Config(_) | BootError::Bootstrap(_))
         }
         _ => false,
+    }
+}
+
+/// Logs pages that were mended with the rows of other members. A damaged disk can have millions.
+fn log_mended(holes: &[backend::Hole]) {
+    if let Some(first) = holes.first() {
+        let rows = mvcc::describe_hole(first);
+        let advice = "check this member's disk and memory";
+        warn!(pages = holes.len(), error = %first.damage, rows, advice, "self-heal: mended damaged pages");
     }
 }
 
@@ -142,7 +151,7 @@ fn restart(reason: &str, recorded: io::Result<()>) -> ! {
             std::process::exit(1);
         }
     }
-    error!(reason, "self-heal: this member stops serving to be replaced");
+    error!(reason, "self-heal: this member stops serving to be repaired or replaced");
     if let Err(err) = recorded {
         fatal("self-heal: failed to record the damage; repair or replace the disk", &err);
     }

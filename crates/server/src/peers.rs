@@ -2,6 +2,7 @@
 
 mod answer;
 pub(crate) mod ask_leader;
+pub(crate) mod donor;
 pub(crate) mod members;
 pub(crate) mod promotion;
 mod promotion_line;

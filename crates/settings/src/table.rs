@@ -240,7 +240,7 @@ declare! {
         /// Reject reconfiguration requests that would cause quorum loss.
         STRICT_RECONFIG_CHECK: Bool = flag("strict-reconfig-check", "true") => config(strict_reconfig_check);
 
-        /// Replace this member with data from the others when its own data is damaged or gone.
+        /// Repair or replace this member with data from the others when its own data is damaged or gone.
         SELF_HEAL: Bool = flag("self-heal", "false").not_in_etcd() => config(self_heal);
 
         /// Audit this member's data and report what --self-heal would do, but do none of it.

@@ -53,9 +53,30 @@ pub fn missing(counts: &BTreeMap<&'static str, u64>, options: &Options) -> Vec<&
     all.into_iter().filter(|name| counts.get(name).is_none_or(|count| *count == 0)).collect()
 }
 
+/// The limits and excuses that so many runs have needed more often than their ceilings allow, each with what was allowed.
+#[must_use]
+pub fn too_frequent(counts: &BTreeMap<&'static str, u64>, runs: u64) -> Vec<(&'static str, u64)> {
+    let ceilings = mistakes::ceilings().chain(healing::CEILINGS);
+    let allowed = ceilings.map(|(name, per_thousand)| {
+        let expected = per_thousand * runs / 1000;
+        // Few runs can be unlucky.
+        (name, expected + 3 * expected.isqrt() + 2)
+    });
+    allowed.filter(|(name, most)| counts.get(name).is_some_and(|count| count > most)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_limit_that_is_met_too_often_is_reported() {
+        for (name, per_thousand) in mistakes::ceilings().chain(healing::CEILINGS) {
+            let found = |count| too_frequent(&[(name, count)].into(), 100_000);
+            assert!(found(100 * per_thousand).is_empty());
+            assert_eq!(found(200 * per_thousand).first().map(|it| it.0), Some(name));
+        }
+    }
 
     #[test]
     fn coverage_reports_events_that_never_happened() {

@@ -4,6 +4,7 @@
 mod checks;
 mod damage;
 mod plan;
+mod repair;
 mod survey;
 
 use std::io;
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
+use bytes::Bytes;
 use cluster::Member;
 use platform::MemDisk;
 use replica::heal::{
@@ -18,6 +20,7 @@ use replica::heal::{
 };
 use replica::{ConfProposal, Event, Promoter};
 
+pub(crate) use self::checks::CEILINGS;
 pub(crate) use self::damage::has_stray_row;
 use self::survey::Round;
 use crate::plan::MS;
@@ -31,7 +34,7 @@ const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// What must happen at least once in many runs.
-pub(crate) const EVENTS: [&str; 17] = [
+pub(crate) const EVENTS: [&str; 20] = [
     "emptied disk",
     "emptied log",
     "flipped bit",
@@ -44,6 +47,9 @@ pub(crate) const EVENTS: [&str; 17] = [
     "snapshot withheld",
     "admission interrupted",
     "successor started",
+    "page mended",
+    "database copied",
+    "copy refused",
     "member healed",
     "CORRUPT alarm cleared",
     "learner promoted automatically",
@@ -60,6 +66,12 @@ pub struct Healer {
     round: Option<Round>,
     /// Whether the site has lost data and is not healed yet.
     is_hit: bool,
+    /// Whether that loss may have touched its log. Otherwise it must keep its id.
+    is_log_hit: bool,
+    /// What it has last sent ahead of a message.
+    introduction: Bytes,
+    /// Whether it has refused a message since its monitor's last turn.
+    has_refused: bool,
     /// Whether the other founders have stored that it has run.
     is_established: bool,
     /// Whether its last admission was refused.
@@ -187,12 +199,14 @@ impl World {
         if let Some(process) = &mut self.sites[site].process {
             process.held_snapshots = Some(Vec::new());
             history.start_at(process.applier.applied(), process.reader.current_revision());
+            history.set_opening(process.replica.opening());
             process.history = Some(history);
             let promoter = Promoter::default();
             self.begin_task(site, Task::Running { monitor, promoter, since: self.now });
         } else if is_damaged && !matches!(start, Start::Forced) {
             self.expect_damage(site, "damage found at the start");
-            files.record_loss(Loss::Damage, "the start has failed")?;
+            // The power may have failed, which gives the site another disk.
+            self.sites[site].files().record_loss(Loss::Damage, "the start has failed")?;
         }
         Ok(())
     }
@@ -266,15 +280,19 @@ impl World {
     }
 
     fn step_admission(&mut self, site: usize, round: &Round) -> io::Result<()> {
+        self.mend_waiting(site)?;
         let calls = self.calls_to(site);
-        let answers = self.answers(site, round);
+        let answers = self.answers(site, round, None);
         let witnesses = self.still_current(round);
         let operations = self.sites[site].disk.operations();
         let Some(Task::Admission { admission, .. }) = &mut self.sites[site].healer.task else {
             return Ok(());
         };
         calls.into_iter().for_each(|(from, to, urls)| admission.on_call(from, to, urls));
-        let step = admission.step(&answers);
+        let step = admission.step(&answers).and_then(|step| match step {
+            Step::Copy(url) => self.copy_database(site, &url, round),
+            step => Ok(step),
+        });
         if self.sites[site].disk.operations() != operations {
             self.judge_files(site, &witnesses);
         }
@@ -291,12 +309,14 @@ impl World {
             }
             Step::Propose { message, .. } => {
                 self.sites[site].healer.busy_until = self.now;
+                self.expect_lost_log(site);
                 self.judge_proposal(site, &message, &witnesses);
                 self.send(site, *message);
             }
+            Step::Copy(_) => unreachable!("a copy leads to another step"),
             Step::Wait(obstacle) => {
                 self.sites[site].healer.obstacle = Some(obstacle);
-                if obstacle == heal::Obstacle::Pause {
+                if matches!(obstacle, heal::Obstacle::Pause | heal::Obstacle::Overtaken) {
                     self.sites[site].healer.busy_until = self.now;
                 }
                 return Ok(());
@@ -308,16 +328,20 @@ impl World {
     }
 
     fn step_monitor(&mut self, site: usize, round: Option<Round>) -> io::Result<()> {
-        let audit = round.map(|round| self.audit(site, round));
+        let audit = round.map(|round| self.audit(site, round)).transpose()?;
         let is_audit = audit.is_some();
         let operations = self.sites[site].disk.operations();
         let Site { process: Some(process), healer, .. } = &mut self.sites[site] else {
             return Ok(());
         };
         let Some(Task::Running { monitor, since, .. }) = &mut healer.task else { return Ok(()) };
+        let uptime = Duration::from_nanos(self.now - *since);
+        if !is_audit && std::mem::take(&mut healer.has_refused) {
+            monitor.note_refusal(uptime);
+        }
         let facts = Facts {
             releases: &std::collections::BTreeMap::new(),
-            uptime: Duration::from_nanos(self.now - *since),
+            uptime,
             time: Duration::from_nanos(self.now),
             history: process.history.as_ref().expect("a member that heals keeps its history"),
             cluster: process.applier.cluster(),
@@ -365,15 +389,16 @@ impl World {
                 self.count_fault("CORRUPT alarm cleared");
                 self.propose_corrupt_alarm(site, AlarmAction::Deactivate, id);
             }
-            heal::Action::Stop(reason) => {
+            heal::Action::Stop(loss, reason) => {
                 let name = match self.sites[site].serves() {
+                    _ if loss == Loss::Entries => "history given up",
                     true => "damage found by an audit",
                     false => "snapshot failed verification",
                 };
                 self.expect_damage(site, name);
-                self.judge_stop(site);
+                self.judge_stop(site, loss);
                 if let Some((monitor, _)) = self.sites[site].monitor() {
-                    monitor.record_loss(Loss::Damage, &reason)?;
+                    monitor.record_loss(loss, &reason)?;
                 }
                 self.kill(site);
                 self.restart_to_heal(site);

@@ -136,6 +136,7 @@ fn run_all(options: &Options) -> bool {
             }
         }
     });
+    summary.expect_ceilings();
     summary.expect_all_kinds(&options.run);
     summary.print(begin.elapsed());
     summary.failed == 0

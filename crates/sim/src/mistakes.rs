@@ -1,21 +1,24 @@
 //! Runs in which an operator makes mistakes. Self-healing must not make any of them worse.
 //!
 //! ```text
-//! seed -> Schedule -+-> run with self-healing: each of its deeds is judged at once -> Outcome -+-> compared
-//!                   +-> twin without it ---------------------------------------------> Outcome -+
+//! seed -> Schedule -+-> run with self-healing: its deeds and its end are judged -> Outcome -+-> compared
+//!                   +-> twin without it -----------------------------------------> Outcome -+
 //! ```
 //!
 //! Mistakes break the assumptions of raft, so members may diverge or panic in both runs, and the checks of ordinary runs are
-//! off. `deeds.rs` has the rules for what self-healing does, and `outcome.rs` the comparison with all its excuses.
+//! off. `rule.rs` has the rule for the data, and `deeds.rs` those for what self-healing does. They have no excuses.
+//! `outcome.rs` compares how much the two runs serve.
 
 mod deeds;
 mod operator;
 mod outcome;
+mod rule;
 mod schedule;
 mod supervisor;
 mod volume;
 mod writes;
 
+use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use self::operator::{Machine, Operator};
@@ -33,7 +36,7 @@ const RERUNS: u64 = 8;
 const TWIN_RERUNS: u64 = 200;
 
 /// What must happen at least once in many runs.
-pub(crate) const EVENTS: [&str; 28] = [
+pub(crate) const EVENTS: [&str; 33] = [
     "one volume late",
     "some volumes late",
     "all volumes late",
@@ -61,8 +64,22 @@ pub(crate) const EVENTS: [&str; 28] = [
     "member stopped to heal",
     "files moved aside",
     "successor started",
+    "page mended",
+    "database copied",
+    "message of another history",
+    "history given up",
     "better than the twin",
+    TWIN_BREAKS_RULE,
 ];
+
+/// Shows that the rule can be broken, and that its check notices.
+const TWIN_BREAKS_RULE: &str = "the twin breaks the rule";
+
+/// How many of a thousand runs may meet each limit or need each excuse.
+pub(crate) fn ceilings() -> impl Iterator<Item = (&'static str, u64)> {
+    let excuses = Excuse::ALL.into_iter().map(|(_, name, ceiling)| (name, ceiling));
+    excuses.chain([(rule::UNCONTRADICTED, 10)])
+}
 
 impl Plan {
     /// Draws a run whose only faults and calls are those of its schedule.
@@ -95,13 +112,16 @@ struct Trial<'a> {
     plan: Plan,
     rng: Rng,
     options: &'a Options,
+    /// The reports of the runs with other luck that have found something.
+    failed_reruns: RefCell<Vec<Report>>,
 }
 
 /// Runs a seed with self-healing and without, and compares the two.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Report {
     let mut rng = Rng::new(seed);
-    let trial = Trial { seed, plan: Plan::mistakes(&mut rng), rng, options };
+    let plan = Plan::mistakes(&mut rng);
+    let trial = Trial { seed, plan, rng, options, failed_reruns: RefCell::default() };
     let (mut report, healed) = trial.play(true, 0);
     for story in trial.plan.schedule.iter().flat_map(|schedule| &schedule.stories) {
         *report.counts.entry(story).or_default() += 1;
@@ -119,6 +139,9 @@ pub fn run(seed: u64, options: &Options) -> Report {
     if !twin.harms_beyond(&healed).is_empty() {
         report.counts.insert("better than the twin", 1);
     }
+    if !twin.evidence.violations().is_empty() {
+        report.counts.insert(TWIN_BREAKS_RULE, 1);
+    }
     for (harm, detail) in healed.harms_beyond(&twin) {
         let limit = healed.known_limit(harm, &twin);
         let luck = || trial.blame_luck(harm, &healed, &twin, limit.is_none());
@@ -127,15 +150,21 @@ pub fn run(seed: u64, options: &Options) -> Report {
             None => report.violations.push(format!("{harm}, but not in the twin: {detail}")),
         }
     }
+    for rerun in trial.failed_reruns.take() {
+        report.story.extend(rerun.story);
+        report
+            .violations
+            .extend(rerun.violations.iter().map(|it| format!("with other luck: {it}")));
+    }
     report
 }
 
 impl Trial<'_> {
     /// Plays the schedule. `luck` chooses all that the schedule leaves open, such as delays and the winners of elections.
     fn play(&self, heals: bool, luck: u64) -> (Report, Outcome) {
-        let tells = self.options.tell && luck == 0;
-        let mut trace = if tells { Trace::telling() } else { Trace::default() };
-        trace.say(0, || format!("--- self-healing: {heals}; {:?}", self.plan.settings));
+        let mut trace = if self.options.tell { Trace::telling() } else { Trace::default() };
+        trace
+            .say(0, || format!("--- self-healing: {heals}; luck {luck}; {:?}", self.plan.settings));
         let rng = Rng::new(self.rng.clone().draw() ^ luck).fork();
         let mut world = World::new(Plan { heals, ..self.plan.clone() }, rng, trace);
         world.mask = self.options.mask.clone();
@@ -146,10 +175,21 @@ impl Trial<'_> {
             world.observer.violations.push(format!("panic: {}", panic_text(&*panic)));
             Outcome::default()
         });
+        if heals {
+            world.observer.violations.extend(outcome.evidence.violations());
+        }
         world.trace.say(world.now, || format!("{outcome:?}"));
         let mut report = run::report(self.seed, world, 0);
         report.counts.retain(|_, count| *count > 0);
         (report, outcome)
+    }
+
+    fn rerun(&self, heals: bool, luck: u64) -> Outcome {
+        let (report, outcome) = self.play(heals, luck);
+        if !report.violations.is_empty() {
+            self.failed_reruns.borrow_mut().push(report);
+        }
+        outcome
     }
 
     /// Plays the schedule again and again, to find out whether a harm is due to chance. The long search among twins is made
@@ -167,7 +207,7 @@ impl Trial<'_> {
         };
         let (mut twins, mut is_comparable) = (Vec::new(), healed.has_same_members(first));
         for luck in 1..=RERUNS {
-            let (_, twin) = self.play(false, luck);
+            let twin = self.rerun(false, luck);
             if !is_worse(healed, &twin) {
                 return Some(Excuse::Luck);
             }
@@ -182,13 +222,13 @@ impl Trial<'_> {
         }
         let reruns = (1..=RERUNS).zip(&twins);
         let again = reruns.filter(|(luck, twin)| {
-            let (_, healed) = self.play(true, *luck);
+            let healed = self.rerun(true, *luck);
             healed.has_same_members(twin) && is_worse(&healed, twin)
         });
         if again.count() < RERUNS as usize / 2 {
             return Some(Excuse::Rare);
         }
-        let mut further = (RERUNS + 1..=TWIN_RERUNS).map(|luck| self.play(false, luck).1);
+        let mut further = (RERUNS + 1..=TWIN_RERUNS).map(|luck| self.rerun(false, luck));
         further.any(|twin| !is_worse(healed, &twin)).then_some(Excuse::Luck)
     }
 }

@@ -40,6 +40,14 @@ impl Summary {
         }
     }
 
+    /// Counts each limit that was met too often as a failure.
+    pub(crate) fn expect_ceilings(&mut self) {
+        for (name, most) in coverage::too_frequent(&self.counts, self.passed + self.failed) {
+            println!("more than {most} times: {name}");
+            self.failed += 1;
+        }
+    }
+
     /// Counts each expected event that has never happened as a failure, if the run had enough seeds.
     pub(crate) fn expect_all_kinds(&mut self, options: &Options) {
         if self.passed + self.failed < coverage::SEEDS_MANY {

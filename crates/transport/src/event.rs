@@ -1,9 +1,13 @@
 //! The events that the transport reports to its owner, and the requests that it passes on.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use raft::{Message, SnapshotStatus};
 use tokio::sync::oneshot;
+
+use crate::Donor;
 
 /// Something that consensus has to know.
 #[derive(Debug)]
@@ -45,6 +49,23 @@ pub trait Owner: Send + Sync + 'static {
     /// The channel on which the JSON of `/members/history` arrives, with which self-healing members compare their pasts. With
     /// `None` the page does not exist.
     fn history(&self) -> Option<oneshot::Receiver<String>> {
+        None
+    }
+
+    /// What other members must know about this one before they take its next messages. It travels ahead of them on each
+    /// connection, whenever it has changed, in a form that etcd ignores. It should be short.
+    fn introduction(&self) -> Bytes {
+        Bytes::new()
+    }
+
+    /// Whether a message of the member `from` may pass, given that member's [`Owner::introduction`]. This is not asked about
+    /// members whose introduction is empty.
+    fn admits(&self, _from: u64, _introduction: &[u8]) -> bool {
+        true
+    }
+
+    /// The data behind `/members/rows` and `/members/database`. With `None` these pages do not exist.
+    fn donor(&self) -> Option<Arc<dyn Donor>> {
         None
     }
 

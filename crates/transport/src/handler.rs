@@ -19,13 +19,13 @@ use crate::event::Caller;
 use crate::io::{Connection, Timed};
 use crate::response::{Page, TEXT, content, error, redirect, with_cluster_id, wrong_method};
 use crate::shared::Shared;
-use crate::{pages, probe, raft_pages, renewals, snapshot};
+use crate::{donation, pages, probe, raft_pages, renewals, snapshot};
 
 /// How long a connection may be idle, or take to send a request's head, unless the read timeout is longer. Members probe each
 /// other a second before the read timeout, over connections that they keep.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves one connection until it ends or the transport stops. While it brings a snapshot, it is served on the thread
+/// Serves one connection until it ends or the transport stops. While it carries a database, it is served on the thread
 /// `snapshots`. It returns with the next other request, because etcd uses the same connection for raft's messages.
 pub(crate) async fn serve(shared: Arc<Shared>, connection: Box<dyn Connection>, caller: Caller) {
     let (has_snapshot, mut changes) = watch::channel(false);
@@ -63,7 +63,8 @@ async fn serve_requests(
     let mut stopped = shared.stopped.subscribe();
     let service = service_fn(|request: Request<Incoming>| {
         let (shared, caller) = (Arc::clone(&shared), &caller);
-        let is_snapshot = request.uri().path().starts_with(snapshot::PATH);
+        let path = request.uri().path();
+        let is_snapshot = path.starts_with(snapshot::PATH) || path == PeerPage::Database.path();
         has_snapshot.send_if_modified(|was| std::mem::replace(was, is_snapshot) != is_snapshot);
         async move { Ok::<_, Infallible>(answer(&shared, request, caller).await) }
     });
@@ -129,6 +130,9 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, caller: &Calle
         }
         PeerPage::HashKv => pages::hash_kv(shared, method, &head.headers, &mut body).await,
         PeerPage::History => pages::history(shared, method).await,
+        PeerPage::Rows | PeerPage::Database => {
+            donation::serve(shared.owner.donor(), page, method, &head.headers, &mut body).await
+        }
         PeerPage::DefragTurn => pages::defrag_turn(shared, method),
         PeerPage::DowngradeEnabled => pages::downgrade_enabled(shared, method).await,
         PeerPage::LeaseRenew if head.headers.contains_key(renewals::MANY) => {

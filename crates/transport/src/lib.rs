@@ -29,6 +29,7 @@ pub mod codec;
 mod config;
 mod connect;
 mod connections;
+mod donation;
 mod event;
 mod handler;
 mod headers;
@@ -59,6 +60,7 @@ pub use accept::Socket;
 pub use client::{Answer, Call};
 pub use config::{Config, DEFAULT_IO_TIMEOUT};
 pub use connections::Connections;
+pub use donation::{Donor, Download};
 pub use event::{
     Caller, Event, HashKv, LeaseRefusal, LeaseTtl, MAX_LEARNERS_HEADER, Owner, Refusal, Request,
     Versions,
@@ -68,7 +70,7 @@ pub use incoming::MinThroughput;
 pub use incoming::MinThroughput as Pace;
 pub use io::Connection;
 pub use metrics::{Collectors, Metrics};
-pub use outsider::{Declined, decline, decline_request};
+pub use outsider::{Declined, decline, decline_or_donate, decline_request};
 pub use pipeline::PIPELINE_MESSAGES_MAX;
 pub use renewals::{LeasesPerRequest, RENEWALS_PER_REQUEST_MAX, Renewed};
 pub use secure::{Tls, TlsError, TlsFiles, TlsVersion};

@@ -1,18 +1,19 @@
 //! The peer protocol for a process that has no member id yet, and therefore no [`Transport`](crate::Transport).
 
 use std::convert::Infallible;
-use std::future::ready;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use api::page::PeerPage;
 use http::{HeaderValue, Method, StatusCode};
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 
 use crate::accept::open_socket;
 use crate::headers::{self, CLUSTER_ID, MIN_CLUSTER_VERSION, RAFT_TO, SERVER_FROM, SERVER_VERSION};
 use crate::io::Timed;
-use crate::{Call, DEFAULT_IO_TIMEOUT, PeerUrl, Socket, Tls, hex, response};
+use crate::{Call, DEFAULT_IO_TIMEOUT, Donor, PeerUrl, Socket, Tls, donation, hex, response};
 
 impl Call {
     /// A request that delivers one message of raft. The receiver answers with the status 204 if it takes the message.
@@ -52,14 +53,34 @@ pub async fn decline(socket: Socket, tls: Option<&Tls>, text: &'static str) -> O
 
 /// Like [`decline`], and returns more about the request.
 pub async fn decline_request(socket: Socket, tls: Option<&Tls>, text: &'static str) -> Declined {
+    decline_or_donate(socket, tls, text, None).await
+}
+
+/// Like [`decline_request`], but answers a request for rows, so that damaged members can mend each other.
+pub async fn decline_or_donate(
+    socket: Socket,
+    tls: Option<&Tls>,
+    text: &'static str,
+    donor: Option<Arc<dyn Donor>>,
+) -> Declined {
     let declined = OnceLock::new();
-    let page = |request: http::Request<_>| {
+    let page = |request: http::Request<Incoming>| {
         let id = |name| headers::parse_id(headers::text(request.headers(), &name));
         declined.get_or_init(|| Declined {
             peer_urls: headers::peer_urls(request.headers()),
             ids: id(SERVER_FROM).zip(id(RAFT_TO)),
         });
-        ready(Ok::<_, Infallible>(response::error(StatusCode::SERVICE_UNAVAILABLE, text)))
+        let (head, mut body) = request.into_parts();
+        let donor = donor.clone().filter(|_| head.uri.path() == PeerPage::Rows.path());
+        async move {
+            Ok::<_, Infallible>(match donor {
+                None => response::error(StatusCode::SERVICE_UNAVAILABLE, text),
+                donor => {
+                    donation::serve(donor, PeerPage::Rows, &head.method, &head.headers, &mut body)
+                        .await
+                }
+            })
+        }
     };
     let answer = async {
         let io = Timed::new(open_socket(tls, socket, tls.is_some()).await?.0, DEFAULT_IO_TIMEOUT);

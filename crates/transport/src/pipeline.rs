@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use data_encoding::BASE64;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use raft::{Message, MessageType, SnapshotStatus};
 use tokio::sync::{Mutex, mpsc};
 use tracing::{error, info};
 
-use crate::Config;
 use crate::body::OutBody;
 use crate::client::{ClientConnection, SendError, within};
 use crate::event::Event;
@@ -138,7 +138,8 @@ impl Pipeline {
         body: Bytes,
     ) -> Result<(), PostError> {
         let config = &self.shared.config;
-        let request = post_request(config, "/raft", "application/protobuf", OutBody::full(body))?;
+        let request =
+            post_request(&self.shared, "/raft", "application/protobuf", OutBody::full(body))?;
         let opened = match connection.take().filter(ClientConnection::is_usable) {
             Some(open) => open,
             None => ClientConnection::open_for_raft(url, config).await?,
@@ -153,7 +154,7 @@ impl Pipeline {
 
 /// Builds a request that carries a message or a snapshot.
 pub(crate) fn post_request(
-    config: &Config,
+    shared: &Shared,
     path: &'static str,
     content_type: &'static str,
     body: OutBody,
@@ -162,7 +163,12 @@ pub(crate) fn post_request(
     *request.method_mut() = Method::POST;
     *request.uri_mut() = path.parse().map_err(io::Error::other)?;
     request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    headers::identify(config, request.headers_mut());
+    headers::identify(&shared.config, request.headers_mut());
+    let introduction = shared.owner.introduction();
+    if !introduction.is_empty() {
+        let text = HeaderValue::try_from(BASE64.encode(&introduction)).map_err(io::Error::other)?;
+        request.headers_mut().insert(headers::INTRODUCTION, text);
+    }
     Ok(request)
 }
 

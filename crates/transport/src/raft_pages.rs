@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
+use data_encoding::BASE64;
 use http::header::HeaderValue;
 use http::{HeaderMap, Method, Response, StatusCode};
 use hyper::body::Incoming;
@@ -20,13 +21,18 @@ use crate::snapshot::receive;
 use crate::snapshot::resume::{self, Standing, Transfer};
 use crate::stream_writer::StreamType;
 
-/// Checks the version and the cluster of the sender. Remembers the URLs of a sender that is not known yet.
+/// Checks the version, the cluster and the introduction of the sender. Remembers the URLs of a sender that is not known yet.
 fn check(shared: &Arc<Shared>, headers: &HeaderMap) -> Result<(), Early> {
     headers::check(&shared.config, &shared.mismatches, headers)
         .map_err(|why| early(StatusCode::PRECONDITION_FAILED, &why.to_string()))?;
-    if let Some(id) = headers::parse_id(headers::text(headers, &headers::SERVER_FROM))
-        && let Some(urls) = headers::peer_urls(headers)
-    {
+    let Some(id) = headers::parse_id(headers::text(headers, &headers::SERVER_FROM)) else {
+        return Ok(());
+    };
+    let introduction = BASE64.decode(headers::text(headers, &headers::INTRODUCTION).as_bytes());
+    if !introduction.is_ok_and(|introduction| shared.admits(id, &introduction)) {
+        return Err(early(StatusCode::CONFLICT, "the two members have different histories"));
+    }
+    if let Some(urls) = headers::peer_urls(headers) {
         shared.add_remote(id, &urls);
     }
     Ok(())

@@ -105,6 +105,11 @@ impl Shared {
         }
     }
 
+    /// Whether the owner takes messages of a member that has introduced itself in this way.
+    pub(crate) fn admits(&self, from: u64, introduction: &[u8]) -> bool {
+        introduction.is_empty() || self.owner.admits(from, introduction)
+    }
+
     /// Reports an event that must not be lost: it is offered until the owner takes it.
     pub(crate) fn report(self: &Arc<Self>, event: Event) {
         let Some(mut event) = self.owner.event(event) else { return };

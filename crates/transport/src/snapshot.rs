@@ -19,7 +19,9 @@ pub use self::send::{OutSnapshot, SnapshotDb};
 
 pub(crate) const PATH: &str = api::page::PeerPage::Snapshot.path();
 /// How many parts of a database may wait for the socket or the disk.
-const PARTS_MAX: usize = 4;
+pub(crate) const PARTS_MAX: usize = 4;
+/// The size of the parts in which a database is read.
+pub(crate) const PART_BYTES: usize = 256 << 10;
 
 /// Stores the databases that are received.
 pub(crate) trait Store: Send + Sync {

@@ -231,6 +231,7 @@ impl Reader {
         let timeout = self.peer.config().read_timeout;
         let from = hex(self.peer.id);
         let received = self.peer.metrics().peer_received_bytes_total.with_label_values(&[&from]);
+        let mut introduction = Vec::new();
         loop {
             let Some(part) = within(timeout, next_part(body)).await? else {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "EOF").into());
@@ -239,7 +240,11 @@ impl Reader {
             decoder.push(&part);
             while let Some(message) = decoder.next_message()? {
                 if !is_link_heartbeat(&message) {
-                    self.deliver(message);
+                    if self.peer.shared().admits(self.peer.id, &introduction) {
+                        self.deliver(message);
+                    }
+                } else if !message.context.is_empty() {
+                    introduction = message.context.to_vec();
                 }
             }
         }

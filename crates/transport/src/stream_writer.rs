@@ -143,7 +143,8 @@ impl Writer {
             StreamType::Append => Encoder::Append(AppendEncoder::default()),
             StreamType::Message => Encoder::Message,
         };
-        StreamBody { peer: Arc::clone(peer), stream, messages, ending, heartbeat, encoder }
+        let (peer, introduction) = (Arc::clone(peer), Bytes::new());
+        StreamBody { peer, stream, messages, ending, heartbeat, encoder, introduction }
     }
 
     /// Ends the stream after the messages in its queue. Returns whether it was open.
@@ -189,6 +190,8 @@ pub(crate) struct StreamBody {
     ending: Arc<Ending>,
     heartbeat: Interval,
     encoder: Encoder,
+    /// The introduction that was sent last.
+    introduction: Bytes,
 }
 
 impl StreamBody {
@@ -200,7 +203,12 @@ impl StreamBody {
         let mut part = Vec::new();
         while part.len() < PART_BYTES {
             match self.messages.poll_recv(cx) {
-                Poll::Ready(Some(message)) => self.encoder.encode(&message, &mut part),
+                Poll::Ready(Some(message)) => {
+                    if part.is_empty() {
+                        self.introduce(&mut part);
+                    }
+                    self.encoder.encode(&message, &mut part);
+                }
                 Poll::Ready(None) if part.is_empty() => return Poll::Ready(None),
                 Poll::Ready(None) | Poll::Pending => break,
             }
@@ -218,6 +226,15 @@ impl StreamBody {
             .with_label_values(&[&to])
             .inc_by(part.len() as u64);
         Poll::Ready(Some(Bytes::from(part)))
+    }
+
+    /// Sends the owner's introduction if it has changed. It travels in a link heartbeat, which etcd drops unread.
+    fn introduce(&mut self, part: &mut Vec<u8>) {
+        let context = self.peer.shared().owner.introduction();
+        if context != self.introduction {
+            self.introduction = context.clone();
+            self.encoder.encode(&Message { context, ..link_heartbeat() }, part);
+        }
     }
 }
 

@@ -127,7 +127,9 @@ impl Machine {
             alloc_bytes: 64 << 10,
             ..backend::Options::default()
         };
-        let (backend, committer) = Backend::open(disk, Path::new("/db"), options).expect(MEMORY);
+        let (mut backend, mut committer) =
+            Backend::open(disk, Path::new("/db"), options).expect(MEMORY);
+        committer.seal(&mut backend, |_| ()).expect(MEMORY);
         let mut cluster = Cluster::from_members(cluster_id, []);
         cluster.set_ids(id, cluster_id);
         let first_request_id = RequestIds::new(0, SERVER_CORE, Duration::ZERO).next_id();

@@ -32,10 +32,17 @@ pub(super) enum Loss {
 }
 
 impl Story {
-    /// Makes a member lose data, and waits until it has its vote back under a new id.
-    pub(super) async fn lose(&mut self, member: usize, loss: Loss) -> Result<(), String> {
+    /// Makes a member lose data, and waits until it is mended, or has its vote back under a new id. `has_donors` is
+    /// false if the others run etcd, which gives no rows.
+    pub(super) async fn lose(
+        &mut self,
+        member: usize,
+        loss: Loss,
+        has_donors: bool,
+    ) -> Result<(), String> {
         self.write_on(PAGE_FILLED - self.load.record.revision()).await?;
         let old = self.wait_for_voter(member, 0).await?;
+        let is_repaired = loss != Loss::Disk && has_donors;
         self.say(&format!("m{member} suffers {loss:?}"));
         match loss {
             Loss::Disk => {
@@ -52,15 +59,36 @@ impl Story {
             }
         }
         tokio::select! {
-            healed = self.wait_for_voter(member, old) => healed.map(drop)?,
+            healed = self.wait_until_healed(member, old, is_repaired) => healed?,
             () = self.keep_reading_first_row(member), if loss == Loss::PageOfRead => {}
         }
-        if loss != Loss::Disk
-            && !self.cluster.folder(member).join("member/damaged/snap/db").exists()
-        {
+        let aside = self.cluster.folder(member).join("member/damaged/snap/db");
+        if loss != Loss::Disk && !is_repaired && !aside.exists() {
             return Err(format!("m{member} has not kept its damaged database"));
         }
         self.serve(&self.cluster.members()).await
+    }
+
+    async fn wait_until_healed(
+        &self,
+        member: usize,
+        old: u64,
+        is_repaired: bool,
+    ) -> Result<(), String> {
+        if !is_repaired {
+            return self.wait_for_voter(member, old).await.map(drop);
+        }
+        // The file is read, since a request would be another way to meet the damage.
+        let path = self.cluster.folder(member).join("member/snap/db");
+        let size = rustix::param::page_size();
+        until("a mended page", async || {
+            fs::read(&path).ok()?.chunks_exact(size).any(is_first_leaf).then_some(())
+        })
+        .await?;
+        match self.wait_for_voter(member, 0).await? == old {
+            true => Ok(()),
+            false => Err(format!("m{member} was replaced, although its log was intact")),
+        }
     }
 
     async fn overwrite_page(&mut self, member: usize) -> Result<(), String> {
@@ -116,12 +144,16 @@ async fn until<T>(what: &str, look: impl AsyncFn() -> Option<T>) -> Result<T, St
     Err(format!("waited in vain for {what}"))
 }
 
+fn is_first_leaf(page: &[u8]) -> bool {
+    page[8..10] == LEAF_FLAGS && page.windows(FIRST_ROW.len()).any(|it| it == FIRST_ROW)
+}
+
 /// Overwrites the leaf with the first revision, and its outdated copies in free pages.
 fn overwrite_first_leaf(path: &Path) -> io::Result<()> {
     let size = rustix::param::page_size();
     let file = fs::OpenOptions::new().write(true).open(path)?;
     for (page, offset) in fs::read(path)?.chunks_exact(size).zip((0..).step_by(size)) {
-        if page[8..10] == LEAF_FLAGS && page.windows(FIRST_ROW.len()).any(|it| it == FIRST_ROW) {
+        if is_first_leaf(page) {
             file.write_all_at(&vec![0xa5; size], offset)?;
         }
     }

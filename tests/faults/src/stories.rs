@@ -218,12 +218,12 @@ impl Kind {
             Plot::Behind(count) => story.behind(count).await,
             Plot::Storm => story.storm().await,
             Plot::Heal(of_leader, of_follower) => {
-                story.lose(story.find(Role::Leader).await?, of_leader).await?;
-                story.lose(story.find(Role::Follower).await?, of_follower).await
+                story.lose(story.find(Role::Leader).await?, of_leader, true).await?;
+                story.lose(story.find(Role::Follower).await?, of_follower, true).await
             }
             Plot::HealAmongEtcd => {
-                story.lose(0, Loss::PageOfRead).await?;
-                story.lose(0, Loss::Disk).await
+                story.lose(0, Loss::PageOfRead, false).await?;
+                story.lose(0, Loss::Disk, false).await
             }
         }
     }

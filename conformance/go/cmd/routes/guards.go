@@ -30,7 +30,8 @@ var guards = map[string]guard{
 		return v.etcdGrants(plainRequest(http.MethodPost, "/raft/snapshot", "{}"), failed)
 	},
 	"auto-defrag-flag": peerPageOf(autoDefragFlag),
-	"self-heal-flag":   peerPageOf(selfHealFlag),
+	"self-heal-flag":   peerPageOf(dryRunFlag, selfHealFlag),
+	"repair-flag":      peerPageOf(selfHealFlag),
 	"as-post": func(v *visit, q request, got reach) bool {
 		q.method = http.MethodPost
 		return v.etcdGrants(q, got)
@@ -55,10 +56,11 @@ var guards = map[string]guard{
 	},
 }
 
-// peerPageOf guards a page of the peer port that exists only with this flag.
-func peerPageOf(flag string) guard {
+// peerPageOf guards a page of the peer port that exists only with one of these flags.
+func peerPageOf(flags ...string) guard {
 	return func(v *visit, _ request, _ reach) bool {
-		return slices.Contains(v.layout.ourFlags, flag) && v.etcdGrants(plainRequest(http.MethodGet, "/members", ""), succeeded)
+		hasFlag := slices.ContainsFunc(flags, func(flag string) bool { return slices.Contains(v.layout.ourFlags, flag) })
+		return hasFlag && v.etcdGrants(plainRequest(http.MethodGet, "/members", ""), succeeded)
 	}
 }
 

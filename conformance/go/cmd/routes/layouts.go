@@ -38,14 +38,15 @@ type layout struct {
 const (
 	reflectionFlag = "--enable-grpc-reflection"
 	autoDefragFlag = "--auto-defrag-ratio=0.5"
-	selfHealFlag   = "--self-heal-dry-run"
+	dryRunFlag     = "--self-heal-dry-run"
+	selfHealFlag   = "--self-heal"
 )
 
 var layouts = []layout{
 	{name: "plain", client: []string{"http"}, metrics: "http", peer: "http", proxy: "http", flags: []string{"--enable-pprof"}},
-	{name: "TLS", client: []string{"https"}, metrics: "https", peer: "https", proxy: "https"},
+	{name: "TLS", client: []string{"https"}, metrics: "https", peer: "https", proxy: "https", ourFlags: []string{selfHealFlag}},
 	{name: "mutual TLS", client: []string{"https"}, metrics: "https", peer: "https", isMutual: true,
-		ourFlags: []string{autoDefragFlag, selfHealFlag}},
+		ourFlags: []string{autoDefragFlag, dryRunFlag}},
 	{name: "no gateway", client: []string{"https", "http"}, isMutual: true, flags: []string{"--enable-grpc-gateway=false"}},
 	{name: "split", client: []string{"https"}, http: []string{"https", "http"}, isMutual: true, ourFlags: []string{reflectionFlag}},
 	{name: "split without gateway", client: []string{"https", "http"}, http: []string{"https", "http"}, isMutual: true,

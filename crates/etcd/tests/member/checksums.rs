@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 
 use api::etcdserverpb as pb;
 use pb::compare::{CompareTarget, TargetUnion};
@@ -12,26 +13,37 @@ use testkit::{Scratch, eventually};
 
 const DAMAGED_PAGES: &str = "etcd_server_scrub_damaged_pages";
 
-fn value(number: usize) -> Vec<u8> {
+pub(crate) fn value(number: usize) -> Vec<u8> {
     format!("value of {number:02}, ").repeat(60).into_bytes()
 }
 
 /// Starts a member whose file has the keys `00` to `39`, at the revisions 2 to 41.
 fn filled(launch: &Launch) -> Server {
     let server = launch.start();
-    let client = server.client();
-    for number in 0..40 {
-        client.put(format!("{number:02}").as_bytes(), &value(number)).expect("put");
-    }
-    // This call returns when the file has all rows.
-    let _: pb::HashResponse = client.call("Maintenance/Hash", &pb::HashRequest {}).expect("a hash");
+    fill(&server.client());
+    flush(&server.client());
     server
 }
 
-/// Flips a bit in the value of key `20`, also in its outdated copies in free pages.
+pub(crate) fn fill(client: &Client) {
+    for number in 0..40 {
+        client.put(format!("{number:02}").as_bytes(), &value(number)).expect("put");
+    }
+}
+
+/// Returns when the file has all rows that the member has applied.
+pub(crate) fn flush(client: &Client) {
+    let _: pb::HashResponse = client.call("Maintenance/Hash", &pb::HashRequest {}).expect("a hash");
+}
+
 fn flip(scratch: &Scratch) {
-    let path = scratch.data().join("member/snap/db");
-    let (bytes, value) = (fs::read(&path).expect("read"), value(20));
+    flip_value(&scratch.data(), 20);
+}
+
+/// Flips a bit in the value of a key, also in its outdated copies in free pages.
+pub(crate) fn flip_value(data: &Path, number: usize) {
+    let path = data.join("member/snap/db");
+    let (bytes, value) = (fs::read(&path).expect("read"), value(number));
     let file = fs::File::options().write(true).open(&path).expect("open");
     let places = (0..).zip(bytes[..1 << 20].windows(value.len())).filter(|(_, it)| *it == value);
     for (at, _) in places {
@@ -39,7 +51,7 @@ fn flip(scratch: &Scratch) {
     }
 }
 
-fn unavailable() -> Failure {
+pub(crate) fn unavailable() -> Failure {
     let text = "etcdserver: this member's database is damaged; use another member";
     Failure::Status(14, text.to_owned())
 }
@@ -77,6 +89,7 @@ fn reads_that_meet_damage_fail_and_all_others_go_on() {
 
     assert_eq!(client.get(b"20"), Err(unavailable()));
     assert_eq!(client.all().map(drop), Err(unavailable()));
+    assert!(client.status().errors[0].contains("damage"));
     let read = Request::RequestRange(pb::RangeRequest { key: "00".into(), ..Default::default() });
     assert_eq!(compare(&client, read), Err(unavailable()));
     assert_eq!(watch(&client, 2), Err(unavailable()));
@@ -96,6 +109,22 @@ fn reads_that_meet_damage_fail_and_all_others_go_on() {
     eventually("the damage in the metrics", || {
         (server.metrics()[DAMAGED_PAGES] == 1.0).then_some(())
     });
+}
+
+#[test]
+fn a_compaction_waits_at_damage_and_the_member_goes_on() {
+    let scratch = Scratch::new("flipped-compaction");
+    let server = filled(&Launch::new(&scratch.data()));
+    let client = server.client();
+    flip(&scratch);
+    let request = pb::CompactionRequest { revision: 41, physical: false };
+    let _: pb::CompactionResponse = client.call("KV/Compact", &request).expect("accepted");
+    eventually("the compaction at the damage", || {
+        (server.metrics()[DAMAGED_PAGES] == 1.0).then_some(())
+    });
+    client.put(b"00", b"new").expect("a put");
+    assert_eq!(client.get(b"39"), Ok(Some(value(39).into())));
+    assert_eq!(server.terminate().status.code(), None, "it ends by the signal");
 }
 
 #[test]

@@ -41,13 +41,20 @@ pub(crate) fn assert_replaced(cluster: &Cluster, old: u64) {
     assert_eq!(cluster.agree(), KEYS);
 }
 
+/// Checks that a member has taken so many copies of a database, and has its old id and the others' keys.
+pub(crate) fn assert_copied(cluster: &Cluster, number: usize, id: u64, copies: u32) {
+    let metric = r#"etcd_server_self_heal_repairs_total{kind="database"}"#;
+    assert_eq!(cluster.server(number).metrics()[metric], f64::from(copies));
+    assert_eq!((cluster.id(number), cluster.agree()), (id, KEYS));
+}
+
 pub(crate) fn assert_logged(server: Server, text: &str) {
     let log = server.kill().log();
     assert!(log.contains(text), "no {text:?} in {log}");
 }
 
 #[test]
-fn a_member_with_other_data_is_replaced_and_its_alarm_ends() {
+fn a_member_with_other_data_is_repaired_and_its_alarm_ends() {
     let mut cluster = filled("heal-altered", 3);
     let old = cluster.id(2);
     cluster.take(2).terminate();
@@ -58,7 +65,7 @@ fn a_member_with_other_data_is_replaced_and_its_alarm_ends() {
         eventually("alarm", || cluster.server(0).client().call("Maintenance/Alarm", &request).ok());
     cluster.run(2, 3);
     eventually("end of the alarm", || alarms(&cluster, 2).is_empty().then_some(()));
-    assert_replaced(&cluster, old);
+    assert_copied(&cluster, 2, old, 1);
     assert!(cluster.data(2).join("member/damaged/snap/db").exists());
     assert_logged(cluster.take(2), "its hash differs from that of a majority");
 }

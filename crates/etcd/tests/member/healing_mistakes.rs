@@ -10,19 +10,19 @@ use testkit::etcd::{Cluster, Launch, Server, refused};
 use testkit::{copy_dir, eventually};
 
 use crate::corruption::alter;
-use crate::healing::{KEYS, assert_logged, assert_replaced, empty, filled};
+use crate::healing::{KEYS, assert_copied, assert_logged, assert_replaced, empty, filled};
 
 const ALARM: &str = "self-heal: this member needs an operator";
 const OTHER_HISTORY: &str = "this member has data that the other members lack";
 
 /// Waits for the alarm that a member shows in its status.
-fn alarm(server: &Server) -> String {
+pub(crate) fn alarm(server: &Server) -> String {
     eventually("an alarm", || {
         server.client().status().errors.into_iter().find(|it| it.starts_with("self-heal"))
     })
 }
 
-fn start_all(cluster: &mut Cluster, numbers: &[usize]) {
+pub(crate) fn start_all(cluster: &mut Cluster, numbers: &[usize]) {
     cluster.start_together(numbers.to_vec(), |cluster, number| cluster.launch(number, 3, "new"));
 }
 
@@ -156,6 +156,22 @@ fn a_member_that_is_ahead_of_a_rolled_back_majority_keeps_its_data() {
 }
 
 #[test]
+fn a_member_of_another_history_takes_part_in_no_quorum() {
+    let mut cluster = filled("heal-apart", 3);
+    (0..3).for_each(|number| unmount(&mut cluster, number));
+    start_all(&mut cluster, &[0, 1, 2]);
+    (0..3 * KEYS).for_each(|number| cluster.put(0, &format!("stray{number}")));
+    (0..2).for_each(|number| mount(&mut cluster, number));
+    // To raft, this member and the stray one would be a quorum.
+    let mut real = cluster.launch(0, 3, "new").start_waiting();
+    real.wait_for("self-heal: refusing the messages of a member with another history");
+    real.wait_for_text(OTHER_HISTORY);
+    let second = cluster.launch(1, 3, "new").start();
+    assert_eq!(second.client().all().expect("a read").1.len(), KEYS);
+    assert!(alarm(cluster.server(2)).contains(OTHER_HISTORY));
+}
+
+#[test]
 fn a_damaged_member_stays_while_the_quorum_needs_it_and_does_not_force_a_cluster_again() {
     let flags = ["--self-heal", "--corrupt-check-time=200ms", "--strict-reconfig-check=false"];
     let mut cluster = Cluster::start("heal-needed", 1, &flags);
@@ -176,17 +192,14 @@ fn a_damaged_member_stays_while_the_quorum_needs_it_and_does_not_force_a_cluster
     cluster.put(0, "k0");
 
     cluster.run(2, 3);
-    eventually("a successor", || {
-        let request = pb::MemberListRequest { linearizable: false };
-        let list: pb::MemberListResponse =
-            cluster.server(1).client().call("Cluster/MemberList", &request).ok()?;
-        let is_whole =
-            list.members.len() == 3 && list.members.iter().all(|it| it.id != old && !it.is_learner);
-        is_whole.then_some(())
-    });
+    cluster
+        .server_mut(0)
+        .wait_for("self-heal: a majority confirms the copy, and it has replaced the database");
+    cluster.server_mut(0).wait_for("self-heal: a majority confirms this member's data");
     cluster.take(0).kill();
     cluster.run(0, 3);
-    assert_replaced(&cluster, old);
+    assert_copied(&cluster, 0, old, 1);
+    assert_eq!(cluster.list(0).len(), 3);
 }
 
 #[test]
@@ -233,7 +246,7 @@ fn audits_cover_leases_and_users() {
         cluster.take(number).terminate();
         replace_row(&cluster.data(number), bucket.as_bytes(), &row);
         cluster.run(number, 3);
-        assert_replaced(&cluster, old);
+        assert_copied(&cluster, number, old, 1);
     }
 }
 
@@ -245,7 +258,7 @@ fn a_dry_run_reports_and_changes_nothing() {
     alter(&cluster.data(2));
     let flags = ["--self-heal-dry-run", "--feature-gates=InitialCorruptCheck=false"];
     let server = cluster.launch(2, 3, "existing").flags(&flags).start();
-    assert!(alarm(&server).contains("would now stop and be replaced"));
+    assert!(alarm(&server).contains("would now be repaired or replaced"));
     let ids = |members: Vec<pb::Member>| members.iter().map(|it| it.id).collect::<Vec<_>>();
     assert_eq!(ids(cluster.list(0)), ids(before));
     assert!(server.client().put(b"k0", b"v").is_ok());

@@ -51,7 +51,7 @@ fn the_page_and_the_metrics_show_the_last_audit_and_a_replacement() {
     assert_eq!(page(cluster.server(2))["replacements"], 0);
     let old = cluster.id(2);
     cluster.take(2).terminate();
-    alter(&cluster.data(2));
+    std::fs::remove_dir_all(cluster.data(2).join("member/wal")).expect("the log");
     let checked = ["--feature-gates=InitialCorruptCheck=true"];
     let server = cluster.launch(2, 3, "existing").flags(&checked).start();
     let new = format!("{:x}", server.client().status().header.expect("a header").member_id);
@@ -61,9 +61,10 @@ fn the_page_and_the_metrics_show_the_last_audit_and_a_replacement() {
     assert_eq!([&page["alarm"], &page["replacements"]], [&Value::Null, &json!(1)]);
     let last = &page["last_replacement"];
     assert_eq!([&last["old_id"], &last["new_id"]], [&json!(format!("{old:x}")), &json!(new)]);
-    assert!(last["reason"].as_str().is_some_and(|it| it.contains("hash differs")), "{page}");
+    assert!(last["reason"].as_str().is_some_and(|it| it.contains("the log or")), "{page}");
     assert!(last["verified_at"].as_str().is_some_and(|it| it.ends_with('Z')), "{page}");
     assert_eq!(page["last_audit"]["revision"], 11);
+    assert_eq!(page["repairs"], json!({ "pages": 0, "databases": 0 }));
 
     let is_confirmed = r#"last_audit_verdict{verdict="confirmed"}"#;
     let metrics =

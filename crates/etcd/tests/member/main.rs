@@ -16,6 +16,7 @@ mod downgrade;
 mod embedded;
 mod healing;
 mod healing_mistakes;
+mod healing_repair;
 mod healing_status;
 mod large_hosts;
 mod leaders;

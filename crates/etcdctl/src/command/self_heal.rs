@@ -38,6 +38,9 @@ struct Report {
     alarm: Option<String>,
     last_audit: Option<Audit>,
     audits: BTreeMap<String, u64>,
+    /// Earlier releases repair nothing.
+    #[serde(default)]
+    repairs: Repairs,
     replacements: u64,
     last_replacement: Option<Replacement>,
 }
@@ -47,6 +50,12 @@ struct Audit {
     time: String,
     revision: i64,
     verdict: String,
+}
+
+#[derive(Debug, Default, Deserialize, Serialize)]
+struct Repairs {
+    pages: u64,
+    databases: u64,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -112,5 +121,11 @@ fn line(page: &Report) -> String {
         format!(" (last: {old_id} by {new_id}, {verified}: {reason})")
     });
     let last = last.unwrap_or_default();
-    format!("{member_id}, self-heal {mode}, {audit}, replacements: {replacements}{last}")
+    let repairs = match page.repairs {
+        Repairs { pages: 0, databases: 0 } => String::new(),
+        Repairs { pages, databases } => {
+            format!(", mended pages: {pages}, copied databases: {databases}")
+        }
+    };
+    format!("{member_id}, self-heal {mode}, {audit}{repairs}, replacements: {replacements}{last}")
 }

@@ -1,8 +1,9 @@
-//! Decides under which id a member may start, and replaces the member if it has lost its data.
+//! Decides under which id a member may start, and repairs or replaces the member if it has lost data.
 
 mod first_start;
 mod join;
 mod proof;
+mod repair;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,6 +17,7 @@ use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 
 use self::first_start::may_have_run;
 pub use self::join::Join;
+use self::repair::Repair;
 use super::audit::is_majority;
 use super::holdings::Holdings;
 use super::journal::{Journal, Notes, Stage};
@@ -103,6 +105,8 @@ pub enum Step {
         /// The proposal.
         message: Box<Message>,
     },
+    /// Fetch the database of the member at this URL into [`Files::receive_copy`], and call [`Admission::take_copy`].
+    Copy(String),
     /// Ask again later.
     Wait(Obstacle),
     /// Give up.
@@ -122,6 +126,7 @@ pub struct Admission<D> {
     holdings: Option<Holdings>,
     /// A copy from the leader that was never verified. It needs no proof, but the others may have lost their data since.
     copy: Option<Holdings>,
+    repair: Repair,
     /// Whether a quorum of the others has shown that it has all of the holdings.
     is_proven: bool,
     /// Whether the member starts on its damaged data if it cannot be replaced.
@@ -180,7 +185,10 @@ impl<D: Disk> Admission<D> {
         }
         let mut holdings = Holdings::read(&files, &journal.notes.history)?;
         let copy = holdings.take_if(|_| journal.notes.is_provisional);
+        let file = bolt::open_to_mend(&files.disk, &files.database_path()).ok();
+        let has_log = holdings.as_ref().is_some_and(|it| it.log.is_some());
         Ok(Self {
+            repair: Repair::new(file, journal.stage == Stage::Damaged && has_log),
             files,
             journal,
             applicant,
@@ -258,20 +266,34 @@ impl<D: Disk> Admission<D> {
         if self.stays_removed() {
             return Ok(Step::Refuse(Refusal::Removed));
         }
+        if self.repair.is_mended() {
+            return self.start_repaired();
+        }
+        if let Stage::Yielding { id } = self.journal.stage {
+            return self.yield_backup(id);
+        }
         let step = self.decide(round)?;
         // The others may lose their data, too, so each step of a replacement needs a proof of its own.
-        if matches!(step, Step::Propose { .. } | Step::Wait(Obstacle::NoQuorum)) {
+        if matches!(
+            step,
+            Step::Propose { .. }
+                | Step::Copy(_)
+                | Step::Wait(Obstacle::NoQuorum | Obstacle::NoCopy)
+        ) {
             self.is_proven = self.holdings.is_none();
         }
-        let is_needed = matches!(step, Step::Wait(Obstacle::NoQuorum))
+        let is_needed = matches!(step, Step::Wait(Obstacle::NoQuorum | Obstacle::Overtaken))
             && round.answers.values().any(|answer| self.list_in(answer).is_some());
         self.needed_since = is_needed.then(|| self.needed_since.unwrap_or(round.elapsed));
         let reason = match &step {
-            Step::Wait(Obstacle::NoQuorum) if self.has_turn_to_return(round) => {
+            Step::Wait(Obstacle::NoQuorum) if self.is_rolled_back() && self.has_turn(round) => {
                 Obstacle::Needed.to_string()
             }
             Step::Wait(Obstacle::NoQuorum | Obstacle::Unanswered) if self.waits_to_join(round) => {
                 return Ok(Step::Wait(Obstacle::NoQuorumToJoin));
+            }
+            Step::Wait(Obstacle::NoQuorum) if !self.may_resume && self.is_damaged() => {
+                return Ok(Step::Wait(Obstacle::NoSource));
             }
             _ if !self.may_resume => return Ok(step),
             Step::Refuse(refusal) => refusal.to_string(),
@@ -282,28 +304,35 @@ impl<D: Disk> Admission<D> {
             Step::Wait(_) if round.elapsed < self.applicant.patience => return Ok(step),
             Step::Wait(Obstacle::NoQuorum) => Obstacle::Needed.to_string(),
             Step::Wait(obstacle) => obstacle.to_string(),
-            Step::Start(_) | Step::Propose { .. } => return Ok(step),
+            Step::Start(_) | Step::Propose { .. } | Step::Copy(_) => return Ok(step),
         };
         self.set_stage(Stage::Resuming)?;
         Ok(Step::Start(Start::Damaged(reason)))
     }
 
-    /// Whether a member whose log has gone back starts on it, because the others cannot replace it. Without self-healing it
+    fn is_rolled_back(&self) -> bool {
+        self.journal.stage == Stage::Lost && self.holdings.is_some()
+    }
+
+    /// Whether the member has stopped for damage, and still has its log.
+    fn is_damaged(&self) -> bool {
+        self.journal.stage == Stage::Damaged
+            && self.holdings.as_ref().is_some_and(|it| it.log.is_some())
+    }
+
+    /// Whether a member whose log has gone back may vote again, because the others cannot replace it. Without self-healing it
     /// would do so at once. Here such members return one at a time, and only beside a running member. The first quorum then
     /// includes that member, and so elects no leader with a shorter log than its own.
-    fn has_turn_to_return(&self, round: &Round) -> bool {
+    fn has_turn(&self, round: &Round) -> bool {
         let Some(list) = round.answers.values().find_map(|answer| self.list_in(answer)) else {
             return false;
         };
         let Some(place) = list.voters().position(|voter| self.is_local(voter)) else {
             return false;
         };
-        self.journal.stage == Stage::Lost
-            && self.holdings.is_some()
-            && self.needed_since.is_some_and(|since| {
-                round.elapsed.saturating_sub(since)
-                    >= self.applicant.patience / 2 * (place as u32 + 2)
-            })
+        self.needed_since.is_some_and(|since| {
+            round.elapsed.saturating_sub(since) >= self.applicant.patience / 2 * (place as u32 + 2)
+        })
     }
 
     fn decide(&mut self, round: &Round) -> io::Result<Step> {
@@ -377,6 +406,7 @@ impl<D: Disk> Admission<D> {
         let was_unlisted =
             std::mem::replace(&mut self.is_unlisted, listed.is_none() && !is_replacing);
         let is_stranger = self.is_unlisted && vacancy.is_none();
+        let copying = listed.and_then(|member| self.plan_copy(member, contact, round));
         Ok(match (self.journal.stage, listed) {
             (_, Some(member)) if self.is_new() && !may_have_run(member, cluster) => {
                 Step::Start(Start::First(member.id))
@@ -401,6 +431,7 @@ impl<D: Disk> Admission<D> {
                 }
                 self.take_data_from(cluster, new)?
             }
+            _ if copying.is_some() => copying.expect("it is there"),
             _ if !has_room => Step::Wait(Obstacle::NoRoom),
             (_, Some(member)) => self.remove(member, contact, round)?,
             (_, None) if is_stranger || self.is_joining() => self.join(contact, round)?,
@@ -518,10 +549,12 @@ impl<D: Disk> Admission<D> {
 
     /// Starts the member without data, as the member `id` of `cluster`.
     fn take_data_from(&mut self, cluster: &Cluster, id: u64) -> io::Result<Step> {
-        let Notes { was_forced, replacements, last_replacement, .. } = self.journal.notes.clone();
+        let Notes { was_forced, repairs, replacements, last_replacement, .. } =
+            self.journal.notes.clone();
         self.journal.notes = Notes {
             is_provisional: true,
             was_forced,
+            repairs,
             replacements,
             last_replacement,
             ..Notes::default()

@@ -17,11 +17,23 @@ pub fn check_pages(backend: &backend::Reader) -> Result<(), String> {
     found.first().map_or(Ok(()), |damage| Err(damage.to_string()))
 }
 
+/// This member's part of an audit: its hashes at these revisions, as far as it still has them.
+///
+/// # Errors
+/// The first damage that was found.
+pub fn check_database(reader: &mvcc::Reader, revisions: &[i64]) -> Result<Vec<KvHash>, String> {
+    // Any page that is still damaged is met again.
+    reader.backend().snapshot().forget_damage();
+    let hashes = revisions.iter().map_while(|revision| local_hash(reader, *revision).transpose());
+    let hashes = hashes.collect::<Result<_, _>>()?;
+    check_pages(reader.backend()).map(|()| hashes)
+}
+
 /// This member's hash at a revision; `None` if it does not have the revision, or is installing a snapshot.
 ///
 /// # Errors
 /// The damage that keeps the rows from being read.
-pub fn local_hash(reader: &mvcc::Reader, revision: i64) -> Result<Option<KvHash>, String> {
+fn local_hash(reader: &mvcc::Reader, revision: i64) -> Result<Option<KvHash>, String> {
     match reader.hash_kv(revision) {
         Ok((hash, _)) => Ok(Some(hash)),
         Err(mvcc::Error::Compacted | mvcc::Error::Future | mvcc::Error::Retired) => Ok(None),
@@ -80,7 +92,7 @@ pub struct Audit {
     pub is_current: bool,
     /// This member's own testimony, from before the others were asked.
     pub own: Testimony,
-    /// The damage that [`check_pages`] or [`local_hash`] has found.
+    /// The damage that [`check_database`] has found.
     pub damage: Option<String>,
     /// This member's hash for each requested revision, in order, as far as it still had them.
     pub hashes: Vec<KvHash>,
@@ -192,22 +204,27 @@ impl Audit {
         groups.into_values().max_by_key(Vec::len).unwrap_or_default()
     }
 
-    /// Whether the voters that have this member's revision are a quorum, without the `receivers` of snapshots.
-    pub(super) fn has_quorum(&self, cluster: &Cluster, receivers: &[u64]) -> bool {
-        let has_revision = |it: &&Witness| it.is_current || it.present() != Some(PeerHash::Future);
-        let voters = cluster.voters().filter(|voter| !receivers.contains(&voter.id));
-        let others =
-            voters.filter_map(|it| self.witnesses.get(&it.id)).filter(has_revision).count();
-        is_majority(others + usize::from(!cluster.is_local_learner()), cluster)
+    /// The voter that should lead in the place of this damaged one: a source, or else any sound voter with its revision. Without
+    /// a quorum there are no sources.
+    pub(super) fn next_leader(&self, claim: &Claim<'_>, cluster: &Cluster) -> Option<u64> {
+        let is_fit =
+            |it: &Witness| it.is_sound() && matches!(it.present(), Some(PeerHash::Known(_)));
+        let mut voters = cluster.voters().map(|voter| voter.id);
+        let source = self.sources(claim, cluster).first().copied();
+        source.or_else(|| voters.find(|id| self.witnesses.get(id).is_some_and(is_fit)))
+    }
+
+    /// The voters whose history contradicts this member's.
+    pub(super) fn foreign<'a>(&'a self, cluster: &'a Cluster) -> impl Iterator<Item = &'a Witness> {
+        self.voters(cluster).filter(|witness| witness.conflicts_with(&self.own.history))
     }
 
     /// Whether a voter has other data and another history. As a leader it may have added its entries to this member's, which
     /// the history does not show if the terms have the same number.
     pub(super) fn has_foreign_voter(&self) -> bool {
         let local = self.hashes.first().copied().map(PeerHash::Known);
-        let others = self.witnesses.values().filter(|witness| witness.present() != local);
-        let mut testimonies = others.filter_map(|witness| witness.testimony.as_ref());
-        testimonies.any(|it| it.history.conflicts_with(&self.own.history))
+        let mut others = self.witnesses.values().filter(|witness| witness.present() != local);
+        others.any(|witness| witness.conflicts_with(&self.own.history))
     }
 
     /// The other members that have this member's hash, with what they say about themselves.

@@ -20,7 +20,7 @@ const FILE_MODE: u32 = 0o600;
 pub enum Loss {
     /// Its files are damaged.
     Damage,
-    /// The leader refers to entries that its log does not have.
+    /// The leader refers to entries that its log does not have, or its log is of another history.
     Entries,
     /// The cluster has replaced it by a successor, whose data is no longer there.
     Membership,
@@ -55,7 +55,7 @@ impl<D: Disk> Files<D> {
         self.member_dir.join("self-heal")
     }
 
-    /// Records a loss, so that the next start tries to replace the member.
+    /// Records a loss, so that the next start tries to repair or replace the member.
     ///
     /// # Errors
     /// If the disk fails.
@@ -113,7 +113,46 @@ impl<D: Disk> Files<D> {
 
     /// The path of the database.
     pub fn database_path(&self) -> PathBuf {
-        self.member_dir.join("snap/db")
+        self.snap_dir().join("db")
+    }
+
+    pub(super) fn snap_dir(&self) -> PathBuf {
+        self.member_dir.join("snap")
+    }
+
+    /// Where another member's database is received. A start removes a file of this name.
+    pub(super) fn copy_path(&self) -> PathBuf {
+        self.snap_dir().join("db.tmp.copy")
+    }
+
+    /// Creates the file for a database of `bytes` that [`Step::Copy`](super::Step::Copy) has asked for.
+    ///
+    /// # Errors
+    /// If the disk fails or has no room.
+    pub fn receive_copy(&self, bytes: u64) -> io::Result<D::File> {
+        self.make_dir(&self.snap_dir())?;
+        let file = self.disk.open(&self.copy_path(), Open::Truncate(FILE_MODE))?;
+        let snapshotter = wal::snap::Snapshotter::new(self.disk.clone(), &self.snap_dir());
+        snapshotter.check_room(bytes).map(|()| file).map_err(io::Error::other)
+    }
+
+    pub(super) fn discard_copy(&self) -> io::Result<()> {
+        match self.disk.exists(&self.copy_path())? {
+            true => self.disk.remove(&self.copy_path()),
+            false => Ok(()),
+        }
+    }
+
+    /// Moves only the database aside, in the place of all that was kept before.
+    pub(super) fn set_database_aside(&self) -> io::Result<()> {
+        if !self.disk.exists(&self.database_path())? {
+            return Ok(());
+        }
+        self.discard_aside()?;
+        let [_, (_, aside)] = self.folders();
+        self.make_dir(&aside)?;
+        self.disk.rename(&self.database_path(), &aside.join("db"))?;
+        self.disk.sync_dir(&aside)
     }
 
     /// Deletes what an earlier replacement has kept aside, so that there is never more than one copy.
@@ -165,7 +204,7 @@ impl<D: Disk> Files<D> {
         let aside = self.member_dir.join(ASIDE);
         let is_inside = self.wal_dir.starts_with(&self.member_dir);
         let log_aside = if is_inside { aside.join("wal") } else { self.wal_dir.join(ASIDE) };
-        [(self.wal_dir.clone(), log_aside), (self.member_dir.join("snap"), aside.join("snap"))]
+        [(self.wal_dir.clone(), log_aside), (self.snap_dir(), aside.join("snap"))]
     }
 
     /// Creates a folder and its missing parents, durably.

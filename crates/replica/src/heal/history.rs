@@ -6,13 +6,21 @@
 //! A restored member can also go on with the log of the old cluster, whose first term is the same as its own. So that term is
 //! stamped with the revision that the data had in it.
 
+use bytes::{BufMut, Bytes};
+use cluster::Cluster;
+use known_bugs::known_bug;
 use raft::{Entry, EntryId};
 use serde::{Deserialize, Serialize};
 
 use super::vacancy::Vacancies;
+use crate::opening::{self, Opening};
 
 /// The number of terms that are remembered.
 const SPANS_MAX: usize = 256;
+/// The number of terms in an introduction, besides the first. It has to fit into a header of a request.
+const INTRODUCED_MAX: usize = 32;
+/// The first byte of an introduction. Those of another form are not compared.
+const INTRODUCTION_FORM: u8 = 1;
 /// The term of the entries that name the founders. It has no leader, and so no requests.
 const FOUNDING_TERM: u64 = 1;
 /// The revision of a store without keys.
@@ -29,14 +37,33 @@ struct Span {
 }
 
 impl Span {
+    fn encode(&self, out: &mut Vec<u8>) {
+        [self.term, self.first, self.last].into_iter().for_each(|number| out.put_u64(number));
+        out.put_u64(self.stamp.map_or(u64::MAX, u64::from));
+    }
+
+    fn decode(bytes: &[u8; 32]) -> Self {
+        let number = |at: usize| u64::from_be_bytes(bytes.as_chunks().0[at]);
+        Self {
+            term: number(0),
+            first: number(1),
+            last: number(2),
+            stamp: number(3).try_into().ok(),
+        }
+    }
+
     /// Whether no log can have both spans.
     fn conflicts_with(&self, other: &Self) -> bool {
         match self.term.cmp(&other.term) {
             std::cmp::Ordering::Less => self.last >= other.first,
             std::cmp::Ordering::Greater => other.last >= self.first,
-            std::cmp::Ordering::Equal => self.stamp.zip(other.stamp).is_some_and(|(a, b)| a != b),
+            std::cmp::Ordering::Equal => differ(self.stamp, other.stamp),
         }
     }
+}
+
+fn differ(one: Option<u32>, other: Option<u32>) -> bool {
+    one.zip(other).is_some_and(|(one, other)| one != other)
 }
 
 /// The last terms of a member's log.
@@ -47,6 +74,8 @@ pub struct History {
     spans: Vec<Span>,
     /// The vacancies that these entries leave open.
     pub(super) vacancies: Vacancies,
+    /// The beginning of the last term in this process's log, which may not be applied yet.
+    opening: Opening,
     /// The entry that this process has recorded last.
     tip: Option<EntryId>,
     /// Whether the term of `tip` is known to have had only empty entries.
@@ -119,9 +148,21 @@ impl History {
         }
     }
 
+    /// Takes [`Replica::opening`](crate::Replica::opening). The founding has no leader, and another kind of stamp.
+    pub fn set_opening(&mut self, opening: Opening) {
+        self.opening = if opening.term > FOUNDING_TERM { opening } else { Opening::default() };
+    }
+
+    /// This history as other members are told it. A removal that was proposed twice can open a vacancy again whose successor
+    /// has come and gone.
+    #[must_use]
+    pub fn for_testimony(&self, cluster: &Cluster) -> Self {
+        Self { vacancies: self.vacancies.without(|id| cluster.is_removed(id)), ..self.clone() }
+    }
+
     /// Records a snapshot. It may come from another history, so the earlier terms say nothing about the new data. They are
     /// adopted again from members with the same data.
-    fn replace_by(&mut self, snapshot: EntryId) {
+    pub(super) fn replace_by(&mut self, snapshot: EntryId) {
         // This counts a contradiction of the old terms.
         self.jump_to(snapshot);
         self.spans.clear();
@@ -149,8 +190,7 @@ impl History {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
         let before = self.tip.filter(|tip| tip.index + 1 == first.index && tip.term > 0);
         self.awaits_stamp = before.is_some_and(|tip| tip.term != first.term || self.awaits_stamp);
-        let stamped = entries.iter().find(|entry| self.awaits_stamp && !entry.data.is_empty());
-        let stamp = stamped.map(|entry| crc32c::crc32c(&entry.data));
+        let stamp = self.awaits_stamp.then(|| opening::stamp(entries)).flatten();
         self.awaits_stamp &= stamp.is_none();
         self.tip = Some(last.id());
         self.add(Span { term: first.term, first: first.index, last: last.index, stamp });
@@ -192,20 +232,76 @@ impl History {
         }
     }
 
-    /// Whether the two members have applied different entries at some index.
+    /// Whether the two members have applied different entries at some index, or the same entries to different data.
     pub(super) fn conflicts_with(&self, other: &Self) -> bool {
-        self.pairs(other).any(|(own, other)| own.conflicts_with(other))
+        self.contradicts(other.spans.iter().copied()) || other.doubts_origin_of(self.spans.first())
+    }
+
+    fn contradicts(&self, spans: impl Iterator<Item = Span> + Clone) -> bool {
+        self.doubts_origin_of(spans.clone().next().as_ref())
+            || spans.into_iter().any(|span| {
+                if self.opening.term == span.term && differ(self.opening.stamp, span.stamp) {
+                    return true;
+                }
+                // Indexes rise with the terms, so the nearest spans show any conflict.
+                let at = self.spans.partition_point(|own| own.term < span.term);
+                let mut nearest = self.spans.iter().skip(at.saturating_sub(1)).take(3);
+                nearest.any(|own| own.conflicts_with(&span))
+            })
+    }
+
+    /// Whether this is a restored backup, and the history with this first span does not show which data it began with.
+    fn doubts_origin_of(&self, first: Option<&Span>) -> bool {
+        self.is_restored()
+            && first.is_some_and(|span| span.term > FOUNDING_TERM || span.stamp.is_none())
+    }
+
+    /// Whether the data is a restored backup to which no leader has added anything.
+    pub(super) fn is_restored(&self) -> bool {
+        matches!(self.spans[..], [Span { term: FOUNDING_TERM, stamp: Some(revision), .. }]
+            if i64::from(revision) != EMPTY_REVISION)
+    }
+
+    /// What other members get ahead of this one's messages, for [`History::admits`]. It has the opening and then the spans, and
+    /// changes only with the outline.
+    #[must_use]
+    pub fn introduction(&self) -> Bytes {
+        let Some((newest, earlier)) = self.spans.split_last() else { return Bytes::new() };
+        let recent = earlier.len().saturating_sub(INTRODUCED_MAX);
+        let mut out = vec![INTRODUCTION_FORM];
+        let Opening { term, index, stamp } = self.opening;
+        Span { term, first: index, last: index, stamp }.encode(&mut out);
+        for span in earlier[..recent.min(1)].iter().chain(&earlier[recent..]) {
+            span.encode(&mut out);
+        }
+        Span { last: newest.first, ..*newest }.encode(&mut out);
+        out.into()
+    }
+
+    /// Whether raft may have the messages of a member with this [`History::introduction`].
+    #[must_use]
+    pub fn admits(&self, introduction: &[u8]) -> bool {
+        let Some((&INTRODUCTION_FORM, spans)) = introduction.split_first() else { return true };
+        let mut spans = spans.as_chunks().0.iter().map(Span::decode);
+        let is_foreign = spans.next().is_some_and(|opening| self.has_other_opening(&opening))
+            || self.contradicts(spans);
+        !is_foreign || known_bug!("heal-mixed")
+    }
+
+    /// Whether this member knows another beginning of a term.
+    fn has_other_opening(&self, theirs: &Span) -> bool {
+        let Opening { term, index, stamp } = self.opening;
+        let applied = self.spans.binary_search_by_key(&theirs.term, |span| span.term);
+        applied.is_ok_and(|at| differ(self.spans[at].stamp, theirs.stamp))
+            || (term == theirs.term && (index != theirs.first || differ(stamp, theirs.stamp)))
     }
 
     /// Whether both members have applied the same first request of a term, which proves a common origin.
     pub(super) fn shares_a_term_with(&self, other: &Self) -> bool {
-        self.pairs(other)
+        let pairs = self.spans.iter().flat_map(|own| other.spans.iter().map(move |it| (own, it)));
+        pairs
             .filter(|(own, _)| own.term > FOUNDING_TERM)
             .any(|(a, b)| a.term == b.term && a.stamp.is_some() && a.stamp == b.stamp)
-    }
-
-    fn pairs<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (&'a Span, &'a Span)> {
-        self.spans.iter().flat_map(|own| other.spans.iter().map(move |other| (own, other)))
     }
 
     /// Whether the two differ at most in how far the last term has come. Such progress is not worth a write to the disk.
@@ -290,6 +386,7 @@ mod tests {
             other.jump_to(log[resume - 1].id());
             log[resume..].chunks(batch).for_each(|entries| other.record(entries));
             prop_assert!(!other.conflicts_with(&whole));
+            prop_assert!(other.admits(&whole.introduction()) && whole.admits(&other.introduction()));
             prop_assert_eq!(other.rewrites(), 0);
             other.adopt(&whole);
             prop_assert_eq!(other.spans, whole.spans);
@@ -302,7 +399,16 @@ mod tests {
             let own = log(&[], 0, &terms);
             // At least one request is lost.
             let fork = log(&own[..cut.min(own.len() - 1)], 1, &after);
-            prop_assert!(history(&own, batch).conflicts_with(&history(&fork, batch)));
+            let [own, fork] = [own, fork].map(|log| history(&log, batch));
+            prop_assert!(own.conflicts_with(&fork));
+            prop_assert!(!own.admits(&fork.introduction()));
+        }
+
+        #[test]
+        fn any_bytes_can_be_taken_for_an_introduction(bytes: Vec<u8>, terms in terms(1..5)) {
+            let introduction = [&[INTRODUCTION_FORM][..], &bytes].concat();
+            let admits = history(&log(&[], 0, &terms), 3).admits(&introduction);
+            prop_assert!(admits || bytes.len() >= 32);
         }
     }
 
@@ -313,6 +419,29 @@ mod tests {
         restarted.start_at(entries[4].id(), 1);
         restarted.record(&entries[5..]);
         assert_eq!(restarted.spans, history(&entries, 2).spans);
+    }
+
+    #[test]
+    fn a_second_leader_of_a_term_is_refused_before_anything_of_it_is_applied() {
+        let common = log(&[], 0, &[3, 3]);
+        let with_log = |log: &[Entry], batch| {
+            let mut opening = Opening::default();
+            for entries in log.chunks(batch) {
+                opening.follow(entries, |index| Some(log[index.checked_sub(2)? as usize].term));
+            }
+            let mut history = history(&common[..6], 2);
+            history.set_opening(opening);
+            history
+        };
+        let own = log(&common, 1, &[2]);
+        for batch in 1..5 {
+            let admits = |theirs: &[Entry]| {
+                with_log(&own, 3).admits(&with_log(theirs, batch).introduction())
+            };
+            assert!((6..=own.len()).all(|len| admits(&own[..len])));
+            assert!(!admits(&log(&common, 2, &[1])));
+            assert!(!admits(&log(&common[..7], 1, &[0])));
+        }
     }
 
     #[test]
@@ -338,6 +467,18 @@ mod tests {
         assert!(restored(8).conflicts_with(&restored(7)));
         assert!(!restored(7).conflicts_with(&restored(7)));
         assert!(!founder.conflicts_with(&restored(EMPTY_REVISION)));
+        assert!(!restored(7).admits(&founder.introduction()));
+    }
+
+    #[test]
+    fn a_restored_backup_takes_no_entries_of_an_unknown_origin() {
+        let [mut restored, mut running] = [History::default(), History::default()];
+        restored.start_at(EntryId { term: 1, index: 3 }, 7);
+        running.start_at(EntryId { term: 4, index: 30 }, 9);
+        assert!(!restored.admits(&running.introduction()));
+        assert!(running.conflicts_with(&restored));
+        running.spans.insert(0, restored.spans[0]);
+        assert!(restored.admits(&running.introduction()));
     }
 
     #[test]

@@ -18,12 +18,25 @@ pub(super) struct Holdings {
     pub(super) revision: i64,
     /// The hash at that revision, if all pages are intact.
     pub(super) hash: Option<KvHash>,
+    /// Whether the log has committed requests that the database lacks, and that the hash therefore does not cover.
+    pub(super) has_unapplied: bool,
+    /// The log, if it can be read to its end and has all entries of the history. Then the member has forgotten no promise.
+    pub(super) log: Option<IntactLog>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct IntactLog {
+    pub(super) ids: wal::Metadata,
+    /// Its newest snapshot.
+    pub(super) snapshot: wal::SnapshotRecord,
+    /// The term of its last entry.
+    pub(super) last_term: u64,
 }
 
 impl Holdings {
     /// Returns `None` if there is neither a log nor a database that has applied an entry.
     pub(super) fn read<D: Disk>(files: &Files<D>, history: &History) -> io::Result<Option<Self>> {
-        let mut holdings = Self { history: history.clone(), revision: 1, hash: None };
+        let mut holdings = Self { history: history.clone(), revision: 1, ..Self::default() };
         let database = bolt::open_read_only(&files.disk, &files.database_path());
         let is_locked = matches!(database, Err(bolt::Error::Locked(_)));
         if is_locked {
@@ -37,10 +50,27 @@ impl Holdings {
                 holdings.record_log(files, noted);
             }
             holdings.read_log(files, applied);
+            holdings.log = holdings.intact_log(files);
         } else if applied.is_none_or(|applied| applied.index == 0) && holdings.revision == 1 {
             return Ok(None);
         }
         Ok(Some(holdings))
+    }
+
+    /// Whether all that the member holds is a restored backup.
+    pub(super) fn is_restored(&self) -> bool {
+        self.history.is_restored() && self.log.as_ref().is_none_or(|log| log.last_term <= 1)
+    }
+
+    fn intact_log<D: Disk>(&self, files: &Files<D>) -> Option<IntactLog> {
+        let snapshot = wal::valid_snapshots(&files.disk, &files.wal_dir).ok()?.pop()?;
+        let log = wal::open_for_read(&files.disk, &files.wal_dir, &snapshot).ok()?;
+        let start = EntryId { term: snapshot.term, index: snapshot.index };
+        let last = log.entries.last().map_or(start, raft::Entry::id);
+        let is_complete = last.index >= self.history.last_index().max(1)
+            && last.term >= self.history.last_term()
+            && self.history.rewrites() == 0;
+        is_complete.then_some(IntactLog { ids: log.metadata, snapshot, last_term: last.term })
     }
 
     /// Returns the last entry that the database has applied.
@@ -52,12 +82,7 @@ impl Holdings {
             let hashed = mvcc::Store::read_only(rows.clone()).and_then(|store| store.hash_kv(0));
             self.hash = hashed.ok().map(|(hash, _)| hash);
         }
-        let number = |key| {
-            let row = rows.get(Bucket::Meta, key).ok()??;
-            Some(u64::from_be_bytes(row.as_ref().try_into().ok()?))
-        };
-        let applied =
-            EntryId { index: number(CONSISTENT_INDEX_KEY)?, term: number(TERM_KEY).unwrap_or(0) };
+        let applied = applied_in(&rows)?;
         match revision {
             Some(revision) => self.history.start_at(applied, revision),
             None => self.history.jump_to(applied),
@@ -70,18 +95,26 @@ impl Holdings {
         let snapshots = wal::valid_snapshots(&files.disk, &files.wal_dir).unwrap_or_default();
         let applied = applied.unwrap_or_default();
         let snapshot = snapshots.last().filter(|snapshot| snapshot.index > applied.index);
-        self.record_log(
-            files,
-            snapshot.map_or(applied, |it| EntryId { index: it.index, term: it.term }),
-        );
+        let after = snapshot.map_or(applied, |it| EntryId { index: it.index, term: it.term });
+        self.has_unapplied = self.record_log(files, after) || snapshot.is_some();
     }
 
-    /// Adds the committed entries after this one, if the log reaches back to it.
-    fn record_log<D: Disk>(&mut self, files: &Files<D>, after: EntryId) {
+    /// Adds the committed entries after this one, if the log reaches back to it. Returns whether any is a request.
+    fn record_log<D: Disk>(&mut self, files: &Files<D>, after: EntryId) -> bool {
         self.history.jump_to(after);
-        if let Ok((log, _)) = wal::read_until_damage(&files.disk, &files.wal_dir, after.index) {
-            let committed = log.entries.partition_point(|it| it.index <= log.hard_state.commit);
-            self.history.record(&log.entries[..committed]);
-        }
+        let read = wal::read_until_damage(&files.disk, &files.wal_dir, after.index);
+        let Ok((mut log, _)) = read else { return false };
+        log.entries.retain(|entry| entry.index <= log.hard_state.commit);
+        self.history.record(&log.entries);
+        log.entries.iter().any(|entry| !entry.data.is_empty())
     }
+}
+
+/// The last entry that a database has applied.
+pub(super) fn applied_in(rows: &backend::Reader) -> Option<EntryId> {
+    let number = |key| {
+        let row = rows.get(Bucket::Meta, key).ok()??;
+        Some(u64::from_be_bytes(row.as_ref().try_into().ok()?))
+    };
+    Some(EntryId { index: number(CONSISTENT_INDEX_KEY)?, term: number(TERM_KEY).unwrap_or(0) })
 }

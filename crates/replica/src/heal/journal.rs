@@ -3,7 +3,7 @@
 use cluster::{Cluster, Member};
 use serde::{Deserialize, Serialize};
 
-use super::{History, Replacement};
+use super::{History, Repairs, Replacement};
 
 /// How far the healing has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,6 +23,8 @@ pub(super) enum Stage {
     Removed,
     /// It stays away from members with another history, and starts again when they are gone.
     Foreign,
+    /// It has decided to give up a restored backup, and to take the data of a member that has run on since.
+    Yielding { id: u64 },
     /// It has decided on the replacement. If `old` is missing among the members, that is its own doing. For a
     /// member that joins, `old` is 0.
     Replacing { old: u64, new: u64 },
@@ -66,6 +68,9 @@ pub(super) struct Notes {
     /// The [incarnation](super::Join::incarnation) in which a member with `--join` has learned that an operator removed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) removed_in: Option<String>,
+    pub(super) repairs: Repairs,
+    /// How many copies of a database it has taken since an audit last found no damage.
+    pub(super) copies: u32,
     pub(super) replacements: u64,
     pub(super) last_replacement: Option<Replacement>,
 }
@@ -86,6 +91,7 @@ impl Journal {
             Stage::Lost => "lost".to_owned(),
             Stage::Removed => "removed".to_owned(),
             Stage::Foreign => "foreign".to_owned(),
+            Stage::Yielding { id } => format!("yielding {id:x}"),
             Stage::Replacing { old, new } => format!("replacing {old:x} {new:x}"),
             Stage::Verifying { id } => format!("verifying {id:x}"),
         };
@@ -106,6 +112,7 @@ impl Journal {
             ["lost"] => Stage::Lost,
             ["removed"] => Stage::Removed,
             ["foreign"] => Stage::Foreign,
+            ["yielding", id] => Stage::Yielding { id: hex(id)? },
             ["replacing", old, new] => Stage::Replacing { old: hex(old)?, new: hex(new)? },
             ["verifying", id] => Stage::Verifying { id: hex(id)? },
             _ => return None,

@@ -14,7 +14,7 @@ use super::audit::is_majority;
 use super::journal::{Journal, Stage};
 use super::successor::Role;
 use super::witness::{Claim, Relation};
-use super::{Audit, Files, History, LastAudit, Loss, Obstacle, Start, Status, Verdict};
+use super::{Audit, Files, History, LastAudit, Loss, Obstacle, Repairs, Start, Status, Verdict};
 use crate::{ConfProposal, Event};
 
 /// The least pause before an audit without a result, or a promotion, is repeated.
@@ -26,6 +26,8 @@ const STABLE_AFTER: Duration = Duration::from_secs(60 * 60);
 /// How long a member runs on damaged data after it has stopped in vain. The time doubles with each such stop, up to 85 minutes.
 const RESUMED_PAUSE: Duration = Duration::from_secs(5);
 const RESUMED_DOUBLINGS_MAX: u32 = 10;
+/// Refused messages are news again after this time without one.
+const REFUSALS_OVER_AFTER: Duration = Duration::from_secs(60);
 /// How long a learner that has added itself may stay unreachable before that is an alarm.
 const LEARNER_PATIENCE: Duration = Duration::from_secs(30);
 
@@ -33,7 +35,9 @@ const DISPUTED: &str = "the hashes differ, and none has a majority. Start all vo
                         damaged members with `etcdctl endpoint hashkv --cluster --rev` and a backup. Remove each with \
                         `etcdctl member remove` while it still runs, and then add it again with an empty data directory";
 const CHANGED: &str = "revisions that an audit has confirmed have another hash now";
-const DRY_RUN: &str = "with --self-heal and no dry run, this member would now stop and be replaced";
+const DRY_RUN: &str =
+    "with --self-heal and no dry run, this member would now be repaired or replaced";
+const OUTLIVED: &str = "members of another history have all of this member's data";
 
 /// The options of a [`Monitor`].
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +70,8 @@ pub struct Facts<'a> {
 /// What the owner of a [`Monitor`] must do.
 #[derive(Debug)]
 pub enum Action {
-    /// Audit the data at these revisions, where 0 is each member's newest. Call [`Monitor::on_audit`] before the next poll.
+    /// Audit the data at these revisions, where 0 is each member's newest. Unless this is a dry run, first mend the damaged
+    /// pages that can be mended. Call [`Monitor::on_audit`] before the next poll.
     Audit(Vec<i64>),
     /// Pass this event to the replica.
     Consensus(Event),
@@ -76,8 +81,8 @@ pub enum Action {
     ClearAlarm(u64),
     /// Pass this history to [`History::adopt`].
     Adopt(History),
-    /// The data is damaged, for this reason. Call [`Monitor::record_loss`], end the process at once, and start again.
-    Stop(String),
+    /// The data is of no use, for this reason. Call [`Monitor::record_loss`], end the process at once, and start again.
+    Stop(Loss, String),
 }
 
 /// Watches over the data of a running member.
@@ -103,8 +108,10 @@ pub struct Monitor<D> {
     is_right: bool,
     /// Whether an audit has found that since the data was last confirmed.
     was_right: bool,
-    /// Whether damage has shown outside of an audit.
+    /// Whether the last audit has found damage, or damage has shown since.
     has_met_damage: bool,
+    /// When a message of another history was last refused.
+    refused_at: Option<Duration>,
     /// [`History::rewrites`] at the last poll.
     rewrites: u32,
     alarms: Vec<u64>,
@@ -144,6 +151,7 @@ impl<D: Disk> Monitor<D> {
             is_right: false,
             was_right: false,
             has_met_damage: false,
+            refused_at: None,
             rewrites: 0,
             alarms: Vec::new(),
             snapshots: Vec::new(),
@@ -183,6 +191,27 @@ impl<D: Disk> Monitor<D> {
             last_replacement: self.journal.notes.last_replacement.clone(),
             ..self.status.clone()
         }
+    }
+
+    /// The repairs that this data directory has seen.
+    pub fn repairs(&self) -> Repairs {
+        self.journal.notes.repairs
+    }
+
+    /// Counts pages that were mended.
+    pub fn note_mended(&mut self, pages: u64) {
+        let repairs = &mut self.journal.notes.repairs;
+        repairs.pages = repairs.pages.saturating_add(pages);
+    }
+
+    /// Notes that [`History::admits`] has refused a message. Returns whether that is news.
+    pub fn note_refusal(&mut self, uptime: Duration) -> bool {
+        let is_news =
+            self.refused_at.replace(uptime).is_none_or(|at| uptime > at + REFUSALS_OVER_AFTER);
+        if is_news {
+            self.audit_soon();
+        }
+        is_news
     }
 
     /// Like [`Files::record_loss`], but keeps what the member knows even if the journal was deleted.
@@ -230,8 +259,9 @@ impl<D: Disk> Monitor<D> {
     /// If the journal cannot be written.
     pub fn poll(&mut self, facts: Facts<'_>) -> io::Result<Option<Action>> {
         let Facts { uptime, cluster, .. } = facts;
-        let has_met_damage = self.damage_outside_audits(facts).is_some();
-        if has_met_damage != self.has_met_damage || facts.alarms != self.alarms {
+        let has_met_damage =
+            facts.reader.has_met_damage() || self.damage_outside_audits(facts).is_some();
+        if (has_met_damage && !self.has_met_damage) || facts.alarms != self.alarms {
             self.has_met_damage = has_met_damage;
             self.alarms = facts.alarms.to_vec();
             self.audit_soon();
@@ -248,10 +278,14 @@ impl<D: Disk> Monitor<D> {
             return Ok(Some(Action::Consensus(Event::ProposeConfChange(promotion))));
         }
         // An audit would wait in vain for a quorum.
-        if !self.snapshots.is_empty() && self.is_sound() && !self.could_spare_receivers(cluster) {
+        let is_undoubted = self.verdict() < Some(Verdict::Disputed);
+        if !self.snapshots.is_empty() && is_undoubted && !self.could_spare_receivers(cluster) {
             return Ok(self.snapshots.pop().map(Action::SendSnapshot));
         }
-        let has_reason = has_arrived(cluster) || has_met_damage || !self.snapshots.is_empty();
+        let has_reason = has_arrived(cluster)
+            || has_met_damage
+            || self.refused_at.is_some()
+            || !self.snapshots.is_empty();
         if uptime >= self.audit_at && has_reason {
             self.audit_at = uptime;
             self.revision = facts.reader.current_revision();
@@ -291,8 +325,8 @@ impl<D: Disk> Monitor<D> {
     }
 
     fn damage_outside_audits(&self, facts: Facts<'_>) -> Option<&'static str> {
-        if facts.reader.has_met_damage() {
-            return Some("a read has met a damaged page");
+        if facts.reader.has_met_damaged_row() {
+            return Some("a read has met a damaged row");
         }
         self.files.is_database_gone().then_some("its file was deleted")
     }
@@ -327,6 +361,7 @@ impl<D: Disk> Monitor<D> {
     pub fn on_audit(&mut self, facts: Facts<'_>, mut audit: Audit) -> io::Result<Vec<Action>> {
         let cluster = facts.cluster;
         audit.damage = audit.damage.or(self.damage_outside_audits(facts).map(str::to_owned));
+        self.has_met_damage = audit.damage.is_some();
         let is_undecided = matches!(audit.verdict(cluster), Verdict::Unknown | Verdict::Disputed);
         if is_undecided && self.confirmed_hash().is_some_and(|hash| audit.has_changed(hash)) {
             audit.damage = Some(CHANGED.to_owned());
@@ -343,8 +378,21 @@ impl<D: Disk> Monitor<D> {
         self.status.last_audit = Some(last);
         *self.status.audits.entry(verdict).or_default() += 1;
 
+        if verdict < Verdict::Disputed {
+            self.journal.notes.copies = 0;
+        }
+        // Only a member without a quorum is affected by those whose messages it refuses.
+        let is_cut_off = !audit.is_current && audit.foreign(cluster).next().is_some();
+        if is_cut_off && self.is_outlived(facts, &audit) {
+            self.journal.notes.resumptions = self.journal.notes.resumptions.saturating_add(1);
+            return Ok(vec![Action::Stop(Loss::Entries, OUTLIVED.to_owned())]);
+        }
+
         let mut actions = Vec::new();
         match verdict {
+            Verdict::Unknown | Verdict::Disputed if is_cut_off => {
+                self.status.alarm = Some(Obstacle::OtherHistory.to_string());
+            }
             Verdict::Unknown => {}
             Verdict::Confirmed => actions = self.on_confirmed(facts, &audit),
             Verdict::Disputed => self.status.alarm = Some(DISPUTED.to_owned()),
@@ -372,7 +420,9 @@ impl<D: Disk> Monitor<D> {
             Verdict::Outvoted | Verdict::Damaged => {
                 let reason = self.describe(&audit);
                 let advice = match self.obstacle(facts, &audit, &claim) {
-                    None if !self.options.is_dry_run => return Ok(vec![Action::Stop(reason)]),
+                    None if !self.options.is_dry_run => {
+                        return Ok(vec![Action::Stop(Loss::Damage, reason)]);
+                    }
                     None => DRY_RUN.to_owned(),
                     Some(obstacle) => obstacle.to_string(),
                 };
@@ -384,6 +434,17 @@ impl<D: Disk> Monitor<D> {
         self.schedule(facts.uptime, verdict, was_sound);
         self.update_journal(facts)?;
         Ok(actions)
+    }
+
+    /// Whether voters of another history have all of this member's data, so that it can give way to them: a majority, or any
+    /// voter if the data is only a restored backup. The admission has the last word, so each such stop doubles the pause.
+    fn is_outlived(&self, facts: Facts<'_>, audit: &Audit) -> bool {
+        let hash = audit.hashes.first().copied();
+        let heirs = audit.foreign(facts.cluster).filter(|it| it.has_hash(hash)).count();
+        let stops = self.journal.notes.resumptions.min(RESUMED_DOUBLINGS_MAX);
+        (is_majority(heirs, facts.cluster) || (heirs > 0 && audit.own.history.is_restored()))
+            && facts.uptime >= RESUMED_PAUSE * ((1 << stops) - 1)
+            && !self.options.is_dry_run
     }
 
     fn claim<'a>(&self, audit: &'a Audit) -> Claim<'a> {
@@ -439,12 +500,12 @@ impl<D: Disk> Monitor<D> {
         {
             replacement.verified_at.get_or_insert(facts.time);
         }
-        // Of two histories that contradict each other over the same data, that of the lower id prevails. The hashes say
-        // nothing about changes since the audit began.
+        // Of two histories that contradict each other over the same data, that of the lower id prevails, if both members
+        // follow a leader. The hashes say nothing about changes since the audit began.
         let is_unchanged = facts.reader.current_revision() == self.revision;
         let local_id = facts.cluster.local_id();
         let adopted = audit.agreeing().filter(|(id, testimony)| {
-            (is_unchanged && *id < local_id)
+            (is_unchanged && *id < local_id && audit.witnesses[id].is_current)
                 || !testimony.history.conflicts_with(&audit.own.history)
         });
         let mut actions: Vec<_> =
@@ -468,7 +529,7 @@ impl<D: Disk> Monitor<D> {
         )
     }
 
-    /// What keeps a damaged member from stopping. It stops only if its replacement is likely to succeed, because it may be
+    /// What keeps a damaged member from stopping. It stops only if it is likely to get new data, because it may be
     /// unable to start again.
     fn obstacle(&self, facts: Facts<'_>, audit: &Audit, claim: &Claim<'_>) -> Option<Obstacle> {
         let cluster = facts.cluster;
@@ -479,19 +540,22 @@ impl<D: Disk> Monitor<D> {
         let sound = current.filter(|witness| witness.is_sound() && witness.present().is_some());
         let claim =
             Claim { has_known_origin: claim.has_known_origin || self.is_verifying(), ..*claim };
-        if !is_majority(audit.sources(&claim, cluster).len(), cluster) {
+        let sources = audit.sources(&claim, cluster);
+        if !is_majority(sources.len(), cluster) {
             let is_proven = audit.has_majority(&claim, Relation::Contains, cluster);
             let is_unproven = is_majority(sound.count(), cluster) && !is_proven;
             return Some(if is_unproven { Obstacle::Unproven } else { Obstacle::Needed });
         }
-        if cluster.check_room_for_learner(facts.releases).is_err() {
+        let gets_copy =
+            !self.is_verifying() && sources.iter().any(|id| audit.witnesses[id].repairs());
+        if !gets_copy && cluster.check_room_for_learner(facts.releases).is_err() {
             return Some(Obstacle::NoRoom);
         }
         (facts.uptime < self.stop_at).then_some(Obstacle::Pause)
     }
 
-    /// Sends the snapshots, or keeps them back. A damaged leader sends none, and hands over to a member that can. One whose data
-    /// is only in doubt sends them if the quorum needs their receivers.
+    /// Sends the snapshots, or keeps them back. A leader whose data is in doubt sends none, even if the quorum needs their
+    /// receivers. One that is likely to be wrong hands over.
     fn release_snapshots(
         &mut self,
         audit: &Audit,
@@ -499,7 +563,6 @@ impl<D: Disk> Monitor<D> {
         verdict: Verdict,
         cluster: &Cluster,
     ) -> Vec<Action> {
-        let receivers: Vec<u64> = self.snapshots.iter().map(|message| message.to).collect();
         // A receiver that lags cannot prove that it has this member's history. So damage can look like divergence until another
         // leader has sent the snapshot.
         let is_suspect = match verdict {
@@ -509,15 +572,14 @@ impl<D: Disk> Monitor<D> {
             verdict => matches!(verdict, Verdict::Outvoted | Verdict::Damaged),
         };
         let snapshots = self.snapshots.drain(..);
-        if verdict < Verdict::Disputed || !(is_suspect || audit.has_quorum(cluster, &receivers)) {
+        if verdict < Verdict::Disputed || self.is_right {
             return snapshots.map(Action::SendSnapshot).collect();
         }
         let status = raft::SnapshotStatus::Failure;
         let mut events: Vec<_> =
             snapshots.map(|it| Event::SnapshotSent { to: it.to, status }).collect();
         if is_suspect && !events.is_empty() {
-            events
-                .extend(audit.sources(claim, cluster).first().copied().map(Event::TransferLeader));
+            events.extend(audit.next_leader(claim, cluster).map(Event::TransferLeader));
         }
         events.into_iter().map(Action::Consensus).collect()
     }

@@ -1,4 +1,4 @@
-//! Why a member is not replaced. Each text says what the operator can do.
+//! Why a member is not repaired or replaced. Each text says what the operator can do.
 
 /// Why a member has to wait, or goes on with damaged data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,6 +19,25 @@ pub enum Obstacle {
          with `etcdctl member add` and empty data directories"
     )]
     NoQuorum,
+    /// No member has the rows of a damaged page, and no quorum can confirm a copy.
+    #[error(
+        "this member's database is damaged, no member that answers can mend it, and the others have no quorum without it. Start \
+         the other members. If they are damaged, too, stop this one and run `etcdutl backup repair`; without a backup, \
+         `etcdutl verify` says what is lost and how to go on"
+    )]
+    NoSource,
+    /// No copy of a database has been confirmed.
+    #[error(
+        "this member needs a copy of another member's database, and has got none that a majority confirms. Check that its disk \
+         has room for a second database, and see what the other members log"
+    )]
+    NoCopy,
+    /// The member was restored, and another one has run on since that backup.
+    #[error(
+        "this member was restored from a backup, but a member with later data still runs, and has no quorum. In a moment this \
+         one moves the backup aside and takes that data. To go back to the backup, stop all members, and then restore each"
+    )]
+    Overtaken,
     /// The cluster that the member wants to join cannot commit its addition.
     #[error(
         "this member waits to join, but the cluster has no quorum. Start its other members. If some of them are gone for good, \
@@ -27,7 +46,7 @@ pub enum Obstacle {
     NoQuorumToJoin,
     /// Too few sound voters would be left.
     #[error(
-        "the quorum needs this member, so it keeps running. Start or repair the other voters; it is replaced as soon as they \
+        "the quorum needs this member, so it keeps running. Start or repair the other voters; it gets their data as soon as they \
          have a quorum with sound data. Save a backup from a sound member meanwhile"
     )]
     Needed,
@@ -116,8 +135,8 @@ pub enum Refusal {
     Running(String),
     /// There is no member to get the data from.
     #[error(
-        "this member has lost its data, and knows no other member. Name the others in --initial-cluster, or restore a backup \
-         with `etcdutl snapshot restore`"
+        "this member has lost data, and knows no other member. Name the others in --initial-cluster, repair it with \
+         `etcdutl backup repair`, or restore a backup with `etcdutl snapshot restore`"
     )]
     Alone,
 }

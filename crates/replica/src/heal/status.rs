@@ -35,6 +35,16 @@ pub struct LastAudit {
     pub verdict: Verdict,
 }
 
+/// The repairs that a data directory has seen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Repairs {
+    /// The pages that were mended.
+    pub pages: u64,
+    /// The databases that were copied from another member.
+    pub databases: u64,
+}
+
 /// The replacement of a member by its successor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {

@@ -68,6 +68,11 @@ impl Vacancies {
         }
     }
 
+    /// Leaves out those whose successor meets a condition.
+    pub(super) fn without(&self, is_gone: impl Fn(u64) -> bool) -> Self {
+        Self(self.0.iter().copied().filter(|vacancy| !is_gone(vacancy.new)).collect())
+    }
+
     /// The vacancy of the member with these URLs.
     pub(super) fn find(&self, peer_urls: &[String]) -> Option<Vacancy> {
         self.0.iter().copied().rfind(|vacancy| vacancy.is_at(peer_urls))
@@ -103,6 +108,7 @@ mod tests {
         };
         let open = after(&[vacancy.removal()]);
         assert_eq!(open.find(&urls), Some(vacancy));
+        assert_eq!(open.without(|id| id == vacancy.new).find(&urls), None);
         assert_eq!(open.find(&["http://m2:2380".to_owned()]), None);
         assert_eq!(after(&[ConfChange { id: 99, ..vacancy.removal() }]).find(&urls), None);
         for (change_type, node_id, stays) in [

@@ -31,6 +31,10 @@ pub struct Testimony {
     /// The hash of its leases, users and roles.
     #[serde(with = "tables")]
     pub tables: Option<TablesHash>,
+    /// Whether it gives its data to damaged members, and refuses the messages of other histories. A dry run and earlier
+    /// releases do neither.
+    #[serde(default)]
+    pub repairs: bool,
 }
 
 impl Testimony {
@@ -91,6 +95,20 @@ impl Witness {
         self.hashes.first().copied().flatten()
     }
 
+    /// See [`Testimony::repairs`].
+    pub(super) fn repairs(&self) -> bool {
+        self.testimony.as_ref().is_some_and(|testimony| testimony.repairs)
+    }
+
+    pub(super) fn conflicts_with(&self, history: &History) -> bool {
+        self.testimony.as_ref().is_some_and(|it| it.history.conflicts_with(history))
+    }
+
+    /// Whether it has this hash for the revision that this member has reached.
+    pub(super) fn has_hash(&self, hash: Option<KvHash>) -> bool {
+        hash.is_some() && self.present() == hash.map(PeerHash::Known)
+    }
+
     pub(super) fn is_sound(&self) -> bool {
         self.testimony.as_ref().is_none_or(|testimony| testimony.is_sound)
     }
@@ -129,18 +147,15 @@ impl Claim<'_> {
         if (is_behind && known_bug!("heal-ahead")) || (!is_behind && known_bug!("heal-votes")) {
             return Relation::Contains;
         }
-        if testimony.is_some_and(|it| it.history.conflicts_with(self.history)) {
+        if witness.conflicts_with(self.history) {
             return Relation::Differs;
         }
         if is_behind {
             return if witness.is_current { Relation::Differs } else { Relation::Unknown };
         }
-        let Some(theirs) = witness.present() else { return Relation::Unknown };
-        if self.hash.map(PeerHash::Known) == Some(theirs) {
-            return Relation::Contains;
-        }
         match testimony {
-            _ if !self.has_known_origin => Relation::Unknown,
+            _ if witness.has_hash(self.hash) => Relation::Contains,
+            _ if witness.present().is_none() || !self.has_known_origin => Relation::Unknown,
             Some(it) if it.history.shares_a_term_with(self.history) => Relation::Contains,
             _ => self.presumed,
         }

@@ -65,6 +65,7 @@ pub struct State {
     /// The bytes of applied values that are not in the database's file yet.
     pub(crate) unwritten_bytes: AtomicUsize,
     self_heal: RwLock<Option<heal::Status>>,
+    repairs: RwLock<heal::Repairs>,
     /// What the clients of each core use.
     pub(crate) ledger: Arc<Ledger>,
     /// The memory of the credentials of open calls.
@@ -102,6 +103,7 @@ impl State {
             range_memory: None,
             unwritten_bytes: AtomicUsize::new(0),
             self_heal: RwLock::default(),
+            repairs: RwLock::default(),
             ledger: Arc::default(),
             credentials_memory: Pool::default(),
             proposals_memory: Pool::default(),
@@ -117,6 +119,17 @@ impl State {
     /// Publishes the state of self-healing.
     pub fn set_self_heal(&self, status: heal::Status) {
         *self.self_heal.write() = Some(status);
+    }
+
+    /// The repairs that self-healing has made in the member's data directory.
+    #[must_use]
+    pub fn repairs(&self) -> heal::Repairs {
+        *self.repairs.read()
+    }
+
+    /// Replaces what [`State::repairs`] returns.
+    pub fn set_repairs(&self, repairs: heal::Repairs) {
+        *self.repairs.write() = repairs;
     }
 
     /// Publishes how many bytes of applied values are not in the database's file yet. Returns the former number.

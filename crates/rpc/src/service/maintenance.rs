@@ -78,6 +78,11 @@ pub(crate) fn status(core: &mut CoreState, request: &[u8]) -> Result<Next> {
     // DIFF(etcd): etcd has no self-healing. Its alarm is listed here so that etcd's own etcdctl shows it.
     let alarm = state.self_heal().and_then(|status| status.alarm);
     errors.extend(alarm.map(|alarm| format!("self-heal: {alarm}")));
+    if core.link.reader.has_met_damage() {
+        errors.push(
+            "a read has met damage in this member's database; see docs/checksums.md".to_owned(),
+        );
+    }
     let cluster = state.cluster();
     let downgrade = Some(cluster.downgrade()).filter(|downgrade| downgrade.enabled);
     let downgrade_info = downgrade.map_or_else(pb::DowngradeInfo::default, |downgrade| {

@@ -1,20 +1,23 @@
 //! Runs the [`Admission`] of a member that has no usable data. The ports for clients stay closed meanwhile.
 
-use std::thread;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use cluster::{Cluster, InitialCluster, Member, hex};
 use daemon::log::List;
-use platform::{Clock, Disk, OsClock, OsDisk};
-use replica::heal::{Admission, Applicant, Files, Join, Obstacle, Precheck, Start, Step};
+use platform::{Clock, Disk, File, OsClock, OsDisk};
+use replica::heal::{Admission, Applicant, Files, Join, Obstacle, Precheck, Round, Start, Step};
 use settings::ExtraSettings;
+use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
-use transport::{Declined, Tls};
+use transport::{Declined, Donor, Tls};
 
 use super::survey::{EMPTY, Replies, Survey, WAITING};
-use super::{disk_error, short_wait};
+use super::{disk_error, log_mended, short_wait};
+use crate::peers::donor::Data;
 use crate::ports::connection_limit::ConnectionLimits;
 use crate::ports::listener::Stopper;
 use crate::ports::peer_port::PeerPort;
@@ -73,11 +76,13 @@ pub(super) fn admit(
     let port_tls = tls.clone();
     let limit = ConnectionLimits::by_descriptors(config)?.peers;
     let (called, mut calls) = mpsc::channel(CALLS_MAX);
+    let cluster_id = admission.cluster_id();
+    let donor = admission.rows().map(|rows| Arc::new(Data { cluster_id, rows }) as Arc<dyn Donor>);
     let acceptor = port.accept(limit, &stopper, move |socket, permit, is_secure| {
         let tls = is_secure.then(|| port_tls.clone());
-        let called = called.clone();
+        let (called, donor) = (called.clone(), donor.clone());
         handle.spawn(async move {
-            let request = transport::decline_request(socket, tls.as_ref(), text).await;
+            let request = transport::decline_or_donate(socket, tls.as_ref(), text, donor).await;
             if let Declined { ids: Some((from, to)), peer_urls, .. } = request {
                 let _ = called.try_send((from, to, peer_urls.unwrap_or_default()));
             }
@@ -86,15 +91,14 @@ pub(super) fn admit(
     })?;
     let survey = Survey::new(tls, short_wait(config));
     let work = move || {
-        runtime.block_on(async {
-            // If there are other members, they dial this one ten times a second.
-            if !admission.knows_others()
-                && let Ok(Some((from, to, urls))) = timeout(short_wait(config), calls.recv()).await
-            {
-                admission.on_call(from, to, urls);
-            }
-            run(admission, &survey, files, calls, report).await
-        })
+        // If there are other members, they dial this one ten times a second.
+        if !admission.knows_others()
+            && let Ok(Some((from, to, urls))) =
+                runtime.block_on(async { timeout(short_wait(config), calls.recv()).await })
+        {
+            admission.on_call(from, to, urls);
+        }
+        Rounds { admission, survey, files, report, runtime, begun: Instant::now() }.run(calls)
     };
     let start = on_own_thread(work);
     stopper.stop();
@@ -166,55 +170,117 @@ fn is_advertised(config: &Config, initial: &InitialCluster, urls: &[String]) -> 
     initial.verify_bootstrap(&config.name, urls, false, &names).is_ok()
 }
 
-async fn run(
-    mut admission: Admission<OsDisk>,
-    survey: &Survey,
-    files: &Files<OsDisk>,
-    mut calls: mpsc::Receiver<(u64, u64, Vec<String>)>,
-    report: &StartReport,
-) -> Result<Start, StartError> {
-    let begun = Instant::now();
-    let database_bytes = std::fs::metadata(files.database_path()).map_or(0, |file| file.len());
-    let mut last_line = LastLine::default();
-    loop {
-        let compared = admission.revision_to_compare().map(|revision| (revision, database_bytes));
-        let Replies { mut round, failures, hashing } =
-            survey.ask_all(admission.urls(), compared).await;
-        if admission.needs_releases(&round) {
-            survey.ask_for_releases(admission.urls(), &mut round).await;
-        }
-        round.elapsed = begun.elapsed();
-        while let Ok((from, to, urls)) = calls.try_recv() {
-            admission.on_call(from, to, urls);
-        }
-        match admission.step(&round).map_err(|err| disk_error(files, &err))? {
-            Step::Start(start) => {
-                announce(&start);
-                return Ok(start);
+/// The questions of an admission. The peer port is served only while they wait for the runtime.
+struct Rounds<'a> {
+    admission: Admission<OsDisk>,
+    survey: Survey,
+    files: &'a Files<OsDisk>,
+    report: &'a StartReport,
+    runtime: Runtime,
+    begun: Instant,
+}
+
+impl Rounds<'_> {
+    fn run(
+        mut self,
+        mut calls: mpsc::Receiver<(u64, u64, Vec<String>)>,
+    ) -> Result<Start, StartError> {
+        let (files, report) = (self.files, self.report);
+        let failed = |err| disk_error(files, &err);
+        let database_bytes = std::fs::metadata(files.database_path()).map_or(0, |file| file.len());
+        let mut last_line = LastLine::default();
+        loop {
+            self.mend().map_err(failed)?;
+            let Self { admission, survey, runtime, begun, .. } = &mut self;
+            let compared =
+                admission.revision_to_compare().map(|revision| (revision, database_bytes));
+            let Replies { mut round, failures, hashing } =
+                runtime.block_on(survey.ask_all(admission.urls(), compared));
+            if admission.needs_releases(&round) {
+                runtime.block_on(survey.ask_for_releases(admission.urls(), &mut round));
             }
-            Step::Propose { url, cluster_id, purpose, message } => {
-                report.working(&format!("self-heal: proposing to {purpose}"));
-                let error = survey.propose(&url, cluster_id, &message).await.err();
-                if last_line.is_due(&purpose) {
-                    info!(through = url, error, "self-heal: proposed to {purpose}");
+            round.elapsed = begun.elapsed();
+            while let Ok((from, to, urls)) = calls.try_recv() {
+                admission.on_call(from, to, urls);
+            }
+            let mut step = admission.step(&round).map_err(failed)?;
+            if let Step::Copy(url) = &step {
+                step = self.copy(url).map_err(failed)?;
+            }
+            match step {
+                Step::Start(start) => {
+                    announce(&start);
+                    return Ok(start);
+                }
+                Step::Propose { url, cluster_id, purpose, message } => {
+                    report.working(&format!("self-heal: proposing to {purpose}"));
+                    let proposing = self.survey.propose(&url, cluster_id, &message);
+                    let error = self.runtime.block_on(proposing).err();
+                    if last_line.is_due(&purpose) {
+                        info!(through = url, error, "self-heal: proposed to {purpose}");
+                    }
+                }
+                Step::Copy(_) => unreachable!("a copy leads to another step"),
+                Step::Wait(obstacle) => {
+                    let reason = obstacle.to_string();
+                    match obstacle {
+                        // A restart would begin the pause anew.
+                        Obstacle::Pause => report.working(&format!("self-heal: {reason}")),
+                        _ => report.waiting(&format!("self-heal: {reason}")),
+                    }
+                    // The first calls of the others may take a moment.
+                    let is_early =
+                        obstacle == Obstacle::NotCalled && round.elapsed < self.survey.timeout;
+                    if !is_early && last_line.is_due(&reason) {
+                        let damaged = self.admission.holes().first().map(mvcc::describe_hole);
+                        warn!(reason, damaged, unanswered = ?List::new(&failures), "self-heal: waiting");
+                    }
+                }
+                Step::Refuse(refusal) => {
+                    return Err(StartError::Join(format!("self-heal: {refusal}")));
                 }
             }
-            Step::Wait(obstacle) => {
-                let reason = obstacle.to_string();
-                match obstacle {
-                    // A restart would begin the pause anew.
-                    Obstacle::Pause => report.working(&format!("self-heal: {reason}")),
-                    _ => report.waiting(&format!("self-heal: {reason}")),
-                }
-                // The first calls of the others may take a moment.
-                let is_early = obstacle == Obstacle::NotCalled && round.elapsed < survey.timeout;
-                if !is_early && last_line.is_due(&reason) {
-                    warn!(reason, unanswered = ?List::new(&failures), "self-heal: waiting");
-                }
-            }
-            Step::Refuse(refusal) => return Err(StartError::Join(format!("self-heal: {refusal}"))),
+            self.runtime
+                .block_on(async { sleep(ROUND_PAUSE.max(PAUSE_PER_HASHING * hashing)).await });
         }
-        sleep(ROUND_PAUSE.max(PAUSE_PER_HASHING * hashing)).await;
+    }
+
+    fn mend(&mut self) -> io::Result<()> {
+        let Self { admission, survey, runtime, .. } = self;
+        let cluster_id = admission.cluster_id();
+        let ask = |url: &str, question| runtime.block_on(survey.rows(url, cluster_id, question));
+        admission.mend(ask).map(|mended| log_mended(&mended))
+    }
+
+    /// Fetches a member's database. The others hash its revision meanwhile, so that a compaction seldom comes in between.
+    fn copy(&mut self, url: &str) -> io::Result<Step> {
+        self.report.working("self-heal: copying the database of another member");
+        let fetching = async {
+            let download = self.survey.database(url, self.admission.cluster_id()).await?;
+            let (revision, bytes) = (download.revision, download.bytes);
+            let file = self.files.receive_copy(bytes)?;
+            info!(from = url, bytes, "self-heal: copying the database of another member");
+            let mut logged = Instant::now();
+            let writing = download.finish(|part, offset| {
+                if logged.elapsed() > REMINDER_INTERVAL {
+                    logged = Instant::now();
+                    info!("copied-bytes" = offset, bytes, "self-heal: still copying the database");
+                }
+                file.write_all_at(part, offset)
+            });
+            let asking = self.survey.ask_all(self.admission.urls(), Some((revision, bytes)));
+            let (written, replies) = tokio::join!(writing, asking);
+            written.and_then(|()| file.sync_all()).map(|()| replies.round)
+        };
+        let round = self.runtime.block_on(fetching).unwrap_or_else(|error| {
+            warn!(from = url, %error, "self-heal: failed to copy the database");
+            Round::default()
+        });
+        let step = self.admission.take_copy(&Round { elapsed: self.begun.elapsed(), ..round })?;
+        if matches!(step, Step::Start(_)) {
+            info!("self-heal: a majority confirms the copy, and it has replaced the database");
+        }
+        Ok(step)
     }
 }
 
@@ -224,14 +290,14 @@ fn announce(start: &Start) {
             let role = if cluster.is_local_learner() {
                 "returning as a learner"
             } else {
-                "copying the data of a restored member"
+                "starting without data, to take that of a running member"
             };
             info!("local-member-id" = hex(cluster.local_id()), "self-heal: {role}");
         }
         Start::Damaged(reason) => {
             warn!(
                 reason,
-                "self-heal: this member cannot be replaced now, and starts on its own data"
+                "self-heal: this member gets no new data now, and starts on its own data"
             );
         }
         Start::Ordinary | Start::Forced | Start::Founder | Start::First(_) => {}

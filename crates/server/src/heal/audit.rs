@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use replica::heal::{self, Audit, Witness};
+use backend::Mender;
+use replica::heal::{Audit, Witness, check_database};
+use tokio::runtime::Handle;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
 use super::survey::{Question, Survey};
 use crate::peers::requests::PeerRequests;
+use crate::shared::fatal::fatal;
 use crate::shared::heal_record::HealRecord;
 
 /// Audits the local member.
@@ -45,8 +48,8 @@ impl Auditor {
                 async move { Some((id, hear(&survey, &urls, &question, is_current).await?)) },
             );
         }
-        let reader = self.requests.reader();
-        let checked = spawn_blocking(move || check(&reader, &revisions)).await;
+        let (auditor, runtime) = (self.clone(), Handle::current());
+        let checked = spawn_blocking(move || auditor.check_and_mend(&revisions, &runtime)).await;
         match checked.unwrap_or_else(|panic| Err(panic.to_string())) {
             Ok(hashes) => audit.hashes = hashes,
             Err(damage) => audit.damage = Some(damage),
@@ -58,15 +61,37 @@ impl Auditor {
         }
         audit
     }
-}
 
-/// The hashes of the local database, or its damage.
-fn check(reader: &mvcc::Reader, revisions: &[i64]) -> Result<Vec<mvcc::KvHash>, String> {
-    let hashes =
-        revisions.iter().map_while(|revision| heal::local_hash(reader, *revision).transpose());
-    let hashes = hashes.collect::<Result<_, _>>()?;
-    heal::check_pages(reader.backend())?;
-    Ok(hashes)
+    /// Like [`check_database`], but mends damaged pages while the member goes on serving.
+    fn check_and_mend(
+        &self,
+        revisions: &[i64],
+        runtime: &Handle,
+    ) -> Result<Vec<mvcc::KvHash>, String> {
+        let reader = self.requests.reader();
+        let checked = check_database(&reader, revisions);
+        if checked.is_ok() || self.record.is_dry_run {
+            return checked;
+        }
+        let cluster = self.requests.state.cluster();
+        let mut mender = Mender::new(bolt::ReadTx::clone(&reader.backend().snapshot()));
+        let others = cluster.members().filter(|member| member.id != cluster.local_id());
+        for url in others.flat_map(|member| &member.peer_urls) {
+            let ask = |question| {
+                let (survey, url) = (self.survey.clone(), url.clone());
+                let cluster_id = cluster.id();
+                // As a task, the request ends with the runtime when the member stops.
+                let asking = async move { survey.rows(&url, cluster_id, question).await };
+                runtime.block_on(runtime.spawn(asking)).ok().flatten()
+            };
+            let mended = mender.mend(ask);
+            let mended =
+                mended.unwrap_or_else(|err| fatal("self-heal: failed to mend a page", &err));
+            super::log_mended(&mended);
+            self.record.mended.fetch_add(mended.len() as u64, Ordering::Relaxed);
+        }
+        check_database(&reader, revisions)
+    }
 }
 
 /// Hears a member at the first of its URLs that answers. Without a quorum, it could not catch up.

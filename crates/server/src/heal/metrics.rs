@@ -6,7 +6,7 @@ use metrics::Metrics;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts};
-use replica::heal::{Status, Verdict};
+use replica::heal::{Repairs, Status, Verdict};
 use rpc::State;
 
 /// Adds the metrics `etcd_server_self_heal_*`, which show [`State::self_heal`]. A member without self-healing does not have
@@ -16,7 +16,7 @@ use rpc::State;
 /// If it is called twice.
 // DIFF(etcd): etcd has no such metrics.
 pub(super) fn show(metrics: &Metrics, state: &Arc<State>) {
-    let described = collectors(&Status::default());
+    let described = collectors(&Status::default(), Repairs::default());
     let descriptions = described.iter().flat_map(|it| it.desc()).cloned().collect();
     metrics.show(vec![Box::new(SelfHealCollector { state: Arc::clone(state), descriptions })]);
 }
@@ -33,12 +33,16 @@ impl Collector for SelfHealCollector {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let collectors = self.state.self_heal().as_ref().map(collectors).unwrap_or_default();
+        let collectors = self
+            .state
+            .self_heal()
+            .map(|it| collectors(&it, self.state.repairs()))
+            .unwrap_or_default();
         collectors.iter().flat_map(|collector| collector.collect()).collect()
     }
 }
 
-fn collectors(status: &Status) -> Vec<Box<dyn Collector>> {
+fn collectors(status: &Status, repairs: Repairs) -> Vec<Box<dyn Collector>> {
     let audit = status.last_audit;
     let verified_at = status.last_replacement.as_ref().and_then(|it| it.verified_at);
     let help = "The total number of audits of this member's data, by verdict.";
@@ -54,7 +58,12 @@ fn collectors(status: &Status) -> Vec<Box<dyn Collector>> {
     let help = "The total number of replacements that this data directory has seen.";
     let replacements = IntCounter::with_opts(options("replacements_total", help)).expect(FIXED);
     replacements.inc_by(status.replacements);
+    let help = "The total number of pages and databases that were repaired in this data directory.";
+    let repaired = IntCounterVec::new(options("repairs_total", help), &["kind"]).expect(FIXED);
+    repaired.with_label_values(&["page"]).inc_by(repairs.pages);
+    repaired.with_label_values(&["database"]).inc_by(repairs.databases);
     vec![
+        Box::new(repaired),
         Box::new(audits),
         Box::new(last),
         Box::new(replacements),

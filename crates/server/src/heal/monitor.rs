@@ -78,6 +78,7 @@ pub(crate) fn start(
     let monitor = Monitor::new(files.clone(), options, start);
     let monitor = monitor.map_err(|err| super::disk_error(&files, &err))?;
     shared.state.set_self_heal(monitor.status());
+    shared.state.set_repairs(monitor.repairs());
     super::metrics::show(&shared.metrics, &shared.state);
     let (queue, inputs) = mpsc::channel();
     let mut thread = MonitorThread {
@@ -190,6 +191,7 @@ impl MonitorThread {
                     MonitorInput::Installed => self.monitor.audit_soon(),
                 }
             }
+            self.take_notes();
             let due = self.with_facts(Monitor::poll);
             self.publish();
             self.admit_clients();
@@ -199,6 +201,20 @@ impl MonitorThread {
                 Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
                 Err(err) => fatal(JOURNAL_FAILED, &err),
             }
+        }
+    }
+
+    /// Takes what other threads have noted in the record.
+    fn take_notes(&mut self) {
+        let record = &self.auditor.record;
+        self.monitor.note_mended(record.mended.swap(0, Ordering::Relaxed));
+        let refused = record.refused.swap(0, Ordering::Relaxed);
+        if refused != 0 && self.monitor.note_refusal(self.started.elapsed()) {
+            warn!(
+                "remote-peer-id" = hex(refused),
+                advice = "one of the two was restored, rolled back or founded again; see what the one without a quorum logs",
+                "self-heal: refusing the messages of a member with another history"
+            );
         }
     }
 
@@ -236,6 +252,7 @@ impl MonitorThread {
             self.reminded = Instant::now();
         }
         state.set_self_heal(new);
+        state.set_repairs(self.monitor.repairs());
     }
 
     fn alarms(&self) -> Vec<u64> {
@@ -281,8 +298,8 @@ impl MonitorThread {
                 info!("member-id" = hex(id), "self-heal: clearing the CORRUPT alarm");
                 self.auditor.requests.propose_corrupt_alarm(AlarmAction::Deactivate, id);
             }
-            Action::Stop(reason) => {
-                super::restart(&reason, self.monitor.record_loss(Loss::Damage, &reason))
+            Action::Stop(loss, reason) => {
+                super::restart(&reason, self.monitor.record_loss(loss, &reason))
             }
         }
     }

@@ -1,14 +1,16 @@
-//! The requests of a healing member to the others. None needs a user's token, and etcd has all pages but that of the history.
+//! The requests of a healing member to the others. None needs a user's token, and etcd has all pages but those of the history and of the data.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::time::{Duration, Instant};
 
 use api::page::PeerPage;
+use bytes::Bytes;
 use cluster::{Cluster, Member, PeerRelease, hex};
 use mvcc::KvHash;
 use replica::heal::{Answer, PeerHash, Round, Testimony, Witness};
 use tokio::task::JoinSet;
-use transport::{Call, Connections, PeerUrl, Tls};
+use transport::{Call, Connections, Download, PeerUrl, Tls};
 
 use crate::monitors::corruption::hashes::{self, Refusal};
 use crate::peers::version_page;
@@ -225,6 +227,19 @@ impl Survey {
         // A proposal must not be sent twice, so it gets a connection of its own.
         let call = Call::raft(url, cluster_id, message, self.timeout).with_tls(Some(&self.tls));
         expect_status(&call.send().await.map_err(|err| err.to_string())?, 204)
+    }
+
+    /// Passes the question of a [`backend::Mender`] to a member.
+    pub(super) async fn rows(&self, url: &str, cluster_id: u64, question: Bytes) -> Option<Bytes> {
+        let call = Call::rows(PeerUrl::parse(url).ok()?, cluster_id, question, self.timeout);
+        let page = self.connections.send(call).await.ok()?;
+        (page.status == 200).then_some(page.body)
+    }
+
+    /// Asks a member for its database.
+    pub(super) async fn database(&self, url: &str, cluster_id: u64) -> io::Result<Download> {
+        let url = PeerUrl::parse(url).map_err(|err| io::Error::other(err.to_string()))?;
+        Download::begin(url, Some(&self.tls), cluster_id, self.timeout).await
     }
 
     async fn get(&self, url: &str, path: &str) -> Result<transport::Answer, String> {

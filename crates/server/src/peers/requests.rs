@@ -170,9 +170,10 @@ impl PeerRequests {
         let hashing = self.command(apply::Command::HashTables);
         let answer = tokio::time::timeout(self.timeout, hashing).await.ok()??;
         let apply::Answer::Tables { index, hash } = answer else { return None };
-        let history = record.history.lock().clone();
+        let cluster = self.state.cluster();
+        let history = record.history.lock().for_testimony(&cluster);
         let is_sound = record.is_sound.load(Ordering::SeqCst);
-        Some(Testimony { index, history, is_sound, tables: hash })
+        Some(Testimony { index, history, is_sound, tables: hash, repairs: !record.is_dry_run })
     }
 
     /// Makes a learner a voter, if this member leads. Only the leader counts promotions, as in etcd.

@@ -1,12 +1,12 @@
 //! What the threads of a member note for self-healing.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
 use replica::heal::History;
 use tokio::sync::Notify;
 
-/// The facts that the thread `self-heal` shares with apply and the transport.
+/// The facts that the thread `self-heal` shares with apply, the scrub and the transport.
 #[derive(Debug)]
 pub(crate) struct HealRecord {
     pub(crate) is_dry_run: bool,
@@ -14,6 +14,10 @@ pub(crate) struct HealRecord {
     pub(crate) history: Mutex<History>,
     /// See [`replica::heal::Testimony::is_sound`].
     pub(crate) is_sound: AtomicBool,
+    /// The member whose message was last refused because of its history; 0 once the thread `self-heal` has seen that.
+    pub(crate) refused: AtomicU64,
+    /// The mended pages that the thread `self-heal` has not counted yet.
+    pub(crate) mended: AtomicU64,
     /// Notified when another member says that this one was removed.
     pub(crate) removed: Notify,
 }
@@ -24,6 +28,8 @@ impl HealRecord {
             is_dry_run,
             history: Mutex::new(history),
             is_sound: AtomicBool::new(true),
+            refused: AtomicU64::new(0),
+            mended: AtomicU64::new(0),
             removed: Notify::new(),
         }
     }

@@ -82,6 +82,9 @@ pub(crate) fn restore<D: Disk>(
         Ok(replica) => replica,
         Err(source) => return Err(StartError::Boot { wal_dir, db, source }),
     };
+    if let Some(record) = &shared.self_heal {
+        record.history.lock().set_opening(replica.opening());
+    }
     let writer = LogWriter { log, snapshotter };
     Ok(Restored { applier, hub, replica, committer, writer, wal_dir, forced, peers })
 }

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use platform::Clock;
 use replica::heal::Loss;
 use replica::lazy::{self, Unwritten};
-use replica::{Effect, Event, LeaseAnswer, Promoter, Replica};
+use replica::{Effect, Event, LeaseAnswer, Opening, Promoter, Replica};
 use rpc::{CoreMessage, Inbox, LeaderAnswer, PEER_CORE, State, Token};
 use tokio::runtime::Handle;
 use tokio::time::Sleep;
@@ -40,6 +40,7 @@ use crate::peers::Peers;
 use crate::shared::Shared;
 use crate::shared::applied_index::AppliedIndex;
 use crate::shared::failpoint::reach_in_task;
+use crate::shared::heal_record::HealRecord;
 use crate::shared::inboxes::{deliver, deliver_all};
 use crate::shared::queues::CONSENSUS_BATCH_MAX;
 use crate::shared::spawn::start_thread;
@@ -79,6 +80,7 @@ pub(crate) fn start(
     peers: &Peers,
     monitor: Option<Sender<MonitorInput>>,
 ) -> Result<ConsensusHandle, StartError> {
+    let healing = shared.self_heal.clone().map(|record| (record, replica.opening()));
     let consensus = Consensus {
         replica,
         clock: shared.clock,
@@ -92,6 +94,7 @@ pub(crate) fn start(
         inboxes: Arc::clone(&shared.inboxes),
         peers: peers.clone(),
         monitor,
+        healing,
         on_damage: DamageExit::new(shared.config),
         promoter: shared.config.feature_gates.auto_promote_learners.then(Promoter::default),
         election_ticks: shared.config.election_ticks() as u32,
@@ -143,6 +146,8 @@ struct Consensus<C> {
     peers: Peers,
     /// The queue of the thread `self-heal`, if it runs.
     monitor: Option<Sender<MonitorInput>>,
+    /// With self-healing, its record and the opening that it was last given.
+    healing: Option<(Arc<HealRecord>, Opening)>,
     on_damage: DamageExit,
     /// Set if learners are promoted automatically.
     promoter: Option<Promoter>,
@@ -284,6 +289,12 @@ impl<C: Clock> Consensus<C> {
     async fn dispatch(&mut self, effects: &mut Vec<Effect>, observer: &mut Observer) {
         #[cfg(feature = "failpoints")]
         self.reach_sends(effects).await;
+        if let Some((record, given)) = &mut self.healing
+            && *given != self.replica.opening()
+        {
+            *given = self.replica.opening();
+            record.history.lock().set_opening(*given);
+        }
         let now = self.clock.monotonic();
         for effect in effects.drain(..) {
             observer.on_effect(&effect, now);

@@ -2,21 +2,24 @@
 //! Consensus runs here, too, if there are any.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use apply::Applier;
+use bytes::Bytes;
 use platform::Disk;
 use replica::Event;
 use rpc::{AccessLog, AskLeader};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
-use transport::{Caller, MinThroughput, Owner, Request, Tls, Transport};
+use transport::{Caller, Donor, MinThroughput, Owner, Request, Tls, Transport};
 use wal::snap::Snapshotter;
 
 use crate::StartError;
 use crate::config::version_hold::VersionHold;
 use crate::monitors::defrag_turns::TurnTaker;
 use crate::monitors::{cluster_version, corruption, peer_releases};
+use crate::peers::donor::Data;
 use crate::peers::promotion::OwnPromotions;
 use crate::peers::requests::PeerRequests;
 use crate::peers::{Peers, ask_leader, members};
@@ -111,6 +114,13 @@ struct EventReceiver {
     max_learners: usize,
 }
 
+impl EventReceiver {
+    /// The record of self-healing, unless that is off or a dry run.
+    fn healing(&self) -> Option<&HealRecord> {
+        self.self_heal.as_deref().filter(|record| !record.is_dry_run)
+    }
+}
+
 impl Owner for EventReceiver {
     fn event(&self, event: transport::Event) -> Option<transport::Event> {
         let event = match event {
@@ -119,7 +129,7 @@ impl Owner for EventReceiver {
             transport::Event::Snapshot { to, status } => Event::SnapshotSent { to, status },
             transport::Event::Gone(id) => Event::Gone(id),
             transport::Event::Removed => {
-                match self.self_heal.as_ref().filter(|record| !record.is_dry_run) {
+                match self.healing() {
                     Some(record) => record.removed.notify_one(),
                     None => self.notices.report_removed(),
                 }
@@ -153,6 +163,21 @@ impl Owner for EventReceiver {
             }
         });
         Some(page)
+    }
+
+    fn introduction(&self) -> Bytes {
+        self.healing().map(|record| record.history.lock().introduction()).unwrap_or_default()
+    }
+
+    fn admits(&self, from: u64, introduction: &[u8]) -> bool {
+        let refusing = self.healing().filter(|record| !record.history.lock().admits(introduction));
+        refusing.inspect(|record| record.refused.store(from, Ordering::Relaxed)).is_none()
+    }
+
+    fn donor(&self) -> Option<Arc<dyn Donor>> {
+        self.healing()?;
+        let rows = self.requests.reader().backend().clone();
+        Some(Arc::new(Data { cluster_id: self.requests.state.cluster_id, rows }))
     }
 
     fn defrag_turn(&self) -> Option<String> {

@@ -1,6 +1,7 @@
 //! The thread `scrub`, which runs the [`Scrubber`] and reports what it finds.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 
@@ -12,12 +13,16 @@ use tracing::{error, info};
 use crate::StartError;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
+use crate::shared::fatal::fatal;
+use crate::shared::heal_record::HealRecord;
 use crate::shared::spawn::{join, start_thread};
 
 /// How many damaged pages a step logs. A damaged disk can have millions.
 const LOGGED_MAX: usize = 10;
 const ADVICE: &str = "run `etcdctl defrag` on this member first, which succeeds while the system's cache still has a good copy. \
-    Otherwise replace the member, or restore a backup if it is the only one. Do not just restart it: it will not start";
+    Otherwise replace the member, or stop it and run `etcdutl backup repair`. Do not just restart it: it will not start";
+const HEALING_ADVICE: &str =
+    "check this member's disk. Self-healing repairs the page, or raises an alarm";
 
 /// The running thread.
 #[derive(Debug)]
@@ -41,6 +46,7 @@ pub(crate) fn start(
     let mut thread = ScrubThread {
         scrubber: Scrubber::new(shared.extra.scrub_interval(), shared.clock.monotonic()),
         has_met_damage: false,
+        healing: shared.self_heal.clone().filter(|record| !record.is_dry_run),
         clock: shared.clock,
         metrics: ScrubMetrics::new(&shared.metrics),
     };
@@ -59,13 +65,15 @@ struct ScrubThread {
     scrubber: Scrubber,
     /// [`mvcc::Reader::has_met_damage`] at the last step.
     has_met_damage: bool,
+    /// Set with `--self-heal`.
+    healing: Option<Arc<HealRecord>>,
     clock: OsClock,
     metrics: ScrubMetrics,
 }
 
 impl ScrubThread {
     fn step(&mut self, store: &mvcc::Reader) {
-        let Self { scrubber, metrics, clock, .. } = self;
+        let Self { scrubber, metrics, healing, clock, .. } = self;
         let has_met_damage = store.has_met_damage();
         if !std::mem::replace(&mut self.has_met_damage, has_met_damage) && has_met_damage {
             scrubber.hurry();
@@ -73,14 +81,24 @@ impl ScrubThread {
         let (bytes, passes, damaged) =
             (scrubber.bytes(), scrubber.passes(), scrubber.damaged_pages());
         let file = store.backend().snapshot();
-        let mut found = 0;
+        let advice = if healing.is_some() { HEALING_ADVICE } else { ADVICE };
+        let (mut found, mut mended) = (0, 0);
         scrubber.step(&file, clock.monotonic(), |hole| {
             found += 1;
             if found <= LOGGED_MAX {
                 let rows = mvcc::describe_hole(hole);
-                error!(error = %hole.damage, rows, advice = ADVICE, "scrub: found a damaged page");
+                error!(error = %hole.damage, rows, advice, "scrub: found a damaged page");
+            }
+            // Without a good copy in the cache, this read has self-healing ask the other members.
+            if healing.is_some() && file.mend_from_cache(hole).unwrap_or_else(failed) {
+                mended += 1;
             }
         });
+        if let Some(record) = healing.as_ref().filter(|_| mended > 0) {
+            file.sync_mended().unwrap_or_else(failed);
+            record.mended.fetch_add(mended, Ordering::Relaxed);
+            info!(pages = mended, "scrub: wrote damaged pages again from the system's cache");
+        }
         // Its own findings are no reason to hurry.
         self.has_met_damage |= found > 0;
         if damaged > 0 && scrubber.damaged_pages() == 0 {
@@ -93,4 +111,8 @@ impl ScrubThread {
             metrics.last_pass.set(clock.unix_time().as_secs().cast_signed());
         }
     }
+}
+
+fn failed<T>(err: bolt::Error) -> T {
+    fatal("scrub: failed to mend a page", &err)
 }

@@ -16,10 +16,24 @@ const HEAL_WITHIN: u64 = 120 * SECOND;
 /// How long a tie of hashes lasts before an operator acts.
 const TIE_MAX: u64 = 20 * SECOND;
 
+const UNCONTRADICTED: &str = "known limit: no voter could contradict a wrong snapshot";
+const TIE: &str = "known limit: a tie of hashes needs an operator";
+/// How many of a thousand runs may meet each known limit.
+pub(crate) const CEILINGS: [(&str, u64); 2] = [(UNCONTRADICTED, 2), (TIE, 8)];
+
 impl World {
     /// Notes that the member of a site has lost its log, so that it must never be heard of again.
     pub(super) fn forget(&mut self, site: usize) {
         self.observer.forgetful.insert(self.sites[site].identity.metadata.node_id);
+        self.sites[site].healer.is_log_hit = true;
+    }
+
+    /// Checks that a member that has itself replaced could not be repaired.
+    pub(super) fn expect_lost_log(&mut self, site: usize) {
+        let healer = &self.sites[site].healer;
+        if healer.is_established && !healer.is_log_hit {
+            self.observer.violation(format!("m{site} gives up its id, although its log is intact"));
+        }
     }
 
     /// Checks that a member that gives its data up has a reason.
@@ -46,6 +60,7 @@ impl World {
     pub(super) fn release_snapshot(&mut self, site: usize, message: Message) {
         let Some((monitor, process)) = self.sites[site].monitor() else { return };
         if has_stray_row(&process.reader) && monitor.verdict() == Some(Verdict::Unknown) {
+            self.faults.insert(UNCONTRADICTED, 1);
             let status = SnapshotStatus::Failure;
             return self.send_event(site, Event::SnapshotSent { to: message.to, status });
         }
@@ -74,6 +89,7 @@ impl World {
         {
             let healer = &mut self.sites[site].healer;
             healer.is_established = true;
+            healer.is_log_hit = false;
             if std::mem::take(&mut healer.is_hit) {
                 self.count_fault("member healed");
             }
@@ -121,7 +137,7 @@ impl World {
 
     /// Does what the log advises at a tie: empties the damaged members.
     fn settle_tie(&mut self) {
-        self.count_fault("tie settled by an operator");
+        self.count_fault(TIE);
         for site in self.running() {
             if self.sites[site].process.as_ref().is_some_and(|it| has_stray_row(&it.reader)) {
                 self.empty_disk(site);

@@ -49,7 +49,7 @@ fn with_stray_row(database: &[u8]) -> Result<Bytes, Box<dyn Error>> {
     Ok(bytes.into())
 }
 
-/// Overwrites the header of a page that is in use. `choice` is a random number.
+/// Overwrites some bytes of a page that is in use. `choice` is a random number.
 fn overwrite_page(disk: &MemDisk, choice: u64) -> Result<(), Box<dyn Error>> {
     let path = Path::new(DATABASE);
     let tx = bolt::open_read_only(disk, path)?;
@@ -64,7 +64,8 @@ fn overwrite_page(disk: &MemDisk, choice: u64) -> Result<(), Box<dyn Error>> {
     let used: Vec<u64> = used.filter(has_header).collect();
     drop(tx);
     let page = used.get(choice as usize % used.len().max(1)).ok_or("no pages")?;
-    file.write_all_at(&[0xa5; 64], page * size)?;
+    let offset = (choice >> 32) % 4 * (size - 64) / 3;
+    file.write_all_at(&[0xa5; 64], page * size + offset)?;
     Ok(file.sync_all()?)
 }
 
@@ -84,7 +85,7 @@ impl World {
         self.kill(site);
         self.mend_disk(site);
         let disk = self.sites[site].disk.clone();
-        let (name, is_done) = match self.rng.below(if is_again { 3 } else { 8 }) {
+        let (name, is_done) = match self.rng.below(if is_again { 3 } else { 10 }) {
             0 | 1 => {
                 self.empty_disk(site);
                 ("emptied disk", true)
@@ -93,8 +94,11 @@ impl World {
                 self.forget(site);
                 ("emptied log", remove_log(&disk).is_ok())
             }
-            3 => ("flipped bit", self.flip_bit(site)),
-            4 => ("damaged page", overwrite_page(&disk, self.rng.draw()).is_ok()),
+            3 => {
+                self.sites[site].healer.is_log_hit = true;
+                ("flipped bit", self.flip_bit(site))
+            }
+            4..=6 => ("damaged page", overwrite_page(&disk, self.rng.draw()).is_ok()),
             _ => {
                 self.raise_alarm(site);
                 ("silent damage", add_stray_row(&disk, Path::new(DATABASE)).is_ok())
@@ -155,6 +159,26 @@ impl World {
         with_stray_row(&database)
             .inspect(|_| self.count_fault("damaged snapshot"))
             .unwrap_or(database)
+    }
+
+    /// Sometimes lets a donor give a database with a wrong row, or only a part of it.
+    pub(super) fn trouble_copy(&mut self, database: Bytes) -> Bytes {
+        match self.rng.below(8) {
+            0 if self.is_hostile => with_stray_row(&database).unwrap_or(database),
+            1 if self.is_hostile => {
+                database.slice(..self.rng.below(database.len() as u64) as usize)
+            }
+            _ => database,
+        }
+    }
+
+    /// Sometimes ends the process while it puts a copy in the place of its database.
+    pub(super) fn maybe_interrupt_copy(&mut self, site: usize) {
+        if self.is_hostile && self.rng.chance(200_000) {
+            self.count_fault("admission interrupted");
+            let with_power = self.rng.chance(500_000);
+            self.end_within(site, 80, with_power);
+        }
     }
 
     /// Sometimes ends a replacement between two steps, or within the next one.

@@ -1,6 +1,7 @@
 //! The questions that an admission or an audit asks the other members, as `server::heal` does over the peer port.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::time::Duration;
 
 use cluster::{Cluster, Member};
@@ -47,9 +48,10 @@ impl Site {
         let (monitor, process) = self.monitor()?;
         Some(Testimony {
             index: process.applier.applied_index(),
-            history: process.history.clone()?,
+            history: process.history.as_ref()?.for_testimony(process.applier.cluster()),
             is_sound: monitor.is_sound(),
             tables: process.applier.hash_tables(),
+            repairs: true,
         })
     }
 
@@ -124,8 +126,8 @@ impl World {
         self.reachable(site).into_iter().filter_map(call).collect()
     }
 
-    /// What the members say that the admission of a site asks.
-    pub(super) fn answers(&self, site: usize, round: &Round) -> heal::Round {
+    /// What the members say that the admission of a site asks. `of_copy` is the revision of a database that it has fetched.
+    pub(super) fn answers(&self, site: usize, round: &Round, of_copy: Option<i64>) -> heal::Round {
         let mut answers = heal::Round::default();
         let Some(Task::Admission { admission, since }) = &self.sites[site].healer.task else {
             return answers;
@@ -135,7 +137,7 @@ impl World {
         for other in self.reachable(site).into_iter().filter(|it| asked.contains(&url(*it))) {
             answers.answers.extend(self.answer(other, round).map(|answer| (url(other), answer)));
             let is_current = current.contains(&other);
-            let compared = admission.revision_to_compare();
+            let compared = of_copy.or(admission.revision_to_compare());
             let witness = compared.and_then(|it| self.sites[other].witness(&[it], is_current));
             answers.witnesses.extend(witness.map(|witness| (url(other), witness)));
         }
@@ -177,19 +179,25 @@ impl World {
         );
     }
 
-    pub(super) fn audit(&self, site: usize, round: Round) -> Audit {
+    fn check_database(&self, site: usize, revisions: &[i64]) -> Result<Vec<mvcc::KvHash>, String> {
+        let process = self.sites[site].process.as_ref().expect("a monitor ends with its process");
+        let checked = guarded(|| Ok(heal::check_database(&process.reader, revisions)));
+        checked.unwrap_or_else(|panic| Err(format!("{panic:?}")))
+    }
+
+    pub(super) fn audit(&mut self, site: usize, round: Round) -> io::Result<Audit> {
         let current = self.still_current(&round);
         let mut audit = round.audit.unwrap_or_default();
-        let process = self.sites[site].process.as_ref().expect("a monitor ends with its process");
-        let check = || {
-            let hash = |revision: &i64| heal::local_hash(&process.reader, *revision).transpose();
-            let hashes = round.revisions.iter().map_while(hash).collect::<Result<_, _>>()?;
-            heal::check_pages(process.reader.backend()).map(|()| hashes)
-        };
-        match guarded(|| Ok(check())).unwrap_or_else(|panic| Err(format!("{panic:?}"))) {
+        let mut checked = self.check_database(site, &round.revisions);
+        if checked.is_err() {
+            self.mend_running(site)?;
+            checked = self.check_database(site, &round.revisions);
+        }
+        match checked {
             Ok(hashes) => audit.hashes = hashes,
             Err(damage) => audit.damage = Some(damage),
         }
+        let process = self.sites[site].process.as_ref().expect("a monitor ends with its process");
         for other in self.reachable(site) {
             // As in the server, the answer from a URL counts for the voter that is listed with it.
             let mut voters = process.applier.cluster().voters();
@@ -200,6 +208,6 @@ impl World {
                 audit.witnesses.extend(witness.map(|witness| (voter.id, witness)));
             }
         }
-        audit
+        Ok(audit)
     }
 }

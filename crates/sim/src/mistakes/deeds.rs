@@ -3,6 +3,7 @@
 
 use cluster::Cluster;
 use raft::{ConfChange, ConfChangeType, Message};
+use replica::heal::Loss;
 
 use super::volume;
 use super::writes::{Writes, rows};
@@ -19,7 +20,7 @@ impl World {
     }
 
     /// The acknowledged writes that a site would serve.
-    fn served_by(&self, site: usize) -> Writes {
+    pub(super) fn served_by(&self, site: usize) -> Writes {
         let mut writes = volume::committed(&self.sites[site].disk);
         let rows = self.sites[site].process.as_deref().and_then(rows);
         writes.extend(rows.into_iter().flatten().map(|row| row.write));
@@ -28,7 +29,7 @@ impl World {
     }
 
     /// The writes that a site answers for. A successor's unverified copy has none: it has never served, and the member's own
-    /// files are aside. The comparison with the twin still notices if it was a last copy.
+    /// files are aside. The rule still notices if it was a last copy.
     fn own_writes(&self, site: usize) -> Writes {
         if self.sites[site].machine.facts.is_copied { Writes::new() } else { self.served_by(site) }
     }
@@ -74,7 +75,7 @@ impl World {
     }
 
     /// A member that could go on must not stop while the quorum needs it, or if it has writes that the others lack.
-    pub(crate) fn judge_stop(&mut self, site: usize) {
+    pub(crate) fn judge_stop(&mut self, site: usize, loss: Loss) {
         if !self.has_mistakes() {
             return;
         }
@@ -88,7 +89,12 @@ impl World {
             super::operator::member_at(cluster, **other).is_some_and(|it| !it.is_learner)
         };
         let (others, voters) = (present.iter().filter(votes).count(), cluster.voters().count());
-        if self.is_voter(site) && others <= voters / 2 && others + 1 > voters / 2 {
+        // A member of another history is in no quorum with them.
+        if loss == Loss::Damage
+            && self.is_voter(site)
+            && others <= voters / 2
+            && others + 1 > voters / 2
+        {
             return self.blame(site, "stops although the quorum needs it".to_owned());
         }
         let is_calm =
@@ -164,9 +170,13 @@ impl World {
         if place.machine.replaced.contains(&process.id) || !is_confirmed {
             return;
         }
-        place.machine.is_being_replaced &= !is_voter;
+        if is_voter {
+            place.machine.end_replacement();
+        }
+        place.machine.has_old_data = false;
         place.machine.has_lost_journal = false;
-        (place.machine.facts.is_copied, place.machine.facts.is_restored) = (false, false);
+        place.machine.facts.is_copied = false;
+        place.machine.facts.is_restored = false;
         if place.machine.facts.owed.is_empty() {
             return;
         }

@@ -7,6 +7,7 @@ use cluster::{Cluster, Member, member_id, promote_context};
 use platform::MemDisk;
 use raft::ConfChangeType;
 
+use super::rule::Causes;
 use super::writes::{Ledger, Writes};
 use super::{Act, volume};
 use crate::healing::url;
@@ -22,14 +23,15 @@ const TRY_INTERVAL: u64 = 400 * MS;
 #[derive(Debug, Default)]
 pub struct Operator {
     pub(super) ledger: Ledger,
-    /// The databases of the snapshots, by number.
-    backups: BTreeMap<usize, Vec<u8>>,
+    /// The databases of the snapshots by number, each with the writes whose values were wrong in its source.
+    backups: BTreeMap<usize, (Vec<u8>, Writes)>,
     /// The member that each removal was meant for, by the number of the act.
     targets: BTreeMap<usize, u64>,
     /// The numbers of the changes of members that have taken effect.
     pub(super) changes: BTreeSet<usize>,
-    /// The writes whose last copy the operator has deleted.
-    pub(super) deleted: Writes,
+    pub(super) causes: Causes,
+    /// What is wrong with the state that a site has served.
+    pub(super) unreal: BTreeMap<usize, String>,
     /// The most time that a start takes beyond the usual.
     pub(super) start_delay: u64,
     /// When the operator next asks for a change of the members.
@@ -38,10 +40,6 @@ pub struct Operator {
     pub(super) homes: BTreeMap<u64, usize>,
     /// Whether a member has started empty under an id that had run before.
     pub(super) has_forgetful_member: bool,
-    /// Whether a member was lost for good while another was between its stop and its successor's promotion.
-    pub(super) is_hit_in_replacement: bool,
-    /// The sites on which the hardware has changed a value.
-    pub(super) rotten: BTreeSet<usize>,
 }
 
 /// The flags and the volumes of a site.
@@ -63,7 +61,11 @@ pub struct Machine {
     pub(super) struck_at: u64,
     /// Whether self-healing has stopped the member or proposed to remove it, and no member votes in its place yet.
     pub(super) is_being_replaced: bool,
-    /// Whether its volume was exchanged during that time.
+    /// Whether another member was lost for good during that time.
+    pub(super) is_hit_in_replacement: bool,
+    /// Whether the operator has put the data of a replaced id in the place of its successor's.
+    pub(super) has_old_data: bool,
+    /// Whether its volume was exchanged during its replacement.
     pub(super) has_lost_journal: bool,
     /// The ids that self-healing has proposed to remove.
     pub(super) replaced: BTreeSet<u64>,
@@ -71,6 +73,13 @@ pub struct Machine {
     pub(super) facts: VolumeFacts,
     pub(super) unmounted: Option<(MemDisk, VolumeFacts)>,
     image: Option<(MemDisk, VolumeFacts)>,
+}
+
+impl Machine {
+    pub(super) fn end_replacement(&mut self) {
+        self.is_being_replaced = false;
+        self.is_hit_in_replacement = false;
+    }
 }
 
 /// What the simulator knows of a volume. It travels with the volume.
@@ -84,6 +93,8 @@ pub(super) struct VolumeFacts {
     pub(super) owed: Writes,
     /// The writes that a damaged page has taken.
     pub(super) erased: Writes,
+    /// The writes whose values the hardware has changed, here or where no voter could contradict them.
+    pub(super) rotten: Writes,
     /// Whether its data is a successor's copy, or a restored backup, that no majority has confirmed yet.
     pub(super) is_copied: bool,
     pub(super) is_restored: bool,
@@ -121,6 +132,17 @@ impl World {
         if tries == TRIES && !matches!(act, Act::Write(_)) {
             self.trace.say(self.now, || format!("ACT {number}: {act:?}"));
         }
+        match act {
+            Act::Write(_) | Act::Compact(_) | Act::Cut(_) | Act::Reconnect | Act::Start(_) => {
+                self.carry_out(number, act, tries);
+            }
+            _ => self.with_causes(|world| world.carry_out(number, act, tries)),
+        }
+    }
+
+    fn carry_out(&mut self, number: usize, act: Act, tries: u64) {
+        // The same act must hit the same write in all runs of a seed.
+        let choice = || member_id(&[], &number.to_string());
         match act {
             Act::Write(wanted) => {
                 self.endpoint(wanted).into_iter().for_each(|it| self.write(it, number as u64));
@@ -167,14 +189,14 @@ impl World {
                 }
             }
             Act::DamageValue(site) => {
-                let choice = member_id(&[], &number.to_string());
-                if volume::damage_value(&self.sites[site].disk, choice).unwrap_or(false) {
+                if let Ok(Some(write)) = volume::damage_value(&self.sites[site].disk, choice()) {
                     self.count_fault("damaged value");
-                    self.operator.rotten.insert(site);
+                    self.sites[site].machine.facts.rotten.insert(write);
+                    self.operator.causes.taken.insert(write);
                     self.note_loss(site);
                 }
             }
-            Act::DamagePage(site) => self.damage_page(site),
+            Act::DamagePage(site) => self.damage_page(site, choice()),
         }
     }
 
@@ -231,15 +253,15 @@ impl World {
         self.restart(site);
         let Site { disk, machine, .. } = &mut self.sites[site];
         machine.has_lost_journal |= machine.is_being_replaced;
+        machine.has_old_data = machine.replaced.contains(&new.1.id);
+        self.operator.causes.taken.extend(&volume::anywhere(disk) - &volume::committed(&new.0));
         (std::mem::replace(disk, new.0), std::mem::replace(&mut machine.facts, new.1))
     }
 
     /// Like [`World::swap_volume`], but the old one is gone for good.
     fn replace_volume(&mut self, site: usize, new: Option<(MemDisk, VolumeFacts)>) {
         if let Some(new) = new {
-            let (old, _) = self.swap_volume(site, new);
-            let last_copies = self.on_no_disk(volume::anywhere(&old));
-            self.operator.deleted.extend(last_copies);
+            self.swap_volume(site, new);
             self.note_loss(site);
         }
     }
@@ -259,32 +281,30 @@ impl World {
 
     /// Notes that the member of a site may be lost for good.
     pub(super) fn note_loss(&mut self, site: usize) {
-        let mut others = (0..self.sites.len()).filter(|other| *other != site);
-        self.operator.is_hit_in_replacement |=
-            others.any(|other| self.sites[other].machine.is_being_replaced);
+        for (_, other) in self.sites.iter_mut().enumerate().filter(|(other, _)| *other != site) {
+            other.machine.is_hit_in_replacement |= other.machine.is_being_replaced;
+        }
     }
 
     fn back_up(&mut self, wanted: usize, slot: usize) {
-        let source = self.endpoint(wanted).and_then(|site| self.sites[site].process.as_ref());
-        let Some(process) = source else { return };
+        let source = self.endpoint(wanted).map(|site| &self.sites[site]);
+        let Some(Site { process: Some(process), machine, .. }) = source else { return };
         let view = process.reader.backend().snapshot();
         let mut database = vec![0; view.size() as usize];
         if view.image().read_at(0, &mut database).is_ok() {
-            self.operator.backups.insert(slot, database);
+            self.operator.backups.insert(slot, (database, machine.facts.rotten.clone()));
         }
     }
 
     fn restore(&mut self, site: usize, slot: usize) {
-        let Some(database) = self.operator.backups.get(&slot) else { return };
+        let Some((database, rotten)) = self.operator.backups.get(&slot) else { return };
         let mut cluster = self.initial_cluster();
         let id = cluster.member_by_name(&format!("m{site}")).expect("a founder").id;
         cluster.set_ids(id, cluster.id());
         let disk = volume::restore(database, &cluster, self.plan.settings.segment_bytes);
         let disk = disk.expect("a snapshot can be restored");
-        self.replace_volume(
-            site,
-            Some((disk, VolumeFacts { is_restored: true, ..VolumeFacts::default() })),
-        );
+        let facts = VolumeFacts { is_restored: true, rotten: rotten.clone(), ..Default::default() };
+        self.replace_volume(site, Some((disk, facts)));
     }
 
     fn start_copy(&mut self, original: usize, has_data: bool) {
@@ -297,12 +317,13 @@ impl World {
         self.start(site);
     }
 
-    fn damage_page(&mut self, site: usize) {
+    fn damage_page(&mut self, site: usize, choice: u64) {
         let Site { process: Some(process), disk, machine, .. } = &mut self.sites[site] else {
             return;
         };
-        let erased = volume::damage_page(disk, &process.reader.backend().snapshot());
+        let erased = volume::damage_page(disk, &process.reader.backend().snapshot(), choice);
         if let Some(erased) = erased.ok().filter(|erased| !erased.is_empty()) {
+            self.operator.causes.taken.extend(&erased);
             machine.facts.erased.extend(erased);
             self.count_fault("damaged page");
             self.note_loss(site);

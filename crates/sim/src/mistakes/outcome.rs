@@ -1,10 +1,11 @@
-//! How a run ends, in which ways it can be worse than its twin, and what excuses that.
+//! How a run ends, in which ways it can serve less than its twin, and what excuses that. No excuse counts for `rule.rs`.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use replica::heal::Obstacle;
 
+use super::rule::Evidence;
 use super::volume;
 use super::writes::{Writes, rows};
 use crate::plan::{MS, SECOND};
@@ -29,10 +30,6 @@ pub(super) enum Harm {
     Quorum,
     /// A write that both runs have acknowledged is not served.
     Write,
-    /// Such a write is on no disk, not even aside or on a volume that is not mounted.
-    LastCopy,
-    /// More members serve a mix of two histories, or a value that no client wrote.
-    State,
     /// Fewer members serve.
     Member,
 }
@@ -42,8 +39,6 @@ impl fmt::Display for Harm {
         f.write_str(match self {
             Self::Quorum => "the quorum is lost",
             Self::Write => "an acknowledged write is lost",
-            Self::LastCopy => "the last copy of a write is lost",
-            Self::State => "a state that never existed is served",
             Self::Member => "a member stays out",
         })
     }
@@ -58,10 +53,6 @@ pub(super) enum Excuse {
     /// Members wait, and in the twin an emptied member votes under its old id. That can lose any acknowledged write, and an
     /// emptied member cannot know that it will not.
     TwinVotesWithoutLog,
-    /// Every member that the twin has left serves such a state, too, so its clients are no better off.
-    TwinHasNoRealState,
-    /// The hardware has changed a value on a healed member. In the twin that member is out, and so does not serve it.
-    DamagedAfterHealing,
     /// A member stays out with acknowledged writes that the cluster lacks, or with a restored backup that no majority has
     /// confirmed. Only an operator may give those up.
     KeepsItsData,
@@ -96,46 +87,42 @@ pub(super) enum Excuse {
 }
 
 impl Excuse {
+    /// Each excuse, its name in the summary, and how many of a thousand runs may need it.
+    pub(super) const ALL: [(Self, &str, u64); 14] = [
+        (Self::TwinServesWrongData, "excused: waits where the twin serves wrong data", 110),
+        (Self::TwinVotesWithoutLog, "excused: waits where the twin votes without its log", 30),
+        (Self::KeepsItsData, "excused: stays out with data that only an operator gives up", 50),
+        (Self::OperatorDeleted, "excused: the operator has deleted the last copy", 60),
+        (Self::MajorityWentBack, "known limit: newer writes are kept, but not served", 25),
+        (Self::Tie, "known limit: a member gets no snapshot during a tie of hashes", 2),
+        (Self::NoRoom, "known limit: a member waits for the place of a learner", 1),
+        (Self::JournalLost, "known limit: a volume exchanged during its replacement", 2),
+        (Self::OtherMembers, "excused: a change of members was done in one run only", 8),
+        (Self::LossInReplacement, "known limit: a second loss during a replacement", 5),
+        (Self::SuccessorDestroyed, "known limit: old data put in the place of a successor", 4),
+        (Self::QuorumWaits, "known limit: the quorum needs a member that keeps its data", 1),
+        (Self::Luck, "excused: the twin suffers the same with other luck", 50),
+        (Self::Rare, "excused: most runs with other luck do not suffer it", 1),
+    ];
+
     pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::TwinServesWrongData => "excused: waits where the twin serves wrong data",
-            Self::TwinVotesWithoutLog => "excused: waits where the twin votes without its log",
-            Self::TwinHasNoRealState => "excused: all members of the twin serve wrong data, too",
-            Self::DamagedAfterHealing => "excused: damage on a member that is out in the twin",
-            Self::KeepsItsData => "excused: stays out with data that only an operator gives up",
-            Self::OperatorDeleted => "excused: the operator has deleted the last copy",
-            Self::MajorityWentBack => "known limit: newer writes are kept, but not served",
-            Self::Tie => "known limit: a member gets no snapshot during a tie of hashes",
-            Self::NoRoom => "known limit: a member waits for the place of a learner",
-            Self::JournalLost => "known limit: a volume exchanged during its replacement",
-            Self::OtherMembers => "excused: a change of members was done in one run only",
-            Self::LossInReplacement => "known limit: a second loss during a replacement",
-            Self::SuccessorDestroyed => "known limit: old data put in the place of a successor",
-            Self::QuorumWaits => "known limit: the quorum needs a member that keeps its data",
-            Self::Luck => "excused: the twin suffers the same with other luck",
-            Self::Rare => "excused: most runs with other luck do not suffer it",
-        }
+        Self::ALL.iter().find(|(excuse, ..)| *excuse == self).expect("all are listed").1
     }
 }
 
 /// The end of a run.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
+    pub(super) evidence: Evidence,
     /// The sites that acknowledge writes.
     serving: BTreeSet<usize>,
     acknowledged: Writes,
-    /// The acknowledged writes that none of these sites has.
+    /// The acknowledged writes that none of these sites has. Without such sites, those that no running one has.
     unserved: Writes,
-    /// The acknowledged writes that are on no disk.
-    destroyed: Writes,
-    /// The serving sites with a state that never existed.
+    /// The serving sites with a mix of two histories or a wrong value.
     unreal: BTreeSet<usize>,
-    /// The serving sites whose state can't be read.
-    unreadable: BTreeSet<usize>,
     /// The unserved writes that other sites keep.
     kept_out: Writes,
-    /// The serving sites that mix two histories.
-    mixed: BTreeSet<usize>,
     /// The other sites that hold unserved writes or a restored backup.
     keepers: BTreeSet<usize>,
     /// The sites whose volume was exchanged during their replacement.
@@ -144,43 +131,24 @@ pub(super) struct Outcome {
     without_room: BTreeSet<usize>,
     /// The sites that wait for the proof that the voters have all of their data.
     without_proof: BTreeSet<usize>,
-    deleted: Writes,
     is_tied: bool,
     changes: BTreeSet<usize>,
     has_forgetful_member: bool,
-    is_hit_in_replacement: bool,
-    /// The sites whose replacement has begun and not ended.
-    in_replacement: BTreeSet<usize>,
-    /// The sites with the data of an id that self-healing has removed.
-    with_replaced_data: BTreeSet<usize>,
-    /// The sites that run a member.
-    running: BTreeSet<usize>,
-    /// The sites on which the hardware has changed a value.
-    rotten: BTreeSet<usize>,
+    /// The sites whose replacement has not ended, and during which another member was lost.
+    hit_in_replacement: BTreeSet<usize>,
+    /// The sites to which the operator has given the data of an id that self-healing has removed.
+    with_old_data: BTreeSet<usize>,
 }
 
 impl Outcome {
     /// The ways in which this end is worse than another, with details.
     pub(super) fn harms_beyond(&self, other: &Self) -> Vec<(Harm, String)> {
-        let mut harms = Vec::new();
-        for harm in [Harm::LastCopy, Harm::Write] {
-            let lost = self.lost_beyond(harm, other);
-            harms.extend((!lost.is_empty()).then(|| (harm, format!("{lost:?}"))));
-        }
-        // If the other run has such a state at all, its members with damaged pages may have it, too.
-        let hidden =
-            if other.unreal.is_empty() { 0 } else { (&other.unreadable - &other.unreal).len() };
-        if self.unreal.len() > other.unreal.len() + hidden && !self.serving.is_empty() {
-            harms.push((Harm::State, format!("sites {:?}", self.unreal)));
-        }
-        if self.serving.is_empty() {
-            let detail = format!("sites {:?} would serve", other.serving);
-            harms.extend((!other.serving.is_empty()).then_some((Harm::Quorum, detail)));
-            return harms;
-        }
-        let absent = &other.serving - &self.serving;
+        let (lost, absent) = (self.unserved_beyond(other), &other.serving - &self.serving);
+        let mut harms =
+            Vec::from_iter((!lost.is_empty()).then(|| (Harm::Write, format!("{lost:?}"))));
         if self.serving.len() < other.serving.len() {
-            harms.push((Harm::Member, format!("sites {absent:?}")));
+            let harm = if self.serving.is_empty() { Harm::Quorum } else { Harm::Member };
+            harms.push((harm, format!("sites {absent:?}")));
         }
         harms
     }
@@ -190,68 +158,64 @@ impl Outcome {
         self.changes == other.changes
     }
 
-    /// The writes that both runs have acknowledged, and that only this one has lost in this way.
-    fn lost_beyond(&self, harm: Harm, other: &Self) -> Writes {
+    /// The writes that both runs have acknowledged, and that only this one does not serve.
+    fn unserved_beyond(&self, other: &Self) -> Writes {
         // A cluster without a quorum serves nothing, but has not lost what is on its disks.
-        let (here, there) = match harm {
-            Harm::LastCopy => (&self.destroyed, &other.destroyed),
-            Harm::Write if self.serving.is_empty() => return Writes::new(),
-            Harm::Write if other.serving.is_empty() => (&self.unserved, &other.destroyed),
-            Harm::Write => (&self.unserved, &other.unserved),
-            _ => return Writes::new(),
-        };
-        &(here & &other.acknowledged) - there
+        let there =
+            if other.serving.is_empty() { &other.evidence.destroyed } else { &other.unserved };
+        &(&self.evidence.unserved & &other.acknowledged) - there
     }
 
     /// Why a harm that this run suffers and its twin does not is no worse an end, as far as the two show it.
     pub(super) fn excuse(&self, harm: Harm, twin: &Self) -> Option<Excuse> {
-        let [is_quorum, is_member, is_state] =
-            [Harm::Quorum, Harm::Member, Harm::State].map(|it| it == harm);
         let absent = &twin.serving - &self.serving;
-        let lost = self.lost_beyond(harm, twin);
-        let kept = &self.acknowledged - &self.destroyed;
-        let is_twin_wrong = !twin.mixed.is_empty() || !twin.unserved.is_disjoint(&kept);
-        let twin_sites = if twin.serving.is_empty() { &twin.running } else { &twin.serving };
-        let has_twin_no_real_state =
-            !twin.unreal.is_empty() && (twin_sites - &twin.unreadable).is_subset(&twin.unreal);
-        let is_damaged_later =
-            (&self.unreal - &twin.unreal).is_subset(&(&self.rotten - twin_sites));
-        first_that_applies([
-            (is_quorum && is_twin_wrong, Excuse::TwinServesWrongData),
-            (is_member && absent.is_subset(&twin.unreal), Excuse::TwinServesWrongData),
-            (is_quorum && twin.has_forgetful_member, Excuse::TwinVotesWithoutLog),
-            (is_state && has_twin_no_real_state, Excuse::TwinHasNoRealState),
-            (is_state && is_damaged_later, Excuse::DamagedAfterHealing),
-            (!lost.is_empty() && lost.is_subset(&self.deleted), Excuse::OperatorDeleted),
-            (is_member && absent.is_subset(&self.keepers), Excuse::KeepsItsData),
-        ])
+        let kept = &self.acknowledged - &self.evidence.destroyed;
+        match harm {
+            Harm::Write => {
+                let is_deleted =
+                    self.unserved_beyond(twin).is_subset(&self.evidence.causes.deleted);
+                is_deleted.then_some(Excuse::OperatorDeleted)
+            }
+            Harm::Quorum => first_that_applies([
+                (
+                    !twin.unreal.is_empty() || !twin.unserved.is_disjoint(&kept),
+                    Excuse::TwinServesWrongData,
+                ),
+                (twin.has_forgetful_member, Excuse::TwinVotesWithoutLog),
+            ]),
+            Harm::Member => first_that_applies([
+                (absent.is_subset(&twin.unreal), Excuse::TwinServesWrongData),
+                (absent.is_subset(&self.keepers), Excuse::KeepsItsData),
+            ]),
+        }
     }
 
     /// The known limit that explains such a harm. The run does end worse than its twin.
     pub(super) fn known_limit(&self, harm: Harm, twin: &Self) -> Option<Excuse> {
-        let (is_quorum, is_member) = (harm == Harm::Quorum, harm == Harm::Member);
         let absent = &twin.serving - &self.serving;
-        let only_absent = |sites| is_member && absent.is_subset(sites);
-        let lost = self.lost_beyond(harm, twin);
-        let is_kept = (&lost - &self.deleted).is_subset(&self.kept_out);
-        let is_hit = is_quorum || only_absent(&self.in_replacement);
-        let has_replaced_data = !self.with_replaced_data.is_empty();
-        first_that_applies([
-            (harm == Harm::Write && is_kept, Excuse::MajorityWentBack),
-            (is_member && self.is_tied, Excuse::Tie),
-            (only_absent(&self.without_room), Excuse::NoRoom),
-            (only_absent(&self.without_journal), Excuse::JournalLost),
-            (is_hit && self.is_hit_in_replacement, Excuse::LossInReplacement),
-            ((is_quorum || !lost.is_empty()) && has_replaced_data, Excuse::SuccessorDestroyed),
-            (
-                only_absent(&self.with_replaced_data) && only_absent(&self.without_proof),
-                Excuse::SuccessorDestroyed,
-            ),
-            (
-                is_quorum && !(&absent - &self.running).is_disjoint(&self.keepers),
-                Excuse::QuorumWaits,
-            ),
-        ])
+        let causes = &self.evidence.causes;
+        match harm {
+            Harm::Write => {
+                let lost = &self.unserved_beyond(twin) - &causes.deleted;
+                let is_explained = lost.is_subset(&self.kept_out) && lost.is_subset(&causes.taken);
+                is_explained.then_some(Excuse::MajorityWentBack)
+            }
+            Harm::Quorum => first_that_applies([
+                (!self.hit_in_replacement.is_empty(), Excuse::LossInReplacement),
+                (!self.with_old_data.is_empty(), Excuse::SuccessorDestroyed),
+                (!absent.is_disjoint(&self.keepers), Excuse::QuorumWaits),
+            ]),
+            Harm::Member => first_that_applies([
+                (self.is_tied, Excuse::Tie),
+                (absent.is_subset(&self.without_room), Excuse::NoRoom),
+                (absent.is_subset(&self.without_journal), Excuse::JournalLost),
+                (absent.is_subset(&self.hit_in_replacement), Excuse::LossInReplacement),
+                (
+                    absent.is_subset(&(&self.with_old_data & &self.without_proof)),
+                    Excuse::SuccessorDestroyed,
+                ),
+            ]),
+        }
     }
 }
 
@@ -308,30 +272,25 @@ impl World {
         served.map(|(site, _)| site).collect()
     }
 
-    fn outcome(&self, serving: BTreeSet<usize>) -> Outcome {
-        let ledger = &self.operator.ledger;
-        let mut acknowledged = ledger.acknowledged();
+    fn outcome(&mut self, serving: BTreeSet<usize>) -> Outcome {
+        let mut acknowledged = self.operator.ledger.acknowledged();
         acknowledged.retain(|write| *write < FIRST_PROBE);
-        let (mut unserved, destroyed) =
-            (acknowledged.clone(), self.on_no_disk(acknowledged.clone()));
-        let mut unreadable = BTreeSet::new();
-        let (mut unreal, mut mixed) = (BTreeSet::new(), BTreeSet::new());
-        for (site, place) in self.sites.iter().enumerate() {
-            let counts = serving.contains(&site) || serving.is_empty();
-            let Some(process) = place.process.as_ref().filter(|_| counts) else { continue };
-            let Some(rows) = rows(process) else {
-                unserved = &unserved - &volume::committed(&place.disk);
-                unreadable.insert(site);
-                unreal.extend(volume::has_damaged_value(&place.disk).then_some(site));
-                continue;
-            };
-            unserved = &unserved - &rows.iter().map(|row| row.write).collect();
-            if ledger.is_mixed(&rows) {
-                mixed.insert(site);
+        let mut unserved = acknowledged.clone();
+        let mut unreal = BTreeSet::new();
+        for site in self.running() {
+            let place = &self.sites[site];
+            let rows = place.process.as_deref().and_then(rows);
+            if serving.contains(&site) || serving.is_empty() {
+                let held = rows.as_ref().map(|rows| rows.iter().map(|row| row.write).collect());
+                // A read of a damaged page fails, which is no wrong answer.
+                let erased = || &volume::committed(&place.disk) | &place.machine.facts.erased;
+                unserved = &unserved - &held.unwrap_or_else(erased);
             }
-            if mixed.contains(&site) || rows.iter().any(|row| !row.is_intact) {
-                unreal.insert(site);
-            }
+            let Some(rows) = rows.filter(|_| place.serves()) else { continue };
+            let is_wrong =
+                self.operator.ledger.is_mixed(&rows) || rows.iter().any(|it| !it.is_intact);
+            unreal.extend((is_wrong && serving.contains(&site)).then_some(site));
+            self.judge_state(site, &rows);
         }
         let keeps = |site: &usize| {
             let place = &self.sites[*site];
@@ -345,28 +304,89 @@ impl World {
         let sites_that = |condition: fn(&Site) -> bool| -> BTreeSet<usize> {
             (0..self.sites.len()).filter(|site| condition(&self.sites[*site])).collect()
         };
+        let evidence = Evidence {
+            causes: self.operator.causes.clone(),
+            destroyed: self.on_no_disk(acknowledged.clone()),
+            unserved: if serving.is_empty() { Writes::new() } else { unserved.clone() },
+            unreal: self.operator.unreal.clone(),
+        };
         Outcome {
-            with_replaced_data: sites_that(|it| it.machine.replaced.contains(&it.machine.facts.id)),
-            in_replacement: sites_that(|it| it.machine.is_being_replaced),
+            with_old_data: sites_that(|it| it.machine.has_old_data),
+            hit_in_replacement: sites_that(|it| it.machine.is_hit_in_replacement),
             without_journal: sites_that(|it| it.machine.has_lost_journal),
             without_room: sites_that(|it| it.waits_for(Obstacle::NoRoom)),
             without_proof: sites_that(|it| it.waits_for(Obstacle::Unproven)),
-            running: sites_that(|it| it.process.is_some()),
-            rotten: self.operator.rotten.clone(),
-            deleted: self.operator.deleted.clone(),
             is_tied: self.is_tied(),
             changes: self.operator.changes.clone(),
             has_forgetful_member: self.operator.has_forgetful_member,
-            is_hit_in_replacement: self.operator.is_hit_in_replacement,
+            evidence,
             serving,
             acknowledged,
             unserved,
-            destroyed,
             unreal,
-            mixed,
-            unreadable,
             kept_out,
             keepers,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A twin that serves the writes 1 to 3 on three sites, and a run that serves none of them on two.
+    fn forgetful() -> (Outcome, Outcome) {
+        let all = Writes::from([1, 2, 3]);
+        let twin =
+            Outcome { serving: [0, 1, 2].into(), acknowledged: all.clone(), ..Outcome::default() };
+        let evidence = Evidence { unserved: all.clone(), ..Evidence::default() };
+        let (acknowledged, unserved) = (all.clone(), all);
+        (
+            Outcome {
+                evidence,
+                serving: [0, 1].into(),
+                acknowledged,
+                unserved,
+                ..Outcome::default()
+            },
+            twin,
+        )
+    }
+
+    #[test]
+    fn no_limit_of_a_replacement_explains_lost_writes() {
+        let (mut run, twin) = forgetful();
+        run.with_old_data.insert(2);
+        run.hit_in_replacement.insert(2);
+        run.without_journal.insert(2);
+        run.is_tied = true;
+        assert_eq!(run.harms_beyond(&twin)[0].0, Harm::Write);
+        assert_eq!(
+            [run.excuse(Harm::Write, &twin), run.known_limit(Harm::Write, &twin)],
+            [None; 2]
+        );
+    }
+
+    #[test]
+    fn writes_may_go_unserved_only_if_they_are_kept_and_a_member_was_put_back() {
+        for (is_kept, is_taken) in [(false, true), (true, false), (true, true)] {
+            let (mut run, twin) = forgetful();
+            run.kept_out.extend(run.unserved.iter().filter(|_| is_kept));
+            run.evidence.causes.taken.extend(run.unserved.iter().filter(|_| is_taken));
+            let expected = (is_kept && is_taken).then_some(Excuse::MajorityWentBack);
+            assert_eq!(run.known_limit(Harm::Write, &twin), expected);
+        }
+    }
+
+    #[test]
+    fn the_limit_of_one_member_does_not_explain_the_absence_of_another() {
+        let (mut run, twin) = forgetful();
+        for sites in [&mut run.hit_in_replacement, &mut run.without_room, &mut run.without_journal]
+        {
+            sites.insert(0);
+        }
+        assert_eq!(run.known_limit(Harm::Member, &twin), None);
+        run.hit_in_replacement.insert(2);
+        assert_eq!(run.known_limit(Harm::Member, &twin), Some(Excuse::LossInReplacement));
     }
 }

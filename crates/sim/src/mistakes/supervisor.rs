@@ -83,12 +83,19 @@ impl World {
         // What it held at an admission is either aside by now, or in use again.
         place.machine.facts.held.clear();
         let is_replaced = place.machine.replaced.contains(&process.id);
-        place.machine.is_being_replaced &= is_replaced || place.machine.facts.is_copied;
+        if !is_replaced && !place.machine.facts.is_copied {
+            place.machine.end_replacement();
+        }
         self.operator.homes.insert(process.id, place.copy_of.unwrap_or(site));
         let restarts_itself = std::mem::take(&mut place.machine.restarts_itself);
         if manner == Manner::Forced {
             self.judge_force(site, restarts_itself);
             self.note_loss(site);
+            self.with_causes(|world| {
+                let dropped = &world.operator.ledger.asked() - &world.served_by(site);
+                world.operator.causes.taken.extend(dropped);
+                world.operator.causes.has_forced = true;
+            });
         }
     }
 

@@ -11,11 +11,12 @@ use raft::{ConfChange, ConfChangeType, Entry, EntryType, HardState, Snapshot, Sn
 use wal::snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 
-use super::writes::{DAMAGED, INTACT, Writes, find_marks};
+use super::writes::{DAMAGED, Writes, find_marks};
 
 const SNAP_DIR: &str = "/data/member/snap";
 const DATABASE: &str = "/data/member/snap/db";
 const WAL_DIR: &str = "/data/member/wal";
+const PAGE_BYTES: usize = 4096;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -68,11 +69,6 @@ pub(super) fn committed(disk: &MemDisk) -> Writes {
     writes
 }
 
-/// Whether the database has a value that was changed.
-pub(super) fn has_damaged_value(disk: &MemDisk) -> bool {
-    read(disk, Path::new(DATABASE)).is_ok_and(|it| find_marks(&it).iter().any(|it| !it.is_intact))
-}
-
 /// Whether the database has a damaged page. Unlike a read through the member's own handle, this does not tell its monitor.
 pub(super) fn has_damaged_page(disk: &MemDisk) -> bool {
     let path = Path::new(DATABASE);
@@ -80,34 +76,39 @@ pub(super) fn has_damaged_page(disk: &MemDisk) -> bool {
     view.is_some_and(|view| !view.is_ok_and(|view| bolt::check(&view).is_empty()))
 }
 
-/// The bytes that replace an intact mark and the four dots after it, and leave the checksum of their page as it is. That
-/// stands for a fault of the memory before the page was written.
-fn silent_damage() -> Vec<u8> {
-    let difference = crc32c::crc32c(INTACT) ^ crc32c::crc32c(DAMAGED);
-    [DAMAGED, &difference.to_le_bytes().map(|byte| byte ^ b'.')].concat()
-}
-
-/// Changes the value of one write in the database, which no checksum shows. `choice` is a random number. Returns whether there was one.
-pub(super) fn damage_value(disk: &MemDisk, choice: u64) -> Outcome<bool> {
-    let marks = find_marks(&read(disk, Path::new(DATABASE))?);
-    let Some(chosen) = marks.get(choice as usize % marks.len().max(1)) else { return Ok(false) };
+/// Changes the value of one write in the database, and returns that write. `choice` is a random number. The unused end of the
+/// page changes so that its checksum stays, which stands for a fault of the memory before the page was written.
+pub(super) fn damage_value(disk: &MemDisk, choice: u64) -> Outcome<Option<u64>> {
+    let mut bytes = read(disk, Path::new(DATABASE))?;
+    let marks = find_marks(&bytes);
+    let Some(chosen) = marks.get(choice as usize % marks.len().max(1)) else { return Ok(None) };
     let file = disk.open(Path::new(DATABASE), Open::ReadWrite)?;
     for mark in marks.iter().filter(|mark| mark.write == chosen.write) {
-        file.write_all_at(&silent_damage(), (mark.end - INTACT.len()) as u64)?;
+        let start = mark.end / PAGE_BYTES * PAGE_BYTES;
+        let page = &mut bytes[start..start + PAGE_BYTES];
+        let (used, end) = page.split_last_chunk_mut::<4>().ok_or("a short page")?;
+        if !used.ends_with(&[0; 8]) || mark.end - start < DAMAGED.len() {
+            continue;
+        }
+        let before = crc32c::crc32c(used);
+        used[..mark.end - start][mark.end - start - DAMAGED.len()..].copy_from_slice(DAMAGED);
+        *end = (u32::from_le_bytes(*end) ^ before ^ crc32c::crc32c(used)).to_le_bytes();
+        file.write_all_at(page, start as u64)?;
     }
     file.sync_all()?;
-    Ok(true)
+    Ok(Some(chosen.write))
 }
 
-/// Zeroes the page with the oldest write of a running member. Returns the writes that were in it.
-pub(super) fn damage_page(disk: &MemDisk, view: &bolt::ReadTx) -> Outcome<Writes> {
+/// Zeroes a page with old writes of a running member, and returns those. `choice` is a random number.
+pub(super) fn damage_page(disk: &MemDisk, view: &bolt::ReadTx, choice: u64) -> Outcome<Writes> {
     let (size, free) = (view.page_size() as usize, bolt::free_pages(view)?);
     let mut marks = find_marks(&read(disk, Path::new(DATABASE))?);
     marks.retain(|it| (it.end as u64) < view.size() && !free.contains(&((it.end / size) as u64)));
-    let Some(oldest) = marks.iter().min_by_key(|mark| mark.write) else {
+    marks.sort_by_key(|mark| mark.write);
+    let Some(old) = marks.get(choice as usize % (marks.len() * 2 / 3).max(1)) else {
         return Ok(BTreeSet::new());
     };
-    let page = oldest.end / size;
+    let page = old.end / size;
     let file = disk.open(Path::new(DATABASE), Open::ReadWrite)?;
     file.write_all_at(&vec![0; size], (page * size) as u64)?;
     file.sync_all()?;

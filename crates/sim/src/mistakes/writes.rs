@@ -94,6 +94,10 @@ impl Ledger {
         self.acknowledged.keys().copied().collect()
     }
 
+    pub(super) fn asked(&self) -> Writes {
+        self.asked.keys().copied().collect()
+    }
+
     pub(super) fn is_acknowledged(&self, write: u64) -> bool {
         self.acknowledged.contains_key(&write)
     }
@@ -151,6 +155,7 @@ impl World {
         let rows = rows(process).unwrap_or_default();
         let before = rows.iter().rfind(|row| row.revision < put.revision).map(|row| row.write);
         ledger.acknowledged.entry(write).or_insert((put.revision, before));
+        self.judge_state(site, &rows);
         self.clients.answered += 1;
         let revision = put.revision;
         self.trace.say(self.now, || format!("m{site} acknowledges {write} at revision {revision}"));

@@ -42,6 +42,9 @@ impl Process {
         self.replica.keep_leases(now, &mut effects);
         self.check_expiries(&effects[flushed..], now, observer);
         self.awaits_applied = self.replica.awaits_applied();
+        if let Some(history) = &mut self.history {
+            history.set_opening(self.replica.opening());
+        }
         effects.into_iter().try_for_each(|effect| self.perform(effect, out, observer))
     }
 

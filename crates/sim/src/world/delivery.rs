@@ -29,6 +29,7 @@ impl World {
     pub(crate) fn send(&mut self, from: usize, message: Message) {
         let kind = message.msg_type as u64;
         self.trace.add(self.now, &[2, from as u64, message.to, kind, message.index, message.term]);
+        self.introduce(from);
         let Some(to) = self.site_of(from, message.to) else {
             return self.report_some_losses(from, message.to);
         };
@@ -66,6 +67,7 @@ impl World {
     pub(super) fn send_snapshot(&mut self, from: usize, message: Message, database: Bytes) {
         let kind = message.msg_type as u64;
         self.trace.add(self.now, &[2, from as u64, message.to, kind, message.index, message.term]);
+        self.introduce(from);
         let receiver = message.to;
         let to = self.site_of(from, receiver);
         let time = to.and_then(|to| Some((to, self.net.stream(from, to, database.len())?)));
@@ -148,7 +150,7 @@ impl World {
         if self.tells_of_removal(from, to) {
             return;
         }
-        if self.is_refused(to, &message) {
+        if self.is_refused(to, &message) || self.refuses_history(from, to) {
             return;
         }
         if self.is_resting {
@@ -194,6 +196,7 @@ impl World {
         if self.net.is_blocked(from, to)
             || self.sites[to].process.is_none()
             || self.is_refused(to, &message)
+            || self.refuses_history(from, to)
         {
             return self.report_snapshot(from, receiver, SnapshotStatus::Failure);
         }
@@ -207,6 +210,7 @@ impl World {
             format!("m{to} is sent a snapshot by m{from}: {metadata:?}, cut {cut}")
         });
         self.sites[to].healer.busy_until = self.now;
+        self.note_snapshot(from, to, &database);
         let database = self.trouble_snapshot(to, database);
         let unique = self.rng.draw();
         if cut {

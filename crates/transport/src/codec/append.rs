@@ -3,7 +3,7 @@
 //! ```text
 //! 00                                                         the link is alive
 //! 01 | count u64 | count * (length u64 | Entry) | commit u64  entries that continue what came before
-//! 02 | length u64 | Message                                   any other MsgApp
+//! 02 | length u64 | Message                                   any other MsgApp, or a link heartbeat with a context
 //! ```
 //!
 //! Both ends remember the term and the last index of the previous message. A message that continues there, in the
@@ -33,7 +33,8 @@ impl Context {
     }
 
     const fn continues(self, message: &Message) -> bool {
-        self.index == message.index
+        matches!(message.msg_type, MessageType::App)
+            && self.index == message.index
             && self.term == message.log_term
             && message.log_term == message.term
     }
@@ -48,7 +49,7 @@ pub struct AppendEncoder {
 impl AppendEncoder {
     /// Appends `message` to `buf`, in the short form if it continues the previous message.
     pub fn encode(&mut self, message: &Message, buf: &mut Vec<u8>) {
-        if is_link_heartbeat(message) {
+        if is_link_heartbeat(message) && message.context.is_empty() {
             buf.push(LINK_HEARTBEAT);
         } else if self.context.continues(message) {
             buf.push(APP_ENTRIES);

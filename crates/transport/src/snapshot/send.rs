@@ -11,7 +11,7 @@ use tracing::{info, warn};
 
 use super::progress::Progress;
 use super::resume::{self, Transfer};
-use super::{InFlight, PARTS_MAX, PATH, human_size, index_of};
+use super::{InFlight, PART_BYTES, PARTS_MAX, PATH, human_size, index_of};
 use crate::body::OutBody;
 use crate::client::ClientConnection;
 use crate::codec::MessageEncoder;
@@ -24,8 +24,6 @@ use crate::pipeline::{PostError, check_answer, post_request};
 use crate::status::Failure;
 use crate::url::PeerUrl;
 
-/// The size of the parts in which a database is read.
-const PART_BYTES: usize = 256 << 10;
 /// How long the receiver may read nothing before the transfer is given up. etcd waits forever.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -226,7 +224,7 @@ async fn post(
 ) -> Result<(), PostError> {
     let config = peer.config();
     let path = if offset.is_some() { resume::PATH } else { PATH };
-    let mut request = post_request(config, path, "application/octet-stream", body)?;
+    let mut request = post_request(peer.shared(), path, "application/octet-stream", body)?;
     request.headers_mut().extend(transfer.into_iter().flat_map(Transfer::headers));
     request.headers_mut().extend(offset.map(|offset| (resume::OFFSET, offset.into())));
     let opening =

@@ -1,6 +1,7 @@
 //! Tests of transports that are connected over the loopback address.
 
 mod connections;
+mod introductions;
 mod node;
 mod requests;
 mod resume;

@@ -4,7 +4,7 @@ use std::io::{Cursor, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -32,6 +32,9 @@ pub(crate) struct Recorder {
     events: Sender<Event>,
     pub(crate) is_full: AtomicBool,
     pub(crate) slow_renewals: Mutex<Vec<oneshot::Sender<Result<i64, LeaseRefusal>>>>,
+    /// It admits only members with the same introduction.
+    pub(crate) introduction: Mutex<Bytes>,
+    pub(crate) refusals: AtomicUsize,
 }
 
 impl Owner for Recorder {
@@ -40,6 +43,16 @@ impl Owner for Recorder {
             return Some(event);
         }
         self.events.send(event).err().map(|err| err.0)
+    }
+
+    fn introduction(&self) -> Bytes {
+        self.introduction.lock().clone()
+    }
+
+    fn admits(&self, _: u64, introduction: &[u8]) -> bool {
+        let admits = self.introduction() == introduction;
+        self.refusals.fetch_add(usize::from(!admits), Ordering::Relaxed);
+        admits
     }
 
     fn request(&self, request: Request) {
@@ -118,6 +131,8 @@ impl Node {
             events: sender,
             is_full: AtomicBool::new(false),
             slow_renewals: Mutex::default(),
+            introduction: Mutex::default(),
+            refusals: AtomicUsize::new(0),
         });
         let disk = MemDisk::new();
         disk.create_dir_all(Path::new(SNAP), 0o700).expect("a folder");

@@ -2,13 +2,14 @@
 
 use std::io;
 
-use cluster::Member;
+use cluster::{Cluster, Member};
 use platform::Disk;
 
 use super::{Admission, Contact, Round, Start, Step};
+use crate::heal::audit::is_majority;
 use crate::heal::journal::Stage;
 use crate::heal::witness::{Claim, Relation};
-use crate::heal::{Obstacle, PeerHash, Witness};
+use crate::heal::{Obstacle, Witness};
 
 impl<D: Disk> Admission<D> {
     /// Sets `is_proven` if the others have all that this member holds. Returns a step if they have another history, or had.
@@ -25,12 +26,6 @@ impl<D: Disk> Admission<D> {
         }
         let contains = |_: &Member, url: &str| relation(url) == Some(Relation::Contains);
         let is_proven = contact.is_some_and(|it| self.has_quorum(it.cluster, round, contains));
-        // Members can come to the same data by different histories.
-        let own_hash = self.holdings.as_ref().and_then(|it| it.hash).map(PeerHash::Known);
-        let has_own_hash = |_: &Member, url: &str| {
-            own_hash.is_some() && round.witnesses.get(url).and_then(Witness::present) == own_hash
-        };
-        let is_same = contact.is_some_and(|it| self.has_quorum(it.cluster, round, has_own_hash));
         let ours = || round.answers.iter().filter(|(_, answer)| self.list_in(answer).is_some());
         let differs = !is_proven && ours().any(|(url, _)| relation(url) == Some(Relation::Differs));
         let has_heard_all = ours().all(|(url, _)| round.witnesses.contains_key(url));
@@ -46,10 +41,26 @@ impl<D: Disk> Admission<D> {
             // The others may overtake this member, and it would then look merely damaged.
             self.files.save(&self.journal)?;
         }
+        if self.journal.stage == Stage::Foreign
+            && contact.is_none()
+            && let Some((id, list)) = self.overtaken_in(round)
+        {
+            if !self.has_turn(round) {
+                return Ok(Some(Step::Wait(Obstacle::Overtaken)));
+            }
+            self.prepare_to_set_aside()?;
+            self.journal.advance(Stage::Yielding { id }, list);
+            self.files.save(&self.journal)?;
+            return self.yield_backup(id).map(Some);
+        }
+        let is_apart = self.is_kept_apart(round);
         match self.journal.stage {
-            Stage::Foreign
-                if is_proven || is_same || (has_heard_all && !differs && !is_unrelated) =>
-            {
+            // The others have come to the same data by another history. The member loses nothing, but its log is of no use.
+            Stage::Foreign if is_proven && is_apart => {
+                self.set_stage(Stage::Lost)?;
+                self.is_proven = true;
+            }
+            Stage::Foreign if is_proven || (has_heard_all && !is_apart && !is_unrelated) => {
                 self.set_stage(Stage::Sound)?;
                 return Ok(Some(Step::Start(Start::Ordinary)));
             }
@@ -59,6 +70,47 @@ impl<D: Disk> Admission<D> {
             _ => self.is_proven = is_proven,
         }
         Ok(differs.then_some(Step::Wait(Obstacle::OtherHistory)))
+    }
+
+    /// Whether the member must not run beside those of another history: they are a majority, or one of them would let raft mix
+    /// the two.
+    fn is_kept_apart(&self, round: &Round) -> bool {
+        let Some(holdings) = &self.holdings else { return false };
+        let foreign = |url: &String| {
+            round.witnesses.get(url).filter(|it| {
+                it.conflicts_with(&holdings.history) || self.relation(it) == Some(Relation::Differs)
+            })
+        };
+        round.answers.iter().any(|(url, answer)| {
+            let Some((list, witness)) = self.list_in(answer).zip(foreign(url)) else {
+                return false;
+            };
+            let is_foreign = |it: &&Member| it.peer_urls.iter().any(|url| foreign(url).is_some());
+            !witness.repairs() || is_majority(list.voters().filter(is_foreign).count(), list)
+        })
+    }
+
+    /// The member's id, and the list of a running member that holds its restored backup and has gone on from there. `None` if
+    /// there is no such member, or if another one runs on the same backup.
+    fn overtaken_in<'a>(&self, round: &'a Round) -> Option<(u64, &'a Cluster)> {
+        let holdings = self.holdings.as_ref().filter(|it| it.is_restored())?;
+        let ids = holdings.log.as_ref()?.ids;
+        if !round.witnesses.values().all(|it| it.conflicts_with(&holdings.history)) {
+            return None;
+        }
+        let mut sources = round.witnesses.iter().filter(|(_, it)| it.has_hash(holdings.hash));
+        sources.find_map(|(url, _)| {
+            let list = self.list_in(round.answers.get(url)?)?;
+            let is_listed = list.member(ids.node_id).is_some_and(|it| self.is_local(it));
+            (is_listed && list.id() == ids.cluster_id).then_some((ids.node_id, list))
+        })
+    }
+
+    /// Moves the restored backup aside, and starts without data. The restore has cost the member its log already.
+    pub(super) fn yield_backup(&mut self, id: u64) -> io::Result<Step> {
+        self.files.set_aside()?;
+        let cluster = Cluster::from_members(self.journal.cluster_id, self.journal.members.clone());
+        self.take_data_from(&cluster, id)
     }
 
     /// Whether a quorum of the others lacks changes that this member holds.
@@ -71,6 +123,10 @@ impl<D: Disk> Admission<D> {
 
     fn relation(&self, witness: &Witness) -> Option<Relation> {
         let holdings = self.holdings.as_ref().or(self.copy.as_ref())?;
+        // A restored backup stays, because the operator may be about to restore the others.
+        if witness.has_hash(holdings.hash) && !holdings.has_unapplied && !holdings.is_restored() {
+            return Some(Relation::Contains);
+        }
         let is_rewritten = holdings.history.rewrites() > 0;
         let mut claim = Claim {
             index: holdings.history.last_index(),

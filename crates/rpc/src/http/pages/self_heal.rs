@@ -1,4 +1,4 @@
-//! `/debug/self-heal`: this member's last audit, its alarm and its replacements.
+//! `/debug/self-heal`: this member's last audit, its alarm, its repairs and its replacements.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,10 +7,11 @@ use cluster::hex;
 use http::{Method, Request};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use replica::heal::{Status, Verdict};
+use replica::heal::{Repairs, Verdict};
 use serde::Serialize;
 
 use super::{Page, RequestBody, Shared, admin, method_not_allowed};
+use crate::State;
 use crate::transport::Remote;
 
 /// The page. Ids are hexadecimal texts, because many readers of JSON round numbers of 64 bits.
@@ -21,6 +22,7 @@ struct Report {
     alarm: Option<String>,
     last_audit: Option<Audit>,
     audits: BTreeMap<&'static str, u64>,
+    repairs: Repairs,
     replacements: u64,
     last_replacement: Option<Replacement>,
 }
@@ -50,12 +52,13 @@ pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote:
         return method_not_allowed();
     }
     match admin::check(shared, &head.headers, &remote).await.result {
-        Ok(()) => admin::json_page(&report(shared.state.member_id, shared.state.self_heal())),
+        Ok(()) => admin::json_page(&report(&shared.state)),
         Err(why) => admin::refusal(why),
     }
 }
 
-fn report(member_id: u64, status: Option<Status>) -> Report {
+fn report(state: &State) -> Report {
+    let status = state.self_heal();
     let mode = match &status {
         None => "off",
         Some(status) if status.is_dry_run => "dry-run",
@@ -64,7 +67,7 @@ fn report(member_id: u64, status: Option<Status>) -> Report {
     let status = status.unwrap_or_default();
     let count = |verdict: Verdict| status.audits.get(&verdict).copied().unwrap_or(0);
     Report {
-        member_id: hex(member_id),
+        member_id: hex(state.member_id),
         mode,
         audits: Verdict::ALL.map(|verdict| (verdict.name(), count(verdict))).into(),
         alarm: status.alarm,
@@ -73,6 +76,7 @@ fn report(member_id: u64, status: Option<Status>) -> Report {
             revision: audit.revision,
             verdict: audit.verdict.name(),
         }),
+        repairs: state.repairs(),
         replacements: status.replacements,
         last_replacement: status.last_replacement.map(|replacement| Replacement {
             old_id: hex(replacement.old_id),

@@ -1,0 +1,193 @@
+//! Tests of repairs under the same id, and of ties, with `--self-heal`.
+
+use std::fs;
+
+use testkit::etcd::{Cluster, Server};
+use testkit::eventually;
+
+use crate::checksums::{fill, flip_value, flush, unavailable, value};
+use crate::corruption::alter;
+use crate::healing_mistakes::{alarm, start_all};
+
+const KEYS: usize = 40;
+const COPIED: &str = "self-heal: a majority confirms the copy, and it has replaced the database";
+const CONFIRMED: &str = "self-heal: a majority confirms this member's data";
+
+/// Three members whose files have 40 keys, and their ids.
+fn filled(name: &str, flags: &[&'static str]) -> (Cluster, [u64; 3]) {
+    let cluster = Cluster::start(name, 3, &[&["--self-heal"], flags].concat());
+    fill(&cluster.server(cluster.leader()).client());
+    assert_eq!(cluster.agree(), KEYS);
+    (0..3).for_each(|number| flush(&cluster.server(number).client()));
+    let ids = [0, 1, 2].map(|number| cluster.id(number));
+    (cluster, ids)
+}
+
+fn stop_all(cluster: &mut Cluster) {
+    cluster.running().into_iter().for_each(|number| cluster.stop(number));
+}
+
+fn repairs(server: &Server, kind: &str) -> f64 {
+    server.metrics()[&format!("etcd_server_self_heal_repairs_total{{kind=\"{kind}\"}}")]
+}
+
+fn assert_whole(cluster: &Cluster, ids: [u64; 3]) {
+    assert_eq!(([0, 1, 2].map(|number| cluster.id(number)), cluster.agree()), (ids, KEYS));
+    assert_eq!(cluster.server(0).client().get(b"20"), Ok(Some(value(20).into())));
+}
+
+/// Restarts a member until its journal has a confirmed hash of all keys.
+fn confirm(cluster: &mut Cluster, number: usize) {
+    cluster.stop(number);
+    cluster.restart(number);
+    eventually("a stored confirmation", || {
+        let journal = fs::read_to_string(cluster.data(number).join("member/self-heal")).ok()?;
+        journal.contains(&format!(",-1,{}]", KEYS + 1)).then_some(())
+    });
+}
+
+#[test]
+fn running_members_mend_each_other_and_go_on_serving() {
+    let (cluster, ids) = filled("mend-running", &[]);
+    let damaged = [(0, 5), (1, 20), (2, 30)];
+    damaged.into_iter().for_each(|(number, key)| flip_value(&cluster.data(number), key));
+    for (number, key) in damaged {
+        // A restart would end this connection.
+        let client = cluster.server(number).client();
+        let read =
+            eventually("a mended page", || match client.get(format!("{key:02}").as_bytes()) {
+                Err(failure) if failure == unavailable() => None,
+                other => Some(other),
+            });
+        assert_eq!(read, Ok(Some(value(key).into())));
+        eventually("the count", || (repairs(cluster.server(number), "page") == 1.0).then_some(()));
+    }
+    assert_whole(&cluster, ids);
+}
+
+#[test]
+fn members_that_cannot_start_mend_each_other_without_a_quorum() {
+    let (mut cluster, ids) = filled("mend-stopped", &[]);
+    stop_all(&mut cluster);
+    flip_value(&cluster.data(0), 5);
+    flip_value(&cluster.data(1), 20);
+    start_all(&mut cluster, &[0, 1]);
+    cluster.run(2, 3);
+    assert_whole(&cluster, ids);
+    assert_eq!([0, 1].map(|number| repairs(cluster.server(number), "page")), [1.0; 2]);
+}
+
+#[test]
+fn what_rows_cannot_mend_is_copied() {
+    let (mut cluster, ids) = filled("mend-copy", &["--snapshot-count=5"]);
+    let path = cluster.data(2).join("member/snap/db");
+    let losses: [fn(&mut Vec<u8>); 3] = [
+        |bytes| {
+            bytes.chunks_mut(4096).filter(|page| page[8..10] == [1, 0]).for_each(|it| it.fill(0))
+        },
+        |bytes| bytes.truncate(10_000),
+        Vec::clear,
+    ];
+    for (copies, lose) in (1..).zip(losses) {
+        cluster.take(2).kill();
+        let mut bytes = fs::read(&path).expect("read");
+        lose(&mut bytes);
+        fs::write(&path, bytes).expect("written");
+        // The copy is ahead of the member's log.
+        (0..3).for_each(|_| cluster.put(0, "00"));
+        cluster.run(2, 3);
+        assert_whole(&cluster, ids);
+        assert_eq!(repairs(cluster.server(2), "database"), f64::from(copies));
+        let audits = r#"etcd_server_self_heal_audits_total{verdict="confirmed"}"#;
+        eventually("an audit", || (cluster.server(2).metrics()[audits] > 0.0).then_some(()));
+    }
+}
+
+#[test]
+fn the_same_damaged_page_on_all_members_is_an_alarm_and_the_rest_is_served() {
+    let (cluster, _) = filled("mend-same", &[]);
+    (0..3).for_each(|number| flip_value(&cluster.data(number), 20));
+    for server in (0..3).map(|number| cluster.server(number)) {
+        assert_eq!(server.client().get(b"20"), Err(unavailable()));
+        assert!(alarm(server).contains("the quorum needs this member"));
+        assert_eq!(server.client().get(b"00"), Ok(Some(value(0).into())));
+    }
+    cluster.put(0, "new");
+}
+
+#[test]
+fn wrong_rows_of_a_peer_are_not_taken() {
+    let (mut cluster, ids) = filled("mend-wrong", &[]);
+    stop_all(&mut cluster);
+    flip_value(&cluster.data(0), 20);
+    alter(&cluster.data(1));
+    let _wrong = cluster.launch(1, 3, "new").start_waiting();
+    let mut damaged = cluster.launch(0, 3, "new").start_waiting();
+    damaged.wait_for_text("no member that answers can mend it");
+    cluster.run(2, 3);
+    damaged.wait_for("self-heal: mended damaged pages");
+    damaged.wait_for(CONFIRMED);
+    damaged.kill();
+    cluster.run(0, 3);
+    assert_eq!((cluster.id(0), cluster.agree()), (ids[0], KEYS));
+}
+
+#[test]
+fn a_tie_is_decided_against_the_member_whose_confirmed_hash_has_changed() {
+    let (mut cluster, ids) = filled("tie-decided", &["--snapshot-count=5"]);
+    confirm(&mut cluster, 1);
+    stop_all(&mut cluster);
+    alter(&cluster.data(1));
+    fs::remove_file(cluster.data(2).join("member/snap/db")).expect("removed");
+    start_all(&mut cluster, &[0, 1]);
+    assert!(alarm(cluster.server(1)).contains("have another hash now"));
+    cluster.run(2, 3);
+    cluster.server_mut(1).wait_for(COPIED);
+    cluster.server_mut(1).wait_for(CONFIRMED);
+    cluster.take(1).kill();
+    cluster.restart(1);
+    assert_whole(&cluster, ids);
+}
+
+#[test]
+fn in_an_open_tie_no_member_takes_the_data_of_either_side() {
+    let (mut cluster, ids) = filled("tie-open", &["--snapshot-count=5"]);
+    stop_all(&mut cluster);
+    alter(&cluster.data(1));
+    // Without its journal, the member has no confirmed hash.
+    fs::remove_file(cluster.data(1).join("member/self-heal")).expect("removed");
+    let (database, moved) = (cluster.data(2).join("member/snap/db"), cluster.data(2).join("db"));
+    fs::rename(&database, &moved).expect("moved");
+    start_all(&mut cluster, &[0, 1]);
+    (0..2)
+        .for_each(|number| assert!(alarm(cluster.server(number)).contains("none has a majority")));
+    let mut waiting = cluster.launch(2, 3, "new").start_waiting();
+    waiting.wait_for_text("has got none that a majority confirms");
+    waiting.kill();
+
+    fs::rename(&moved, &database).expect("moved");
+    cluster.run(2, 3);
+    assert_eq!([0, 2].map(|number| cluster.id(number)), [ids[0], ids[2]]);
+    assert_eq!(cluster.server(2).client().get(b"20"), Ok(Some(value(20).into())));
+}
+
+#[test]
+fn in_a_tie_a_voter_that_lags_gets_no_snapshot() {
+    let (mut cluster, _) =
+        filled("tie-snapshot", &["--snapshot-count=5", "--snapshot-catchup-entries=8"]);
+    cluster.stop(2);
+    (0..30).for_each(|number| cluster.put(0, &format!("later{number}")));
+    stop_all(&mut cluster);
+    alter(&cluster.data(1));
+    fs::remove_file(cluster.data(1).join("member/self-heal")).expect("removed");
+    start_all(&mut cluster, &[0, 1]);
+    let leader = cluster.server(cluster.leader());
+    assert!(alarm(leader).contains("none has a majority"));
+    let mut lagging = cluster.launch(2, 3, "new").start_waiting();
+    lagging.wait_for_text("elected leader");
+    // The need for a snapshot is judged by an audit.
+    let disputes = || leader.metrics()[r#"etcd_server_self_heal_audits_total{verdict="disputed"}"#];
+    let before = disputes();
+    eventually("further audits", || (disputes() >= before + 2.0).then_some(()));
+    assert!(!lagging.kill().log().contains("receiving database snapshot"));
+}

@@ -1,0 +1,87 @@
+//! A copy of another member's database, which takes the place of a damaged one.
+//!
+//! It is recorded in the log like a snapshot from the leader. The log keeps its vote and the entries after the copy, unless they
+//! contradict it, so the member forgets nothing that a quorum can count on.
+
+use std::io;
+
+use backend::Backend;
+use cluster::Cluster;
+use mvcc::KvHash;
+use platform::Disk;
+use raft::{EntryId, HardState, Snapshot, SnapshotMetadata};
+use wal::Wal;
+use wal::snap::{Snapshotter, db_name};
+
+use super::holdings::{IntactLog, applied_in};
+use super::{Files, check_pages};
+use crate::{LogStep, LogWriter};
+
+/// The revision at which other members are asked for the hash of a file; `None` if it cannot be read.
+#[must_use]
+pub fn revision_to_compare(file: &bolt::ReadTx) -> Option<i64> {
+    let rows = backend::Reader::of_file(file.clone());
+    let revision = mvcc::stored_revision(&rows).ok()?.max(1);
+    let compacted = mvcc::stored_compact_revision(&rows).ok()?;
+    // For the compact revision, a member that has run the compaction answers with the hash from before it.
+    Some(if compacted == Some(revision) { 0 } else { revision })
+}
+
+/// A copy whose pages are sound, and which continues a member's log.
+#[derive(Debug)]
+pub(super) struct DatabaseCopy {
+    pub(super) applied: EntryId,
+    pub(super) hash: KvHash,
+    cluster: Cluster,
+}
+
+impl DatabaseCopy {
+    /// Reads the file at [`Files::copy_path`]. `None` if it is of no use.
+    pub(super) fn read<D: Disk>(files: &Files<D>, log: &IntactLog) -> Option<Self> {
+        // A backend would create a missing file.
+        drop(bolt::open_read_only(&files.disk, &files.copy_path()).ok()?);
+        let options = backend::Options { map_bytes: 0, ..backend::Options::default() };
+        let (backend, _) = Backend::open(files.disk.clone(), &files.copy_path(), options).ok()?;
+        let rows = backend.reader();
+        check_pages(&rows).ok()?;
+        let applied =
+            applied_in(&rows).filter(|it| it.index >= log.snapshot.index && it.term > 0)?;
+        let mut cluster = Cluster::restore(&backend).ok()?;
+        cluster.set_ids(log.ids.node_id, log.ids.cluster_id);
+        cluster.member(log.ids.node_id)?;
+        let (hash, _) = mvcc::Store::read_only(rows).ok()?.hash_kv(0).ok()?;
+        Some(Self { applied, hash, cluster })
+    }
+
+    /// Puts the copy in the place of the database, which is kept aside. A start after a crash finds one of the two, and a log
+    /// that fits it.
+    pub(super) fn install<D: Disk>(&self, files: &Files<D>, log: &IntactLog) -> io::Result<()> {
+        let (disk, folder) = (&files.disk, files.snap_dir());
+        let waiting = folder.join(db_name(self.applied.index));
+        disk.rename(&files.copy_path(), &waiting)?;
+        disk.sync_dir(&folder)?;
+        self.record(files, log).map_err(io::Error::other)?;
+        files.set_database_aside()?;
+        disk.rename(&waiting, &files.database_path())?;
+        disk.sync_dir(&folder)
+    }
+
+    fn record<D: Disk>(&self, files: &Files<D>, log: &IntactLog) -> Result<(), wal::Error> {
+        let EntryId { term, index } = self.applied;
+        let metadata = SnapshotMetadata { conf_state: self.cluster.conf_state(), index, term };
+        let snapshot = Snapshot { data: self.cluster.v2_snapshot(), metadata };
+        let (log, replay) =
+            Wal::open(files.disk.clone(), &files.wal_dir, &log.snapshot, wal::Options::default())?;
+        let own = replay.hard_state;
+        let hard_state = HardState {
+            term: own.term.max(term),
+            vote: if term > own.term { 0 } else { own.vote },
+            commit: own.commit.max(index),
+        };
+        let snapshotter = Snapshotter::new(files.disk.clone(), &files.snap_dir());
+        let mut writer = LogWriter { log, snapshotter };
+        writer.perform(LogStep::RecordSnapshot(&snapshot))?;
+        writer.perform(LogStep::Save { hard_state, entries: &[], must_sync: true })?;
+        writer.log.close()
+    }
+}

@@ -1,0 +1,43 @@
+//! How the last term of a log begins.
+//!
+//! A term has one leader, so it begins in the same way in all logs of one history. Members that were rolled back can elect a
+//! second leader for it. This shows that before either side has applied anything.
+
+use raft::Entry;
+
+/// The beginning of the last term of a log. The default stands for an unknown one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Opening {
+    pub(crate) term: u64,
+    /// The index of the leader's empty entry.
+    pub(crate) index: u64,
+    /// The [`stamp`] of the term, once it has a request.
+    pub(crate) stamp: Option<u32>,
+}
+
+impl Opening {
+    /// Follows entries that are appended. `term_before` gives the term of the entry before them.
+    pub(crate) fn follow(
+        &mut self,
+        entries: &[Entry],
+        term_before: impl FnOnce(u64) -> Option<u64>,
+    ) {
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
+        if self.term == last.term && self.stamp.is_some() {
+            return;
+        }
+        let of_term = &entries[entries.partition_point(|entry| entry.term < last.term)..];
+        if first.term < last.term || term_before(first.index).is_some_and(|term| term < last.term) {
+            *self = Self { term: last.term, index: of_term[0].index, stamp: stamp(of_term) };
+        } else if self.term == last.term {
+            self.stamp = stamp(of_term);
+        } else {
+            *self = Self::default();
+        }
+    }
+}
+
+/// The checksum of the first request among entries. Requests have ids that are never repeated.
+pub(crate) fn stamp(entries: &[Entry]) -> Option<u32> {
+    entries.iter().find(|entry| !entry.data.is_empty()).map(|entry| crc32c::crc32c(&entry.data))
+}

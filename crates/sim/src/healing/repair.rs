@@ -1,0 +1,121 @@
+//! Carries rows and databases to damaged members, and keeps the messages of other histories from raft.
+
+use std::io;
+
+use backend::Mender;
+use bytes::Bytes;
+use platform::File;
+use replica::heal::{self, Step};
+
+use super::survey::Round;
+use super::{Task, url};
+use crate::world::{Site, World};
+
+impl Site {
+    /// The rows that it gives to others.
+    fn rows(&self) -> Option<backend::Reader> {
+        match &self.healer.task {
+            Some(Task::Admission { admission, .. }) => admission.rows(),
+            _ => Some(self.process.as_ref()?.reader.backend().clone()),
+        }
+    }
+}
+
+impl World {
+    /// The URLs and the rows of the others that a site reaches.
+    fn donors(&self, site: usize) -> Vec<(String, backend::Reader)> {
+        let others = self.reachable(site).into_iter().filter(|other| *other != site);
+        others.filter_map(|other| Some((url(other), self.sites[other].rows()?))).collect()
+    }
+
+    /// Mends the pages of a member that runs.
+    pub(super) fn mend_running(&mut self, site: usize) -> io::Result<()> {
+        let Some(rows) = self.sites[site].rows() else { return Ok(()) };
+        let mut mender = Mender::new(bolt::ReadTx::clone(&rows.snapshot()));
+        for (_, donor) in self.donors(site) {
+            let mended = mender.mend(|question| Some(donor.rows_for(&question)));
+            self.note_mended(site, mended.map_err(io::Error::other)?.len());
+        }
+        Ok(())
+    }
+
+    /// Mends the pages of a member that waits for its admission.
+    pub(super) fn mend_waiting(&mut self, site: usize) -> io::Result<()> {
+        let donors = self.donors(site);
+        let Some(Task::Admission { admission, .. }) = &mut self.sites[site].healer.task else {
+            return Ok(());
+        };
+        let mended = admission.mend(|url, question| {
+            donors.iter().find(|(at, _)| at == url).map(|(_, rows)| rows.rows_for(&question))
+        })?;
+        self.note_mended(site, mended.len());
+        Ok(())
+    }
+
+    fn note_mended(&mut self, site: usize, pages: usize) {
+        if pages > 0 {
+            self.count_fault("page mended");
+            self.trace.say(self.now, || format!("m{site} has mended {pages} pages"));
+        }
+    }
+
+    /// Carries out [`Step::Copy`].
+    pub(super) fn copy_database(
+        &mut self,
+        site: usize,
+        from: &str,
+        round: &Round,
+    ) -> io::Result<Step> {
+        let donor = self.reachable(site).into_iter().find(|other| url(*other) == from);
+        let file = donor.and_then(|donor| self.sites[donor].rows()).map(|rows| rows.snapshot());
+        let revision = file.as_deref().and_then(heal::revision_to_compare);
+        let database = file.and_then(|file| {
+            let mut database = vec![0; file.size() as usize];
+            file.image().read_at(0, &mut database).ok().map(|_| Bytes::from(database))
+        });
+        if let Some((donor, database)) = donor.zip(database) {
+            self.note_snapshot(donor, site, &database);
+            let database = self.trouble_copy(database);
+            let file = self.sites[site].files().receive_copy(database.len() as u64)?;
+            file.write_all_at(&database, 0)?;
+            file.sync_all()?;
+        }
+        let answers = self.answers(site, round, revision);
+        self.maybe_interrupt_copy(site);
+        let Some(Task::Admission { admission, .. }) = &mut self.sites[site].healer.task else {
+            unreachable!("an admission has asked for the copy");
+        };
+        let step = admission.take_copy(&answers)?;
+        self.count_fault(if matches!(step, Step::Start(_)) {
+            "database copied"
+        } else {
+            "copy refused"
+        });
+        Ok(step)
+    }
+
+    /// Notes what a member's transport sends ahead of a message.
+    pub(crate) fn introduce(&mut self, site: usize) {
+        let Site { process, healer, .. } = &mut self.sites[site];
+        if let Some(history) = process.as_ref().and_then(|process| process.history.as_ref()) {
+            healer.introduction = history.introduction();
+        } else if healer.task.is_some() {
+            healer.introduction.clear();
+        }
+    }
+
+    /// Whether the receiver of a message refuses it because of the sender's history.
+    pub(crate) fn refuses_history(&mut self, from: usize, to: usize) -> bool {
+        let history = self.sites[to].process.as_ref().and_then(|process| process.history.as_ref());
+        let refuses = history.is_some_and(|it| !it.admits(&self.sites[from].healer.introduction));
+        if refuses {
+            self.sites[to].healer.has_refused = true;
+            self.count_fault("message of another history");
+            if !self.has_mistakes() {
+                self.observer
+                    .violation(format!("m{to} refuses m{from}, which has the same history"));
+            }
+        }
+        refuses
+    }
+}

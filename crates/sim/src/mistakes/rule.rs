@@ -1,0 +1,164 @@
+//! The rule that needs neither a twin nor luck: nothing automatic destroys an acknowledged write, or serves a state that never
+//! existed. Each loss must have been seen to happen in an act of the operator or the hardware.
+
+use std::collections::BTreeMap;
+
+use super::volume;
+use super::writes::{Writes, find_marks, rows};
+use crate::world::World;
+
+/// The count of snapshots with a wrong value that no other member could have contradicted.
+pub(super) const UNCONTRADICTED: &str =
+    "known limit: a wrong value spreads where no voter could contradict it";
+
+/// What the operator and the hardware have done to writes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Causes {
+    /// The writes of which they have taken a copy out of use. The rest of a quorum may then lack them.
+    pub(super) taken: Writes,
+    /// Those of which they have left no copy that is known to be committed.
+    pub(super) deleted: Writes,
+    /// Whether a member was forced to be a cluster. From then on there may be two, and clients may reach only one.
+    pub(super) has_forced: bool,
+}
+
+/// What the rule looks at.
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    pub(super) causes: Causes,
+    /// The acknowledged writes that are on no disk, not even aside or on a volume that is not mounted.
+    pub(super) destroyed: Writes,
+    /// The acknowledged writes that no serving member has, if there is one.
+    pub(super) unserved: Writes,
+    /// What is wrong with the state that a site has served.
+    pub(super) unreal: BTreeMap<usize, String>,
+}
+
+impl Evidence {
+    /// The ways in which the rule is broken.
+    pub(super) fn violations(&self) -> Vec<String> {
+        let destroyed = &self.destroyed - &self.causes.deleted;
+        let unserved = &(&self.unserved - &self.causes.taken) - &self.destroyed;
+        let mut found = Vec::new();
+        if !destroyed.is_empty() {
+            found.push(format!("the acknowledged writes {destroyed:?} are destroyed"));
+        }
+        if !unserved.is_empty() && !self.causes.has_forced {
+            found.push(format!("the acknowledged writes {unserved:?} are not served"));
+        }
+        let unreal = self.unreal.iter();
+        found.extend(
+            unreal.map(|(site, what)| format!("m{site} serves a state that never existed: {what}")),
+        );
+        found
+    }
+}
+
+impl World {
+    /// Carries out an act that can cost data, and notes which writes it has taken. Those that were gone before do not count.
+    pub(super) fn with_causes(&mut self, act: impl FnOnce(&mut Self)) {
+        let (taken, before) = (self.operator.causes.taken.clone(), self.committed_anywhere());
+        act(self);
+        let at_risk = &(&self.operator.causes.taken - &taken) | &(&before & &taken);
+        if !at_risk.is_empty() {
+            let deleted = &at_risk - &self.committed_anywhere();
+            self.operator.causes.deleted.extend(deleted);
+        }
+    }
+
+    /// The writes that some member has applied or would apply, or keeps aside. Raft may overwrite any other copy.
+    fn committed_anywhere(&self) -> Writes {
+        let mut writes = Writes::new();
+        for place in self.sites.iter().filter(|place| place.copy_of.is_none()) {
+            let rows = place.process.as_deref().and_then(rows).unwrap_or_default();
+            writes.extend(rows.iter().filter(|row| row.is_intact).map(|row| row.write));
+            let unmounted = place.machine.unmounted.iter().map(|(disk, _)| disk);
+            for disk in unmounted.chain([&place.disk]) {
+                writes.extend(volume::committed(disk).into_iter().chain(volume::aside(disk)));
+            }
+        }
+        writes
+    }
+
+    /// Checks the state of a member that answers clients.
+    pub(super) fn judge_state(&mut self, site: usize, rows: &[super::writes::Row]) {
+        let rotten = &self.sites[site].machine.facts.rotten;
+        let wrong = rows.iter().find(|row| !row.is_intact && !rotten.contains(&row.write));
+        let what = match wrong {
+            _ if self.operator.ledger.is_mixed(rows) => "it mixes two histories".to_owned(),
+            Some(row) => format!("it has taken over a wrong value for {}", row.write),
+            None => return,
+        };
+        self.operator.unreal.entry(site).or_insert(what);
+    }
+
+    /// Notes the wrong values in a snapshot or a copy that no third voter contradicts, or that a majority has. No checksum and no
+    /// comparison shows what is wrong with it.
+    pub(crate) fn note_snapshot(&mut self, from: usize, to: usize, database: &[u8]) {
+        if self.sites[from].machine.facts.rotten.is_empty() {
+            return;
+        }
+        let mut wrong: Writes =
+            find_marks(database).iter().filter(|it| !it.is_intact).map(|it| it.write).collect();
+        let is_common = |write: &u64| {
+            let voters = self.running().into_iter().filter(|site| self.is_voter(*site));
+            let sharing =
+                voters.filter(|site| self.sites[*site].machine.facts.rotten.contains(write));
+            let cluster =
+                self.sites[from].process.as_ref().map(|process| process.applier.cluster());
+            cluster.is_some_and(|cluster| sharing.count() > cluster.voters().count() / 2)
+        };
+        let common: Writes = wrong.iter().copied().filter(is_common).collect();
+        for other in self.reachable(from).into_iter().filter(|it| ![from, to].contains(it)) {
+            let process = self.sites[other].process.as_deref().filter(|_| self.is_voter(other));
+            for row in process.and_then(rows).unwrap_or_default().iter().filter(|it| it.is_intact) {
+                wrong.remove(&row.write);
+            }
+        }
+        wrong.extend(common);
+        if !wrong.is_empty() {
+            self.faults.insert(UNCONTRADICTED, 1);
+            self.sites[to].machine.facts.rotten.extend(wrong);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn writes(numbers: &[u64]) -> Writes {
+        numbers.iter().copied().collect()
+    }
+
+    #[test]
+    fn only_the_deletion_of_that_very_write_explains_its_destruction() {
+        let all = writes(&[1, 2, 3]);
+        let everything_else =
+            Causes { taken: all.clone(), deleted: writes(&[1, 2]), has_forced: true };
+        let mut evidence = Evidence {
+            causes: everything_else,
+            destroyed: all.clone(),
+            unserved: all,
+            ..Evidence::default()
+        };
+        assert_eq!(evidence.violations(), ["the acknowledged writes {3} are destroyed"]);
+        evidence.causes.deleted.insert(3);
+        assert_eq!(evidence.violations(), [""; 0]);
+    }
+
+    #[test]
+    fn a_write_that_is_kept_must_be_served_unless_a_copy_was_taken() {
+        let mut evidence = Evidence { unserved: writes(&[4, 5]), ..Evidence::default() };
+        evidence.causes.taken.insert(4);
+        assert_eq!(evidence.violations(), ["the acknowledged writes {5} are not served"]);
+    }
+
+    #[test]
+    fn nothing_explains_a_state_that_never_existed() {
+        let all = writes(&[1, 2, 3]);
+        let causes = Causes { taken: all.clone(), deleted: all, has_forced: true };
+        let unreal = [(2, "it mixes two histories".to_owned())].into();
+        assert_eq!(Evidence { causes, unreal, ..Evidence::default() }.violations().len(), 1);
+    }
+}

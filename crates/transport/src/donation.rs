@@ -1,0 +1,178 @@
+//! The pages from which a damaged member fetches rows or a whole database, and the requests for them.
+//!
+//! DIFF(etcd): etcd has no such pages.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::page::PeerPage;
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
+use hyper::body::Incoming;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+
+use crate::body::OutBody;
+use crate::client::{ClientConnection, within};
+use crate::codec::MESSAGE_BYTES_MAX;
+use crate::headers::{self, CLUSTER_ID, CLUSTER_ID_MISMATCH};
+use crate::incoming::{InBody, ReadTimeouts, read_body};
+use crate::response::{Early, Page, content, early, error, wrong_method};
+use crate::snapshot::{PART_BYTES, PARTS_MAX};
+use crate::{Call, DEFAULT_IO_TIMEOUT, MinThroughput, PeerUrl, SnapshotDb, hex};
+
+const BINARY: &str = "application/octet-stream";
+const REVISION: HeaderName = HeaderName::from_static("x-quorate-revision");
+const BYTES: HeaderName = HeaderName::from_static("x-quorate-bytes");
+/// A question has two keys of a database.
+const QUESTION_BYTES_MAX: usize = 128 << 10;
+/// How long a database may stall. Its sender verifies the pages on the way.
+const STALL_MAX: Duration = Duration::from_secs(30);
+
+/// The data that a member gives to damaged ones. The methods are called on a thread that may block.
+pub trait Donor: Send + Sync + 'static {
+    /// The id of its cluster.
+    fn cluster_id(&self) -> u64;
+
+    /// Answers a question of [`Call::rows`].
+    fn rows(&self, question: &[u8]) -> Bytes;
+
+    /// Its database, and the revision at which other members can compare that. `None` if it gives none.
+    fn database(&self) -> Option<(Box<dyn SnapshotDb>, i64)> {
+        None
+    }
+}
+
+impl Call {
+    /// A request for the rows of a damaged page.
+    #[must_use]
+    pub fn rows(url: PeerUrl, cluster_id: u64, question: Bytes, timeout: Duration) -> Self {
+        Self {
+            content: Some((BINARY, question)),
+            answer_bytes_max: MESSAGE_BYTES_MAX as usize,
+            ..Self::to_donor(url, PeerPage::Rows, cluster_id, timeout)
+        }
+    }
+
+    fn to_donor(url: PeerUrl, page: PeerPage, cluster_id: u64, timeout: Duration) -> Self {
+        let id = HeaderValue::try_from(hex(cluster_id)).expect("an id is ASCII");
+        let headers = vec![(CLUSTER_ID, id)];
+        Self { method: Method::POST, headers, ..Self::get(url, page.path(), timeout) }
+    }
+}
+
+/// The database of another member, as it arrives.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Download {
+    /// See [`Donor::database`].
+    pub revision: i64,
+    /// The size of the database.
+    pub bytes: u64,
+    body: Incoming,
+    _connection: ClientConnection,
+}
+
+impl Download {
+    /// Asks a member for its database.
+    ///
+    /// # Errors
+    /// If the member gives none within `timeout`.
+    pub async fn begin(
+        url: PeerUrl,
+        tls: Option<&crate::Tls>,
+        cluster_id: u64,
+        timeout: Duration,
+    ) -> io::Result<Self> {
+        let mut connection = ClientConnection::open(&url, tls, timeout, timeout).await?;
+        let request = Call::to_donor(url, PeerPage::Database, cluster_id, timeout).request()?;
+        let (head, body) = within(timeout, connection.send(request)).await?.into_parts();
+        let revision = headers::text(&head.headers, &REVISION).parse().ok();
+        match revision.zip(headers::text(&head.headers, &BYTES).parse().ok()) {
+            Some((revision, bytes)) => Ok(Self { revision, bytes, body, _connection: connection }),
+            None => Err(io::Error::other(format!("status {}", head.status))),
+        }
+    }
+
+    /// Passes each part to `write`, with its offset.
+    ///
+    /// # Errors
+    /// If `write` or the connection fails, or the database has not the announced size.
+    pub async fn finish(
+        mut self,
+        mut write: impl FnMut(&[u8], u64) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut body = InBody::new(&mut self.body, timeouts(STALL_MAX));
+        let mut offset = 0;
+        while let Some(part) = body.next().await?
+            && part.len() as u64 <= self.bytes - offset
+        {
+            write(&part, offset)?;
+            offset += part.len() as u64;
+        }
+        match offset == self.bytes {
+            true => Ok(()),
+            false => Err(io::Error::other("the database has not the announced size")),
+        }
+    }
+}
+
+fn timeouts(silence: Duration) -> ReadTimeouts {
+    ReadTimeouts { silence, min_throughput: MinThroughput::default() }
+}
+
+/// Answers a request for [`PeerPage::Rows`] or [`PeerPage::Database`].
+pub(crate) async fn serve(
+    donor: Option<Arc<dyn Donor>>,
+    page: PeerPage,
+    method: &Method,
+    headers: &HeaderMap,
+    body: &mut Incoming,
+) -> Page {
+    let Some(donor) = donor else { return error(StatusCode::NOT_FOUND, "404 page not found") };
+    if method != Method::POST {
+        return wrong_method(Some("POST"));
+    }
+    if headers::text(headers, &CLUSTER_ID) != hex(donor.cluster_id()) {
+        return error(StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH);
+    }
+    let answer = match page {
+        PeerPage::Rows => rows(donor, body).await,
+        _ => database(donor).await,
+    };
+    answer.unwrap_or_else(|page| *page)
+}
+
+fn unavailable() -> Early {
+    early(StatusCode::SERVICE_UNAVAILABLE, "this member has no sound data to give")
+}
+
+async fn rows(donor: Arc<dyn Donor>, body: &mut Incoming) -> Result<Page, Early> {
+    let question = read_body(body, QUESTION_BYTES_MAX, timeouts(DEFAULT_IO_TIMEOUT)).await;
+    let question = question.map_err(|_| early(StatusCode::BAD_REQUEST, "error reading body"))?;
+    let rows = spawn_blocking(move || donor.rows(&question)).await.map_err(|_| unavailable())?;
+    Ok(content(HeaderValue::from_static(BINARY), rows))
+}
+
+async fn database(donor: Arc<dyn Donor>) -> Result<Page, Early> {
+    let given = spawn_blocking(move || donor.database()).await.ok().flatten();
+    let (mut database, revision) = given.ok_or_else(unavailable)?;
+    let (sender, parts) = mpsc::channel(PARTS_MAX);
+    let mut page = Response::new(OutBody::Parts(parts));
+    page.headers_mut().extend([(REVISION, revision.into()), (BYTES, database.size().into())]);
+    spawn_blocking(move || {
+        let mut offset = 0;
+        loop {
+            let mut part = vec![0; PART_BYTES];
+            let read = database.read_at(&mut part, offset);
+            let len = *read.as_ref().unwrap_or(&0);
+            part.truncate(len);
+            offset += len as u64;
+            if sender.blocking_send(read.map(|_| part.into())).is_err() || len == 0 {
+                return;
+            }
+        }
+    });
+    Ok(page)
+}
