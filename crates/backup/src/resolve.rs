@@ -25,6 +25,13 @@ pub struct Target<'a> {
 }
 
 impl Target<'_> {
+    /// The newest base alone. Unlike a rebuilt point, it is a state that a member has had, with the index of its log.
+    #[must_use]
+    pub fn newest_base(mut self) -> Self {
+        self.bases.truncate(1);
+        Self { revision: self.bases[0].mark.revision, ..self }
+    }
+
     /// Allows only the base with this time. Members that are restored from different bases may differ in their users,
     /// leases and compact revision.
     pub fn with_base(mut self, time: Nanos) -> Result<Self> {

@@ -92,6 +92,17 @@ pub(crate) fn lock(path: &Path, timeout: LockTimeout) -> Result<Option<RawFile>>
     })
 }
 
+/// Opens a database whose pages are to be mended, and keeps members out. Returns `None` if it is missing or does not open.
+pub(crate) fn open_to_mend(path: &Path, timeout: LockTimeout) -> Result<Option<bolt::ReadTx>> {
+    if !path.is_file() {
+        return Ok(None);
+    }
+    timeout.retry(|| match bolt::open_to_mend(&OsDisk, path) {
+        Err(bolt::Error::Damaged(_)) => Ok(None),
+        file => Ok(Some(file?)),
+    })
+}
+
 /// Opens any bbolt database without changing it. Its pages may be damaged.
 pub(crate) fn open_unchecked(path: &Path, timeout: LockTimeout) -> Result<bolt::ReadTx> {
     expect_regular_file(path)?;

@@ -3,6 +3,7 @@
 mod encryption;
 pub(crate) mod follow;
 pub(crate) mod prefix;
+pub(crate) mod repair;
 pub(crate) mod search;
 pub(crate) mod upkeep;
 pub(crate) mod verify;

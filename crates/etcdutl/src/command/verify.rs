@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use api::key_value::KeyValueRef;
 use backend::Bucket;
 use bolt::raw::{PageKind, RawFile};
-use bolt::{Hole, Medium, ReadTx, Scope, Scrub};
+use bolt::{Hole, Scope};
 use cobra::Input;
 use mvcc::Rev;
 
@@ -14,11 +14,10 @@ use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::{damage, progress};
 
-const STEP_BYTES: u64 = 16 << 20;
-const ADVICE: &str = "The file was not changed, and no member starts on it. If it is a backup, use another one.\n\
-    If the other members are sound, replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
-    Otherwise restore a backup, with `etcdutl snapshot restore` or `etcdutl backup restore`.\n\
-    Without either, see \"Save the only copy\" in docs/checksums.md.";
+const ADVICE: &str = "The file was not changed, and no member serves it. If it is a backup, use another one.\n\
+    If the other members have --self-heal, start this one with it, too. If you have a backup store, run `etcdutl backup repair`.\n\
+    If the other members are sound, you can replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
+    Otherwise restore a backup, with `etcdutl snapshot restore`. Without one, see \"Save the only copy\" in docs/checksums.md.";
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let (path, timeout) = (db_path(input), LockTimeout::of(input));
@@ -33,7 +32,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         };
         return Ok(writeln!(out, "OK: {verdict}")?);
     }
-    let holes = progress::step("finding the rows of the damaged pages", || find_holes(&file));
+    let holes = progress::step("finding the rows of the damaged pages", || file.holes());
     let raw = database::open_raw(&path, timeout)?;
     for hole in &holes {
         let (page, what) = (hole.damage.page, &hole.damage.what);
@@ -51,15 +50,6 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         path.display()
     );
     Err(Failure::new(message).with_advice(ADVICE))
-}
-
-fn find_holes(file: &ReadTx) -> Vec<Hole> {
-    let (mut scrub, mut holes) = (Scrub::new(Medium::Map), Vec::new());
-    // Buckets that share pages could make the pass endless.
-    while !scrub.is_done() && scrub.bytes() <= 2 * file.size() {
-        holes.extend(scrub.step(file, STEP_BYTES));
-    }
-    holes
 }
 
 /// The revisions and keys that a damaged leaf still shows. Rows that belong elsewhere are from an older or a misplaced write.

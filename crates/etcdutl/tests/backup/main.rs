@@ -8,6 +8,7 @@ mod mishaps;
 mod mock_s3;
 mod points;
 mod prefix;
+mod repair;
 mod store_support;
 mod support;
 mod upkeep;

@@ -76,7 +76,7 @@ impl Setup {
         data_dir: &str,
         change: impl FnOnce(server::Config) -> server::Config,
     ) {
-        self.member.take().into_iter().for_each(Member::stop);
+        self.stop();
         let url = |address: &str| vec![Url::parse(&format!("http://{address}")).expect("a URL")];
         let config = server::Config {
             data_dir: self.dir.join(data_dir),
@@ -88,6 +88,10 @@ impl Setup {
             ..server::Config::default()
         };
         self.member = Some(Member::start(&change(config)).expect("a member"));
+    }
+
+    pub(crate) fn stop(&mut self) {
+        self.member.take().into_iter().for_each(Member::stop);
     }
 
     pub(crate) fn call<T>(&self, calls: impl AsyncFnOnce(Client) -> client::Result<T>) -> T {
@@ -189,7 +193,7 @@ impl Setup {
 
 impl Drop for Setup {
     fn drop(&mut self) {
-        self.member.take().into_iter().for_each(Member::stop);
+        self.stop();
     }
 }
 

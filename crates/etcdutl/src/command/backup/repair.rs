@@ -1,0 +1,197 @@
+//! The command `backup repair`: mends the database of a stopped member with rows from the backup, or else builds it anew from a
+//! base and the member's log. The log stays as it is, so no write is lost, even if the backup lags.
+
+mod replay;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use backend::{Bucket, Mender, Reader};
+use backup::{Point, Target};
+use bolt::ReadTx;
+use cobra::Input;
+use mvcc::{CompactionProgress, Rev, Store};
+use platform::{Disk, OsDisk};
+use serde_json::json;
+use stdio::stop::Stop;
+
+use super::Session;
+use crate::command::restore::refuse_newer_release;
+use crate::command::{Out, path_flag};
+use crate::database::{self, Database, LockTimeout};
+use crate::failure::{Failure, Result};
+use crate::progress;
+
+const RESTORE: &str = "If other members are sound, replace this one. Otherwise `etcdutl backup restore` makes a new data directory, \
+    without the writes that the backup lacks.";
+/// How many rows a compaction removes in one commit.
+const COMPACTION_ROWS: usize = 10_000;
+
+/// The files of the member.
+struct Member {
+    data_dir: PathBuf,
+    wal_dir: PathBuf,
+    ids: wal::Metadata,
+    /// The database must have reached this index, or the member would not start.
+    snapshot_index: u64,
+    /// The database, if it opens. It is locked.
+    file: Option<ReadTx>,
+}
+
+/// A database that is made from the backup. It may be decrypted, so it does not outlast the command.
+struct Draft(PathBuf);
+
+pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
+    let member = Member::open(input)?;
+    let session = Session::open(input)?;
+    let (pages, is_rebuilt) = match member.is_sound() {
+        true => (0, false),
+        false => repair(&session, &member)?,
+    };
+    match (pages, is_rebuilt) {
+        _ if session.is_json => {
+            writeln!(out, "{}", json!({ "mended_pages": pages, "rebuilt": is_rebuilt }))
+        }
+        (0, false) => writeln!(out, "Found no damage; nothing was changed."),
+        (_, false) => writeln!(out, "Mended pages: {pages}. Start the member."),
+        (_, true) => {
+            writeln!(out, "Rebuilt the database from the backup and the log. Start the member.")
+        }
+    }?;
+    Ok(())
+}
+
+/// Returns the number of mended pages, and whether the database was built anew.
+fn repair(session: &Session<'_>, member: &Member) -> Result<(usize, bool)> {
+    let catalog = session.catalog()?;
+    let target = session.resolve(&catalog, Point::Latest)?;
+    let (theirs, own) = (target.timeline.id.cluster, member.ids.cluster_id);
+    if theirs != own {
+        let message = format!("the backup is of the cluster {theirs:x}, and the member of {own:x}");
+        return Err(Failure::new(message)
+            .with_advice("Check the store, or choose a timeline with --timeline."));
+    }
+    let mut stop = session.runtime.block_on(async { Stop::new() })?;
+    let mut draft_of = |target: &Target<'_>| {
+        let draft = Draft::in_place_of_any(&member.data_dir)?;
+        session.wait_or_stop(&mut stop, backup::rebuild(&session.store, target, &draft.0))?;
+        let database = Database::open(&draft.0, LockTimeout::of(session.input))?;
+        refuse_newer_release(&database.backend.reader())?;
+        Ok::<_, Failure>((database, draft))
+    };
+    let mut pages = 0;
+    if let Some(file) = member.file.as_ref().filter(|file| file.is_sealed()) {
+        let (mut donor, _draft) = draft_of(&target)?;
+        pages = progress::step("mending pages", || mend(file, &mut donor))?;
+        if member.is_sound() {
+            return Ok((pages, false));
+        }
+    }
+    let (base, draft) = draft_of(&target.newest_base())?;
+    let rebuilt = progress::step("applying the log to a base", || replay::catch_up(base, member));
+    let _locked = rebuilt.map_err(|failure| failure.with_advice(RESTORE))?;
+    member.install(&draft)?;
+    Ok((pages, true))
+}
+
+/// Mends what the donor can mend. It is compacted in steps as the member was, since only the very same rows give the checksum.
+fn mend(file: &ReadTx, donor: &mut Database) -> Result<usize> {
+    let mut mender = Mender::new(file.clone());
+    let damaged = mender.holes().len();
+    let (mut store, _) = Store::restore(&mut donor.backend)?;
+    let mark = |key| Some(Rev::from_key(file.get(Bucket::Meta.name(), key).ok()??)?.0.main);
+    for revision in [None, mark(mvcc::FINISHED_COMPACT_KEY), mark(mvcc::SCHEDULED_COMPACT_KEY)] {
+        if revision.is_some_and(|revision| store.compact(&mut donor.backend, revision).is_ok()) {
+            while store.compaction_step(&mut donor.backend, COMPACTION_ROWS)?
+                != CompactionProgress::Idle
+            {
+                donor.commit()?;
+            }
+        }
+        let rows = donor.backend.reader();
+        mender.mend(|question| Some(rows.rows_for(&question)))?;
+        if mender.holes().is_empty() {
+            break;
+        }
+    }
+    Ok(damaged - mender.holes().len())
+}
+
+impl Member {
+    fn open(input: &Input) -> Result<Self> {
+        let data_dir = path_flag(input, "data-dir").unwrap_or(Path::new(".")).to_owned();
+        let wal_dir = path_flag(input, "wal-dir")
+            .map_or_else(|| database::wal_dir(&data_dir), Path::to_owned);
+        if !wal::exists(&OsDisk, &wal_dir)? {
+            let advice = "Check --data-dir, and pass --wal-dir if the member has that flag. A lost log cannot be repaired.";
+            let failure = Failure::new(format!("there is no log in {}", wal_dir.display()));
+            return Err(failure.with_advice(advice).with_advice(RESTORE));
+        }
+        let file = database::open_to_mend(&database::db_path(&data_dir), LockTimeout::of(input))?;
+        let read = wal::valid_snapshots(&OsDisk, &wal_dir).and_then(|mut snapshots| {
+            let snapshot = snapshots.pop().unwrap_or_default();
+            Ok((wal::open_for_read(&OsDisk, &wal_dir, &snapshot)?.metadata, snapshot.index))
+        });
+        let (ids, snapshot_index) = read.map_err(|error| {
+            Failure::new(format!("a backup cannot repair the log: {error}")).with_advice(RESTORE)
+        })?;
+        Ok(Self { data_dir, wal_dir, ids, snapshot_index, file })
+    }
+
+    fn is_sound(&self) -> bool {
+        self.file.as_ref().is_some_and(|file| {
+            let index = file.get(Bucket::Meta.name(), backend::CONSISTENT_INDEX_KEY);
+            let index = index
+                .ok()
+                .flatten()
+                .and_then(|row| row.try_into().ok())
+                .map_or(0, u64::from_be_bytes);
+            let has_snapshot = || {
+                let name = wal::snap::db_name(self.snapshot_index);
+                database::snap_dir(&self.data_dir).join(name).exists()
+            };
+            (index >= self.snapshot_index || has_snapshot())
+                && crate::damage::find(file, bolt::Scope::Buckets).is_empty()
+        })
+    }
+
+    /// The rows that can still be read.
+    fn rows(&self) -> Option<Reader> {
+        self.file.clone().map(Reader::of_file)
+    }
+
+    /// Puts the draft in the place of the database, which is kept where self-healing would keep it.
+    fn install(&self, draft: &Draft) -> Result {
+        let (path, folder) =
+            (database::db_path(&self.data_dir), database::snap_dir(&self.data_dir));
+        let owned = fs::metadata(&folder).map_err(Failure::disk("stat", &folder))?;
+        let keep_owner =
+            |path: &Path| platform::keep_owner(path, &owned).map_err(Failure::disk("chown", path));
+        keep_owner(&draft.0)?;
+        if path.exists() {
+            let aside = self.data_dir.join("member/damaged/snap");
+            OsDisk.create_dir_all(&aside, 0o700).map_err(Failure::disk("mkdir", &aside))?;
+            aside.ancestors().take(2).try_for_each(keep_owner)?;
+            fs::rename(&path, aside.join("db")).map_err(Failure::disk("rename", &path))?;
+        }
+        fs::rename(&draft.0, &path).map_err(Failure::disk("rename", &draft.0))?;
+        OsDisk.sync_dir(&folder).map_err(Failure::disk("sync", &folder))
+    }
+}
+
+impl Draft {
+    fn in_place_of_any(data_dir: &Path) -> Result<Self> {
+        let folder = database::snap_dir(data_dir);
+        OsDisk.create_dir_all(&folder, 0o700).map_err(Failure::disk("mkdir", &folder))?;
+        // A member's start removes a file of this name, too.
+        let draft = || Self(folder.join("db.tmp.repair"));
+        drop(draft());
+        Ok(draft())
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.0);
+    }
+}
