@@ -4,7 +4,7 @@
 //! A question has the bucket and the two bounds of a hole, and an answer has keys and values in turn. Each of these fields
 //! follows its length.
 
-use bolt::{Hole, LONG_LEAF_ROWS_MAX, ReadTx};
+use bolt::{Hole, LEAF_PAGES_MAX, ReadTx};
 use bytes::{BufMut, Bytes};
 
 use crate::{Bucket, Error, Reader};
@@ -79,18 +79,18 @@ impl Reader {
             return Bytes::new();
         };
         let mut answer = Vec::new();
-        let mut long_rows = 0;
+        let mut filled = 0;
         // A scan of all layers reads ahead, and so would lose the last row before a damaged page.
         let file = self.file();
         if let Ok(Some(mut cursor)) = file.cursor(bucket.name()) {
             let mut next = cursor.seek(from);
             while let Ok(Some(row)) = next
                 && (to.is_empty() || row.key < to)
-                && long_rows <= LONG_LEAF_ROWS_MAX
+                && filled <= LEAF_PAGES_MAX * PAGE_BYTES_MAX
             {
                 put_field(&mut answer, row.key);
                 put_field(&mut answer, row.value);
-                long_rows += usize::from(answer.len() > PAGE_BYTES_MAX);
+                filled += PAGE_BYTES_MAX.min(row.key.len() + row.value.len());
                 next = cursor.next();
             }
         }

@@ -1,10 +1,11 @@
 //! Damaged pages are mended with the right rows, and with no others.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use backend::{Backend, Bucket, Committer, Mender, Options, Reader};
 use bytes::Bytes;
-use platform::{Disk, File, MemDisk, Open};
+use platform::{Disk, Fault, File, MemDisk, Open};
 
 const PATH: &str = "/d/db";
 const PAGE_BYTES: usize = 4096;
@@ -108,6 +109,25 @@ fn wrong_rows_and_broken_answers_change_nothing() {
 }
 
 #[test]
+fn a_repair_that_fails_at_any_write_can_be_done_again() {
+    let donor = Database::new(39, 39, 1).backend.reader();
+    let ask = |question: Bytes| Some(donor.rows_for(&question));
+    for after in 0.. {
+        let own = Database::new(39, 39, 1);
+        let sound = own.bytes();
+        own.leaves().into_iter().for_each(|page| own.zero(page));
+        own.disk.set_fault(Some(Fault { after, error: ErrorKind::StorageFull }));
+        let result = Mender::new(own.committer.view()).mend(ask);
+        own.disk.set_fault(None);
+        assert_eq!((own.mend(ask), own.bytes() == sound), (0, true));
+        if result.is_ok() {
+            assert!(after > 2, "a repair takes several operations");
+            return;
+        }
+    }
+}
+
+#[test]
 fn databases_with_damage_in_neighbouring_pages_mend_each_other() {
     let both = [(); 2].map(|()| Database::new(200, 3, 1));
     let sound = both[0].bytes();
@@ -122,15 +142,17 @@ fn databases_with_damage_in_neighbouring_pages_mend_each_other() {
 #[test]
 fn a_commit_does_not_fail_at_the_damaged_neighbour_of_a_page_that_it_empties() {
     for leaf in 0..Database::new(39, 39, 1).leaves().len() {
-        let mut own = Database::new(39, 39, 1);
+        let [mut own, mut donor] = [(); 2].map(|()| Database::new(39, 39, 1));
         own.zero(own.leaves()[leaf]);
         let rows = own.backend.reader();
         for key in (0..39_u32).filter(|number| number % 8 != 0).map(u32::to_be_bytes) {
             if rows.get(Bucket::Key, &key).is_ok() {
                 own.backend.write().delete(Bucket::Key, &key);
+                donor.backend.write().delete(Bucket::Key, &key);
             }
         }
         own.commit();
-        assert_eq!(own.mend_from(&Database::new(39, 39, 1).backend.reader()), 0);
+        donor.commit();
+        assert_eq!(own.mend_from(&donor.backend.reader()), 0);
     }
 }

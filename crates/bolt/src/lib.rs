@@ -59,7 +59,7 @@ pub use db::{Db, Options, open_read_only, open_to_mend, read_file};
 pub use error::{Damage, Error};
 pub use freelist::free_pages;
 pub use image::Image;
-pub use mend::LONG_LEAF_ROWS_MAX;
+pub use mend::LEAF_PAGES_MAX;
 pub use read::{Bucket, ReadTx};
 pub use readahead::Readahead;
 pub use scrub::{Hole, Medium, Scrub};

@@ -8,8 +8,9 @@ use crate::node::Node;
 use crate::spill::encode;
 use crate::{Error, Hole, ReadTx};
 
-/// How many rows bbolt leaves together on a leaf, however long they are.
-pub const LONG_LEAF_ROWS_MAX: usize = 5;
+/// The most pages that the rows of a leaf fill, if a row that is longer than a page counts as one. bbolt leaves up to five long
+/// rows together, and we put short ones into the room that a long one leaves.
+pub const LEAF_PAGES_MAX: usize = 7;
 
 impl ReadTx {
     /// Mends a page that is damaged only on the disk, with the copy in the system's cache. Returns whether there was one.
@@ -34,12 +35,12 @@ impl ReadTx {
     pub fn mend(&self, hole: &Hole, rows: &[(&[u8], &[u8])]) -> Result<bool, Error> {
         let page_size = self.page_size() as usize;
         let mut leaf = Node::empty_leaf();
-        let mut long_rows = 0;
+        let mut filled = 0;
         for (count, (key, value)) in (1..).zip(rows) {
-            if leaf.put(key, value, false).is_err() || long_rows > LONG_LEAF_ROWS_MAX {
+            if leaf.put(key, value, false).is_err() || filled > LEAF_PAGES_MAX * page_size {
                 break;
             }
-            long_rows += usize::from(leaf.size() > page_size);
+            filled += page_size.min(key.len() + value.len());
             if hole.to.is_some() && count < rows.len() {
                 continue;
             }
