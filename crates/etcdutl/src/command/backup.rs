@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use backend::Reader;
-use backup::{Catalog, Point, Retention, Store, StoreOptions, Target, Timeline};
+use backup::{Catalog, Point, Retention, Store, StoreOptions, Target};
 use cobra::Input;
 use serde_json::json;
 use stdio::stop::Stop;
@@ -123,7 +123,7 @@ impl<'a> Session<'a> {
 
     fn resolve<'c>(&self, catalog: &'c Catalog, point: Point) -> Result<Target<'c>> {
         if matches!(point, Point::Latest | Point::Now) {
-            catalog.abandoned().filter(|it| !it.bases.is_empty()).for_each(warn_of_abandoned);
+            warn_of_abandoned(catalog);
         }
         // A tolerance that the user has set also holds for `now`.
         let is_strict = point == Point::Now && self.input.changed("tolerance");
@@ -132,13 +132,15 @@ impl<'a> Session<'a> {
     }
 }
 
-fn warn_of_abandoned(timeline: &Timeline) {
-    let (number, revision) = (timeline.id.number, timeline.end().revision);
-    let message = format!(
-        "the newest timeline does not continue timeline {number}, which ends at revision {revision}. If the cluster has \
+fn warn_of_abandoned(catalog: &Catalog) {
+    for timeline in catalog.abandoned().filter(|it| !it.bases.is_empty()) {
+        let (number, revision) = (timeline.id.number, timeline.end().revision);
+        let message = format!(
+            "the newest timeline does not continue timeline {number}, which ends at revision {revision}. If the cluster has \
          lost its data, pass --timeline {number}"
-    );
-    log::warn(&message, &[]);
+        );
+        log::warn(&message, &[]);
+    }
 }
 
 fn point(input: &Input, flag: &str) -> Result<Point> {

@@ -5,6 +5,7 @@ mod replay;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use backend::{Bucket, Mender, Reader};
 use backup::{Point, Target};
@@ -15,7 +16,7 @@ use platform::{Disk, OsDisk};
 use serde_json::json;
 use stdio::stop::Stop;
 
-use super::Session;
+use super::{Session, warn_of_abandoned};
 use crate::command::restore::refuse_newer_release;
 use crate::command::{Out, path_flag};
 use crate::database::{self, Database, LockTimeout};
@@ -64,7 +65,9 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
 /// Returns the number of mended pages, and whether the database was built anew.
 fn repair(session: &Session<'_>, member: &Member) -> Result<(usize, bool)> {
     let catalog = session.catalog()?;
-    let target = session.resolve(&catalog, Point::Latest)?;
+    warn_of_abandoned(&catalog);
+    let target =
+        session.wait(backup::resolve(&session.store, &catalog, Point::Latest, Duration::ZERO))?;
     let (theirs, own) = (target.timeline.id.cluster, member.ids.cluster_id);
     if theirs != own {
         let message = format!("the backup is of the cluster {theirs:x}, and the member of {own:x}");
