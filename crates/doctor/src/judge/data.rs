@@ -14,17 +14,17 @@ const NO_MAJORITY: &str = "# No majority agrees. Save a snapshot of each member,
 pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let mut alarms: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
     for seen in &cluster.seen {
-        damaged_pages(cluster, *seen, sheet);
+        let mut errors = Vec::new();
         for error in seen.last.status.errors.iter().filter(|error| *error != NO_LEADER) {
             match parse_alarm(error) {
                 Some((kind, id)) => _ = alarms.entry(kind).or_default().insert(id),
-                None => sheet.find(
-                    Warning,
-                    format!("{} needs an operator", seen.name()),
-                    [error],
-                    [seen.command("endpoint status")],
-                ),
+                None => errors.push(error.clone()),
             }
+        }
+        damaged_pages(cluster, *seen, &mut errors, sheet);
+        for error in errors {
+            let title = format!("{} needs an operator", seen.name());
+            sheet.find(Warning, title, [error], [seen.command("endpoint status")]);
         }
     }
     for (kind, ids) in alarms {
@@ -53,8 +53,13 @@ pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     }
 }
 
-/// Reports what a member's scrub has found. A member of etcd has no scrub.
-fn damaged_pages(cluster: &Cluster<'_>, seen: Seen<'_>, sheet: &mut Sheet) {
+/// Reports what a member's scrub has found, and takes the member's `errors` as further evidence. A member of etcd has no scrub.
+fn damaged_pages(
+    cluster: &Cluster<'_>,
+    seen: Seen<'_>,
+    errors: &mut Vec<String>,
+    sheet: &mut Sheet,
+) {
     let number = |name| seen.last.metrics.as_ref().ok()?.number(name);
     if let Some(pages @ 1..) = number(DAMAGED_PAGES) {
         let others = cluster.seen.iter().filter(|other| {
@@ -63,12 +68,12 @@ fn damaged_pages(cluster: &Cluster<'_>, seen: Seen<'_>, sheet: &mut Sheet) {
         });
         let last_resort = match others.count() > cluster.voters().count() / 2 {
             true => format!("# If that fails, replace {}, as \"Replace a member\" in docs/runbooks.md says.", seen.name()),
-            false => "# If that fails, see docs/checksums.md. Remove no member: too few sound ones would be left.".to_owned(),
+            false => "# If that fails, stop it and run `etcdutl backup repair`, or see docs/checksums.md. Remove no member: too few sound ones would be left.".to_owned(),
         };
         sheet.find(
             Critical,
             format!("the database of {} is damaged", seen.name()),
-            [format!("damaged pages: {pages}; the member's log names their revisions")],
+            [format!("damaged pages: {pages}; the member's log names their revisions")].into_iter().chain(errors.drain(..)),
             [
                 "# Do not restart it. This succeeds while the system's cache still has a good copy:".to_owned(),
                 seen.command("defrag"),

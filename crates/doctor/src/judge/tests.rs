@@ -162,7 +162,10 @@ fn only_a_majority_of_all_voters_names_the_member_to_replace() {
 
 #[test]
 fn a_member_with_damaged_pages_is_to_be_replaced_only_beside_a_sound_majority() {
-    let damage = |it: &mut Observation| it.last.metrics = page("etcd_server_scrub_damaged_pages 2");
+    let damage = |it: &mut Observation| {
+        it.last.metrics = page("etcd_server_scrub_damaged_pages 2");
+        it.last.status.errors.push("a read has met damage".to_owned());
+    };
     let mut facts = changed(damage);
     assert_eq!(found(&facts), [("alarms", Critical)]);
     let remedy = &report(&facts).findings[0].remedy;

@@ -40,8 +40,15 @@ fn each_format_shows_the_last_audit_and_the_replacements() {
     assert_eq!(cells, ["", a, "b2", "on", TIME, "42", "confirmed", "1", "a1", "false", ""]);
 
     page["endpoint"] = json!(a);
+    // An earlier release reports no repairs.
+    page["repairs"] = json!({ "pages": 0, "databases": 0 });
     let json = at(&[a], "endpoint self-heal -w json").stdout;
     assert_eq!(serde_json::from_str::<Value>(&json).expect("JSON"), json!([page]));
+
+    page["repairs"] = json!({ "pages": 2, "databases": 1 });
+    let repaired = Mock::new(200, &page);
+    let line = at(&[&repaired.endpoint], "endpoint self-heal").stdout;
+    assert!(line.contains(", mended pages: 2, copied databases: 1, "), "{line}");
 }
 
 #[test]
