@@ -430,3 +430,19 @@ fn a_leader_whose_data_is_in_doubt_sends_no_snapshot_although_the_quorum_needs_i
         assert_eq!(actions.iter().any(is_handover), hands_over);
     }
 }
+
+#[test]
+fn a_snapshot_waits_for_some_more_audits_if_a_voter_is_there_to_compare() {
+    for (is_third_current, expected) in [(true, 5), (false, 0)] {
+        let mut running = Running::new(stopped_files(None));
+        let sent = (0..9).position(|_| {
+            running.monitor.hold_snapshot(raft::Message { to: 3, ..raft::Message::default() });
+            let witnesses = [(2, witness(is_third_current, PeerHash::Compacted))].into();
+            let hashes = vec![KvHash { hash: 5, compact_revision: 0, revision: 9 }];
+            let audit = Audit { is_current: true, hashes, witnesses, ..Audit::default() };
+            let actions = running.with_facts(|monitor, facts| monitor.on_audit(facts, audit));
+            actions.expect("a journal").iter().any(|it| matches!(it, Action::SendSnapshot(_)))
+        });
+        assert_eq!(sent, Some(expected));
+    }
+}

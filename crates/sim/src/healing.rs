@@ -69,7 +69,7 @@ pub struct Healer {
     /// Whether that loss may have touched its log. Otherwise it must keep its id.
     is_log_hit: bool,
     /// What it has last sent ahead of a message.
-    introduction: Bytes,
+    pub(crate) introduction: Bytes,
     /// Whether it has refused a message since its monitor's last turn.
     has_refused: bool,
     /// Whether the other founders have stored that it has run.
@@ -104,7 +104,7 @@ impl Site {
         }
     }
 
-    fn monitor(&self) -> Option<(&Monitor<MemDisk>, &Process)> {
+    pub(crate) fn monitor(&self) -> Option<(&Monitor<MemDisk>, &Process)> {
         let Some(Task::Running { monitor, .. }) = &self.healer.task else { return None };
         Some((monitor, self.process.as_deref()?))
     }

@@ -11,7 +11,7 @@ use crate::check::linear;
 use crate::mask::Mask;
 use crate::nemesis::{CLOCK_DRIFT, Fault};
 use crate::plan::{Plan, SECOND};
-use crate::process::{Leadership, panic_text};
+use crate::process::{Leadership, Process, panic_text};
 use crate::rng::Rng;
 use crate::trace::Trace;
 use crate::world::World;
@@ -258,6 +258,13 @@ impl World {
             let processes = world.sites.iter().filter_map(|site| site.process.as_ref());
             processes.map(|process| process.leadership).collect()
         };
+        // A lease can be granted although its client has given up.
+        self.step_until(self.now + QUIET_WITHIN, "end all leases", |world| {
+            let mut members = world.members().into_iter();
+            let has_lease = |it: &Process| it.applier.leases().table().ids().next().is_some();
+            !members.any(|site| world.sites[site].process.as_deref().is_some_and(has_lease))
+                && world.is_quiet()
+        });
         self.is_resting = true;
         if self.plan.settings.has_priorities {
             let what = "let the highest priority lead";

@@ -64,6 +64,9 @@ pub trait Owner: Send + Sync + 'static {
         true
     }
 
+    /// Takes the [`Owner::introduction`] of a member whose snapshot begins to arrive. It is empty if the member has none.
+    fn expect_snapshot(&self, _introduction: &[u8]) {}
+
     /// The data behind `/members/rows` and `/members/database`. With `None` these pages do not exist.
     fn donor(&self) -> Option<Arc<dyn Donor>> {
         None

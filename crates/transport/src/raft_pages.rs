@@ -22,20 +22,21 @@ use crate::snapshot::resume::{self, Standing, Transfer};
 use crate::stream_writer::StreamType;
 
 /// Checks the version, the cluster and the introduction of the sender. Remembers the URLs of a sender that is not known yet.
-fn check(shared: &Arc<Shared>, headers: &HeaderMap) -> Result<(), Early> {
+/// Returns the introduction.
+fn check(shared: &Arc<Shared>, headers: &HeaderMap) -> Result<Vec<u8>, Early> {
     headers::check(&shared.config, &shared.mismatches, headers)
         .map_err(|why| early(StatusCode::PRECONDITION_FAILED, &why.to_string()))?;
     let Some(id) = headers::parse_id(headers::text(headers, &headers::SERVER_FROM)) else {
-        return Ok(());
+        return Ok(Vec::new());
     };
     let introduction = BASE64.decode(headers::text(headers, &headers::INTRODUCTION).as_bytes());
-    if !introduction.is_ok_and(|introduction| shared.admits(id, &introduction)) {
+    let Some(introduction) = introduction.ok().filter(|it| shared.admits(id, it)) else {
         return Err(early(StatusCode::CONFLICT, "the two members have different histories"));
-    }
+    };
     if let Some(urls) = headers::peer_urls(headers) {
         shared.add_remote(id, &urls);
     }
-    Ok(())
+    Ok(introduction)
 }
 
 /// `/raft`: a message that was sent through the pipeline.
@@ -87,9 +88,12 @@ pub(crate) fn count_unknown_snapshot(shared: &Shared) {
 
 /// `/raft/snapshot`: a snapshot with its database.
 pub(crate) async fn snapshot(shared: &Arc<Shared>, headers: &HeaderMap, body: Incoming) -> Page {
-    if let Err(page) = check(shared, headers) {
-        count_unknown_snapshot(shared);
-        return *page;
+    match check(shared, headers) {
+        Ok(introduction) => shared.owner.expect_snapshot(&introduction),
+        Err(page) => {
+            count_unknown_snapshot(shared);
+            return *page;
+        }
     }
     match receive::receive(shared, headers, body).await {
         Ok(()) => no_content(),

@@ -248,7 +248,8 @@ impl<D: Disk> Admission<D> {
     pub fn revision_to_compare(&self) -> Option<i64> {
         let holdings = self.holdings.as_ref().filter(|_| !self.is_proven);
         let revision = holdings.or(self.copy.as_ref()).map(|holdings| holdings.revision);
-        revision.or(self.is_unlisted.then_some(1))
+        let is_replacing = matches!(self.journal.stage, Stage::Replacing { .. });
+        revision.or((self.is_unlisted || is_replacing).then_some(1))
     }
 
     /// Whether a round needs [`Round::quorate_urls`] and [`Round::cluster_version`], because this member may be a second learner.
@@ -295,6 +296,9 @@ impl<D: Disk> Admission<D> {
             Step::Wait(Obstacle::NoQuorum) if !self.may_resume && self.is_damaged() => {
                 return Ok(Step::Wait(Obstacle::NoSource));
             }
+            Step::Wait(Obstacle::OtherHistory) if !self.may_resume && self.is_restored() => {
+                return Ok(Step::Wait(Obstacle::Restored));
+            }
             _ if !self.may_resume => return Ok(step),
             Step::Refuse(refusal) => refusal.to_string(),
             Step::Wait(Obstacle::Pause) => return Ok(step),
@@ -312,6 +316,10 @@ impl<D: Disk> Admission<D> {
 
     fn is_rolled_back(&self) -> bool {
         self.journal.stage == Stage::Lost && self.holdings.is_some()
+    }
+
+    fn is_restored(&self) -> bool {
+        self.holdings.as_ref().is_some_and(Holdings::is_restored)
     }
 
     /// Whether the member has stopped for damage, and still has its log.
@@ -429,7 +437,8 @@ impl<D: Disk> Admission<D> {
                     true => self.files.discard_data()?,
                     false => self.files.set_aside()?,
                 }
-                self.take_data_from(cluster, new)?
+                let source = round.witnesses.get(contact.url).and_then(|it| it.testimony.as_ref());
+                self.take_data_from(cluster, new, source.map(|it| &it.history))?
             }
             _ if copying.is_some() => copying.expect("it is there"),
             _ if !has_room => Step::Wait(Obstacle::NoRoom),
@@ -547,11 +556,17 @@ impl<D: Disk> Admission<D> {
         contact.propose(new, &change, format!("add the learner {new:x}"))
     }
 
-    /// Starts the member without data, as the member `id` of `cluster`.
-    fn take_data_from(&mut self, cluster: &Cluster, id: u64) -> io::Result<Step> {
+    /// Starts the member without data, as the member `id` of `cluster`, whose history is `source`.
+    fn take_data_from(
+        &mut self,
+        cluster: &Cluster,
+        id: u64,
+        source: Option<&History>,
+    ) -> io::Result<Step> {
         let Notes { was_forced, repairs, replacements, last_replacement, .. } =
             self.journal.notes.clone();
         self.journal.notes = Notes {
+            history: source.map(History::awaiting).unwrap_or_default(),
             is_provisional: true,
             was_forced,
             repairs,

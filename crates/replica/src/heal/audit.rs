@@ -204,14 +204,16 @@ impl Audit {
         groups.into_values().max_by_key(Vec::len).unwrap_or_default()
     }
 
-    /// The voter that should lead in the place of this damaged one: a source, or else any sound voter with its revision. Without
-    /// a quorum there are no sources.
+    /// The voter that should lead in the place of this damaged one: a source, or else the sound voter with its revision that has
+    /// come furthest. Without a quorum there are no sources.
     pub(super) fn next_leader(&self, claim: &Claim<'_>, cluster: &Cluster) -> Option<u64> {
         let is_fit =
             |it: &Witness| it.is_sound() && matches!(it.present(), Some(PeerHash::Known(_)));
-        let mut voters = cluster.voters().map(|voter| voter.id);
+        let voters = cluster.voters().filter_map(|it| self.witnesses.get_key_value(&it.id));
+        let index = |it: &Witness| it.testimony.as_ref().map(|testimony| testimony.index);
+        let furthest = voters.filter(|(_, it)| is_fit(it)).max_by_key(|(_, it)| index(it));
         let source = self.sources(claim, cluster).first().copied();
-        source.or_else(|| voters.find(|id| self.witnesses.get(id).is_some_and(is_fit)))
+        source.or(furthest.map(|(id, _)| *id))
     }
 
     /// The voters whose history contradicts this member's.

@@ -62,6 +62,12 @@ impl Span {
     }
 }
 
+/// The opening and the spans in a [`History::introduction`]; nothing if it has another form.
+fn introduced(introduction: &[u8]) -> impl Iterator<Item = Span> + Clone {
+    let spans = introduction.strip_prefix(&[INTRODUCTION_FORM]).unwrap_or_default();
+    spans.as_chunks().0.iter().map(Span::decode)
+}
+
 fn differ(one: Option<u32>, other: Option<u32>) -> bool {
     one.zip(other).is_some_and(|(one, other)| one != other)
 }
@@ -76,6 +82,8 @@ pub struct History {
     pub(super) vacancies: Vacancies,
     /// The beginning of the last term in this process's log, which may not be applied yet.
     opening: Opening,
+    /// The spans of the member whose snapshot has last begun to arrive, or of the cluster that an empty member has entered.
+    offered: Vec<Span>,
     /// The entry that this process has recorded last.
     tip: Option<EntryId>,
     /// Whether the term of `tip` is known to have had only empty entries.
@@ -91,12 +99,15 @@ pub struct History {
 struct Stored {
     spans: Vec<Span>,
     vacancies: Vacancies,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    offered: Vec<Span>,
 }
 
 impl From<Stored> for History {
     /// The spans come from a file or from another member, so they may be many and in any order.
-    fn from(Stored { spans, vacancies }: Stored) -> Self {
-        let mut history = Self { vacancies, ..Self::default() };
+    fn from(Stored { spans, vacancies, mut offered }: Stored) -> Self {
+        offered.truncate(SPANS_MAX);
+        let mut history = Self { vacancies, offered, ..Self::default() };
         spans.into_iter().rev().take(SPANS_MAX).for_each(|span| history.add(span));
         history
     }
@@ -104,13 +115,22 @@ impl From<Stored> for History {
 
 impl From<History> for Stored {
     fn from(history: History) -> Self {
-        Self { spans: history.spans, vacancies: history.vacancies }
+        Self { spans: history.spans, vacancies: history.vacancies, offered: history.offered }
     }
 }
 
 impl History {
+    /// The history of an empty member that gets its data from a cluster with this one. It holds if the member ends before it has
+    /// noted anything else.
+    pub(super) fn awaiting(source: &Self) -> Self {
+        Self { offered: source.spans.clone(), ..Self::default() }
+    }
+
     /// Records that a member has started on data that stands at this entry and revision.
     pub fn start_at(&mut self, entry: EntryId, revision: i64) {
+        if self.spans.is_empty() && !self.offered.is_empty() && entry.index > 0 {
+            self.install(entry);
+        }
         self.jump_to(entry);
         if entry.term == FOUNDING_TERM {
             self.stamp_founding(entry.index, revision);
@@ -143,8 +163,22 @@ impl History {
                 self.record(entries);
                 self.vacancies.record(entries);
             }
-            apply::Input::Install(snapshot) => self.replace_by(snapshot.metadata.entry_id()),
+            apply::Input::Install(snapshot) => self.install(snapshot.metadata.entry_id()),
             _ => {}
+        }
+    }
+
+    /// Notes the [`History::introduction`] of a member that sends a snapshot, which has the history of its sender.
+    pub fn expect_snapshot(&mut self, introduction: &[u8]) {
+        self.offered = introduced(introduction).skip(1).take(SPANS_MAX).collect();
+    }
+
+    fn install(&mut self, snapshot: EntryId) {
+        self.replace_by(snapshot);
+        let offered = std::mem::take(&mut self.offered);
+        if !self.spans.iter().any(|own| offered.iter().any(|span| own.conflicts_with(span))) {
+            self.add_past(&offered, snapshot.index);
+            self.jump_to(snapshot);
         }
     }
 
@@ -157,7 +191,8 @@ impl History {
     /// has come and gone.
     #[must_use]
     pub fn for_testimony(&self, cluster: &Cluster) -> Self {
-        Self { vacancies: self.vacancies.without(|id| cluster.is_removed(id)), ..self.clone() }
+        let vacancies = self.vacancies.without(|id| cluster.is_removed(id));
+        Self { vacancies, offered: Vec::new(), ..self.clone() }
     }
 
     /// Records a snapshot. It may come from another history, so the earlier terms say nothing about the new data. They are
@@ -227,7 +262,12 @@ impl History {
         if self.conflicts_with(other) {
             self.spans.clear();
         }
-        for span in other.spans.iter().filter(|span| span.first <= end) {
+        self.add_past(&other.spans, end);
+    }
+
+    /// Adds what these spans say about the entries up to the index `end`.
+    fn add_past(&mut self, spans: &[Span], end: u64) {
+        for span in spans.iter().filter(|span| span.first <= end) {
             self.add(Span { last: span.last.min(end), ..*span });
         }
     }
@@ -281,18 +321,18 @@ impl History {
     /// Whether raft may have the messages of a member with this [`History::introduction`].
     #[must_use]
     pub fn admits(&self, introduction: &[u8]) -> bool {
-        let Some((&INTRODUCTION_FORM, spans)) = introduction.split_first() else { return true };
-        let mut spans = spans.as_chunks().0.iter().map(Span::decode);
+        let mut spans = introduced(introduction);
         let is_foreign = spans.next().is_some_and(|opening| self.has_other_opening(&opening))
             || self.contradicts(spans);
         !is_foreign || known_bug!("heal-mixed")
     }
 
-    /// Whether this member knows another beginning of a term.
+    /// Whether this member knows another beginning of a term, or has applied an earlier term where a new one begins.
     fn has_other_opening(&self, theirs: &Span) -> bool {
         let Opening { term, index, stamp } = self.opening;
         let applied = self.spans.binary_search_by_key(&theirs.term, |span| span.term);
         applied.is_ok_and(|at| differ(self.spans[at].stamp, theirs.stamp))
+            || (theirs.term > term.max(self.last_term()) && theirs.first <= self.last_index())
             || (term == theirs.term && (index != theirs.first || differ(stamp, theirs.stamp)))
     }
 
@@ -393,6 +433,20 @@ mod tests {
         }
 
         #[test]
+        fn a_snapshot_brings_the_history_of_its_sender(terms in terms(2..6), back in 0..3_usize) {
+            let [own, other] = [0, 1].map(|origin| log(&[], origin, &terms));
+            let (sender, other) = (history(&own, 1), history(&other, 1));
+            let mut receiver = History::default();
+            receiver.expect_snapshot(&sender.introduction());
+            receiver.install(own[own.len() - 1 - back.min(terms[terms.len() - 1])].id());
+            let mut restarted = stored(&History::awaiting(&sender));
+            restarted.start_at(receiver.tip.expect("installed"), 9);
+            prop_assert_eq!(&restarted.spans, &receiver.spans);
+            prop_assert!(!receiver.conflicts_with(&sender));
+            prop_assert!(receiver.conflicts_with(&other) && !receiver.admits(&other.introduction()));
+        }
+
+        #[test]
         fn a_fork_is_found_wherever_it_begins_and_however_far_both_sides_go(
             terms in terms(2..6), cut in 1..30_usize, after in terms(1..5), batch in 1..9_usize,
         ) {
@@ -441,6 +495,9 @@ mod tests {
             assert!((6..=own.len()).all(|len| admits(&own[..len])));
             assert!(!admits(&log(&common, 2, &[1])));
             assert!(!admits(&log(&common[..7], 1, &[0])));
+            let rolled_back = with_log(&log(&common, 1, &[0]), batch);
+            let further = history(&log(&log(&[], 0, &[2]), 0, &[40]), batch);
+            assert!(!further.admits(&rolled_back.introduction()));
         }
     }
 

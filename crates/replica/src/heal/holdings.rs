@@ -104,6 +104,13 @@ impl Holdings {
         self.history.jump_to(after);
         let read = wal::read_until_damage(&files.disk, &files.wal_dir, after.index);
         let Ok((mut log, _)) = read else { return false };
+        let snapshot = wal::valid_snapshots(&files.disk, &files.wal_dir).unwrap_or_default().pop();
+        let snapshot = snapshot.map(|it| EntryId { index: it.index, term: it.term });
+        // Entries that do not lead to a later snapshot may never have been committed.
+        let leads_to = |snapshot| log.entries.iter().any(|entry| entry.id() == snapshot);
+        if snapshot.is_some_and(|it| it.index > after.index && !leads_to(it)) {
+            return false;
+        }
         log.entries.retain(|entry| entry.index <= log.hard_state.commit);
         self.history.record(&log.entries);
         log.entries.iter().any(|entry| !entry.data.is_empty())
@@ -117,4 +124,34 @@ pub(super) fn applied_in(rows: &backend::Reader) -> Option<EntryId> {
         Some(u64::from_be_bytes(row.as_ref().try_into().ok()?))
     };
     Some(EntryId { index: number(CONSISTENT_INDEX_KEY)?, term: number(TERM_KEY).unwrap_or(0) })
+}
+
+#[cfg(test)]
+mod tests {
+    use platform::MemDisk;
+    use raft::{Entry, HardState};
+
+    use super::*;
+
+    #[test]
+    fn entries_count_only_if_they_lead_to_the_last_snapshot() {
+        for (index, term, expected) in [(2, 2, 2), (2, 3, 1), (5, 3, 1)] {
+            let (member_dir, wal_dir) = ("/member".into(), "/member/wal".into());
+            let files = Files { disk: MemDisk::new(), member_dir, wal_dir };
+            files.disk.create_dir_all(&files.member_dir, 0o700).expect("a folder");
+            let options = wal::Options { segment_bytes: 4096, ..wal::Options::default() };
+            let ids = wal::Metadata { node_id: 1, cluster_id: 7 };
+            let mut log =
+                wal::Wal::create(files.disk.clone(), &files.wal_dir, &ids, options).expect("a log");
+            let entries = [1, 2].map(|index| Entry { term: index, index, ..Entry::default() });
+            log.save(&HardState { term: 2, vote: 0, commit: 1 }, &entries, true).expect("saved");
+            let conf_state = Some(raft::ConfState::default());
+            log.save_snapshot(&wal::SnapshotRecord { index, term, conf_state }).expect("saved");
+            log.save(&HardState { term: 3, vote: 0, commit: index }, &[], true).expect("saved");
+
+            let mut holdings = Holdings::default();
+            holdings.record_log(&files, entries[0].id());
+            assert_eq!(holdings.history.last_index(), expected);
+        }
+    }
 }

@@ -13,7 +13,7 @@ use raft::Message;
 use super::audit::is_majority;
 use super::journal::{Journal, Stage};
 use super::successor::Role;
-use super::witness::{Claim, Relation};
+use super::witness::{Claim, Relation, Witness};
 use super::{Audit, Files, History, LastAudit, Loss, Obstacle, Repairs, Start, Status, Verdict};
 use crate::{ConfProposal, Event};
 
@@ -26,6 +26,9 @@ const STABLE_AFTER: Duration = Duration::from_secs(60 * 60);
 /// How long a member runs on damaged data after it has stopped in vain. The time doubles with each such stop, up to 85 minutes.
 const RESUMED_PAUSE: Duration = Duration::from_secs(5);
 const RESUMED_DOUBLINGS_MAX: u32 = 10;
+/// After this many audits that could compare nothing, a snapshot is sent all the same. Members of some releases never give a
+/// comparable hash.
+const MISSED_COMPARISONS_MAX: u32 = 5;
 /// Refused messages are news again after this time without one.
 const REFUSALS_OVER_AFTER: Duration = Duration::from_secs(60);
 /// How long a learner that has added itself may stay unreachable before that is an alarm.
@@ -108,6 +111,8 @@ pub struct Monitor<D> {
     is_right: bool,
     /// Whether an audit has found that since the data was last confirmed.
     was_right: bool,
+    /// The number of audits in a row that have kept snapshots back because they could compare nothing.
+    missed_comparisons: u32,
     /// Whether the last audit has found damage, or damage has shown since.
     has_met_damage: bool,
     /// When a message of another history was last refused.
@@ -150,6 +155,7 @@ impl<D: Disk> Monitor<D> {
             revision: 0,
             is_right: false,
             was_right: false,
+            missed_comparisons: 0,
             has_met_damage: false,
             refused_at: None,
             rewrites: 0,
@@ -571,8 +577,20 @@ impl<D: Disk> Monitor<D> {
             }
             verdict => matches!(verdict, Verdict::Outvoted | Verdict::Damaged),
         };
+        // A compaction during the audit spoils the comparison, but the next audit can ask the same voter.
+        let is_third = |id: u64| self.snapshots.iter().all(|message| message.to != id);
+        let may_differ = |it: &Witness| it.is_current && it.is_sound() && !it.has_hash(claim.hash);
+        let is_in_doubt = verdict == Verdict::Unknown
+            && !self.snapshots.is_empty()
+            && self.missed_comparisons < MISSED_COMPARISONS_MAX
+            && audit.witnesses.iter().any(|(id, witness)| is_third(*id) && may_differ(witness));
+        if is_in_doubt {
+            self.missed_comparisons += 1;
+        } else if verdict != Verdict::Unknown || !self.snapshots.is_empty() {
+            self.missed_comparisons = 0;
+        }
         let snapshots = self.snapshots.drain(..);
-        if verdict < Verdict::Disputed || self.is_right {
+        if (verdict < Verdict::Disputed && !is_in_doubt) || self.is_right {
             return snapshots.map(Action::SendSnapshot).collect();
         }
         let status = raft::SnapshotStatus::Failure;

@@ -38,6 +38,13 @@ pub enum Obstacle {
          one moves the backup aside and takes that data. To go back to the backup, stop all members, and then restore each"
     )]
     Overtaken,
+    /// The member was restored, and the others were not.
+    #[error(
+        "this member was restored from a backup, and other members run on other data. It keeps the backup. To go back to the \
+         backup, stop all members, and then restore each. To take the others' data, stop this member, move its data directory \
+         away, and start it again"
+    )]
+    Restored,
     /// The cluster that the member wants to join cannot commit its addition.
     #[error(
         "this member waits to join, but the cluster has no quorum. Start its other members. If some of them are gone for good, \
@@ -47,7 +54,8 @@ pub enum Obstacle {
     /// Too few sound voters would be left.
     #[error(
         "the quorum needs this member, so it keeps running. Start or repair the other voters; it gets their data as soon as they \
-         have a quorum with sound data. Save a backup from a sound member meanwhile"
+         have a quorum with sound data. Save a backup from a sound member meanwhile. If all members are damaged, move no data \
+         away: stop one of them, and run `etcdutl backup repair`"
     )]
     Needed,
     /// The cluster takes no further learner.
@@ -88,8 +96,9 @@ pub enum Obstacle {
     MajorityInDoubt,
     /// Nothing proves that the others have all that the member holds.
     #[error(
-        "this member cannot prove that the other members have all of its data, so it keeps that data. If they have the right \
-         data, stop this member, move its data directory away, and start it again"
+        "this member cannot prove that the other members have all of its data, so it keeps that data. If they are damaged, \
+         too, move nothing away: stop this member, and run `etcdutl backup repair`. If they are sound and have the right data, \
+         stop this member, move its data directory away, and start it again"
     )]
     Unproven,
 }

@@ -174,6 +174,12 @@ impl Owner for EventReceiver {
         refusing.inspect(|record| record.refused.store(from, Ordering::Relaxed)).is_none()
     }
 
+    fn expect_snapshot(&self, introduction: &[u8]) {
+        if let Some(record) = self.healing() {
+            record.history.lock().expect_snapshot(introduction);
+        }
+    }
+
     fn donor(&self) -> Option<Arc<dyn Donor>> {
         self.healing()?;
         let rows = self.requests.reader().backend().clone();

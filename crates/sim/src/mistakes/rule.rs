@@ -109,8 +109,17 @@ impl World {
             cluster.is_some_and(|cluster| sharing.count() > cluster.voters().count() / 2)
         };
         let common: Writes = wrong.iter().copied().filter(is_common).collect();
+        // A voter that lags has no hash for the revision of the sender's audit.
+        let audited = self.sites[from].monitor().map_or(0, |(monitor, process)| {
+            let last = monitor.status().last_audit;
+            last.map_or(process.reader.current_revision(), |audit| audit.revision)
+        });
         for other in self.reachable(from).into_iter().filter(|it| ![from, to].contains(it)) {
-            let process = self.sites[other].process.as_deref().filter(|_| self.is_voter(other));
+            // The hash of a voter that has found itself damaged does not count.
+            let is_sound = self.sites[other].monitor().is_none_or(|(it, _)| it.is_sound());
+            let process = self.sites[other].process.as_deref();
+            let process = process.filter(|_| is_sound && self.is_voter(other));
+            let process = process.filter(|it| it.reader.current_revision() >= audited);
             for row in process.and_then(rows).unwrap_or_default().iter().filter(|it| it.is_intact) {
                 wrong.remove(&row.write);
             }

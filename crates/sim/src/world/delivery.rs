@@ -216,7 +216,11 @@ impl World {
         if cut {
             self.count_fault("snapshot cut off");
         }
+        let introduction = self.sites[from].healer.introduction.clone();
         let Some(process) = &mut self.sites[to].process else { return };
+        if let Some(history) = &mut process.history {
+            history.expect_snapshot(&introduction);
+        }
         let result = process.receive_snapshot(message, &database, unique, cut);
         let status = match (&result, cut) {
             (Ok(()), false) => SnapshotStatus::Finish,

@@ -43,6 +43,15 @@ fn the_pipeline_has_the_introduction_in_each_request() {
 }
 
 #[test]
+fn the_receiver_of_a_snapshot_learns_the_introduction_of_its_sender() {
+    let (one, two) = pair();
+    [&one, &two].into_iter().for_each(|node| introduce(node, "ours"));
+    one.transport.send_snapshot(outgoing(&snapshot(1, 2, 9), &database(1000)));
+    assert_eq!(one.wait_snapshot(), SnapshotStatus::Finish);
+    assert_eq!(*two.owner.expected.lock(), b"ours");
+}
+
+#[test]
 fn a_refused_snapshot_leaves_no_database() {
     let (one, two) = pair();
     introduce(&one, "theirs");

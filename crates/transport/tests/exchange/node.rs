@@ -35,6 +35,8 @@ pub(crate) struct Recorder {
     /// It admits only members with the same introduction.
     pub(crate) introduction: Mutex<Bytes>,
     pub(crate) refusals: AtomicUsize,
+    /// The introduction that came with the last snapshot.
+    pub(crate) expected: Mutex<Vec<u8>>,
 }
 
 impl Owner for Recorder {
@@ -53,6 +55,10 @@ impl Owner for Recorder {
         let admits = self.introduction() == introduction;
         self.refusals.fetch_add(usize::from(!admits), Ordering::Relaxed);
         admits
+    }
+
+    fn expect_snapshot(&self, introduction: &[u8]) {
+        *self.expected.lock() = introduction.to_vec();
     }
 
     fn request(&self, request: Request) {
@@ -133,6 +139,7 @@ impl Node {
             slow_renewals: Mutex::default(),
             introduction: Mutex::default(),
             refusals: AtomicUsize::new(0),
+            expected: Mutex::default(),
         });
         let disk = MemDisk::new();
         disk.create_dir_all(Path::new(SNAP), 0o700).expect("a folder");

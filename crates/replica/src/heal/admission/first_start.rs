@@ -49,7 +49,7 @@ impl<D: Disk> Admission<D> {
         Ok(match (local.first(), restored.and_then(|answer| self.list_in(answer))) {
             _ if !is_unanimous => Step::Wait(Obstacle::Unanswered),
             // A founder would have the same log as the restored member, but not its data. Without a log it gets a snapshot.
-            (Some(member), Some(cluster)) => self.take_data_from(cluster, member.id)?,
+            (Some(member), Some(cluster)) => self.take_data_from(cluster, member.id, None)?,
             (Some(member), None) => Step::Start(Start::First(member.id)),
             (None, _) if self.applicant.is_founder => Step::Start(Start::Founder),
             (None, _) => Step::Wait(Obstacle::Unanswered),

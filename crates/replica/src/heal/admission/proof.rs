@@ -110,7 +110,7 @@ impl<D: Disk> Admission<D> {
     pub(super) fn yield_backup(&mut self, id: u64) -> io::Result<Step> {
         self.files.set_aside()?;
         let cluster = Cluster::from_members(self.journal.cluster_id, self.journal.members.clone());
-        self.take_data_from(&cluster, id)
+        self.take_data_from(&cluster, id, None)
     }
 
     /// Whether a quorum of the others lacks changes that this member holds.
