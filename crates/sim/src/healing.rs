@@ -109,6 +109,11 @@ impl Site {
         Some((monitor, self.process.as_deref()?))
     }
 
+    /// The revision of the last compaction, if the member runs and has had one.
+    pub(crate) fn compaction(&self) -> Option<i64> {
+        Some(self.process.as_ref()?.reader.compact_revision()).filter(|revision| *revision > 0)
+    }
+
     /// Whether its admission is running.
     pub(crate) fn is_applying(&self) -> bool {
         matches!(self.healer.task, Some(Task::Admission { .. }))

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use platform::{Disk, File, Open};
 
 use super::History;
+use super::holdings::{applied_in, catch_up};
 use super::journal::{Journal, Stage};
 
 /// The name of a folder with damaged files.
@@ -73,7 +74,10 @@ impl<D: Disk> Files<D> {
     /// # Errors
     /// If the disk fails.
     pub fn history(&self) -> io::Result<History> {
-        Ok(self.load()?.notes.history)
+        let mut history = self.load()?.notes.history;
+        let file = bolt::open_read_only(&self.disk, &self.database_path()).ok();
+        catch_up(&mut history, self, file.and_then(|it| applied_in(&backend::Reader::of_file(it))));
+        Ok(history)
     }
 
     /// Reads the journal. One that cannot be decoded shows only that the member has run.

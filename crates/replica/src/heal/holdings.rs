@@ -42,13 +42,10 @@ impl Holdings {
         if is_locked {
             return Err(io::Error::other("another process uses the database"));
         }
-        let applied = database.ok().and_then(|file| holdings.read_database(file));
+        let rows = database.ok().map(backend::Reader::of_file);
+        catch_up(&mut holdings.history, files, rows.as_ref().and_then(applied_in));
+        let applied = rows.and_then(|rows| holdings.read_database(&rows));
         if files.has_log()? {
-            // The journal is written later than the database, so it can lack the first request of the last term.
-            let noted = EntryId { index: history.last_index(), term: history.last_term() };
-            if noted.index > 0 && applied.is_some_and(|it| !holdings.history.has_stamp(it.term)) {
-                holdings.record_log(files, noted);
-            }
             holdings.read_log(files, applied);
             holdings.log = holdings.intact_log(files);
         } else if applied.is_none_or(|applied| applied.index == 0) && holdings.revision == 1 {
@@ -74,15 +71,14 @@ impl Holdings {
     }
 
     /// Returns the last entry that the database has applied.
-    fn read_database(&mut self, file: bolt::ReadTx) -> Option<EntryId> {
-        let rows = backend::Reader::of_file(file);
-        let revision = mvcc::stored_revision(&rows).ok().map(|revision| revision.max(1));
+    fn read_database(&mut self, rows: &backend::Reader) -> Option<EntryId> {
+        let revision = mvcc::stored_revision(rows).ok().map(|revision| revision.max(1));
         self.revision = revision.unwrap_or(1);
-        if check_pages(&rows).is_ok() {
+        if check_pages(rows).is_ok() {
             let hashed = mvcc::Store::read_only(rows.clone()).and_then(|store| store.hash_kv(0));
             self.hash = hashed.ok().map(|(hash, _)| hash);
         }
-        let applied = applied_in(&rows)?;
+        let applied = applied_in(rows)?;
         match revision {
             Some(revision) => self.history.start_at(applied, revision),
             None => self.history.jump_to(applied),
@@ -96,25 +92,33 @@ impl Holdings {
         let applied = applied.unwrap_or_default();
         let snapshot = snapshots.last().filter(|snapshot| snapshot.index > applied.index);
         let after = snapshot.map_or(applied, |it| EntryId { index: it.index, term: it.term });
-        self.has_unapplied = self.record_log(files, after) || snapshot.is_some();
+        self.has_unapplied = record_log(&mut self.history, files, after) || snapshot.is_some();
     }
+}
 
-    /// Adds the committed entries after this one, if the log reaches back to it. Returns whether any is a request.
-    fn record_log<D: Disk>(&mut self, files: &Files<D>, after: EntryId) -> bool {
-        self.history.jump_to(after);
-        let read = wal::read_until_damage(&files.disk, &files.wal_dir, after.index);
-        let Ok((mut log, _)) = read else { return false };
-        let snapshot = wal::valid_snapshots(&files.disk, &files.wal_dir).unwrap_or_default().pop();
-        let snapshot = snapshot.map(|it| EntryId { index: it.index, term: it.term });
-        // Entries that do not lead to a later snapshot may never have been committed.
-        let leads_to = |snapshot| log.entries.iter().any(|entry| entry.id() == snapshot);
-        if snapshot.is_some_and(|it| it.index > after.index && !leads_to(it)) {
-            return false;
-        }
-        log.entries.retain(|entry| entry.index <= log.hard_state.commit);
-        self.history.record(&log.entries);
-        log.entries.iter().any(|entry| !entry.data.is_empty())
+/// Adds the beginning of the term that the database has reached. The journal is written later than the database, and can lack it.
+pub(super) fn catch_up<D: Disk>(history: &mut History, files: &Files<D>, applied: Option<EntryId>) {
+    let noted = EntryId { index: history.last_index(), term: history.last_term() };
+    if noted.index > 0 && applied.is_some_and(|it| !history.has_stamp(it.term)) {
+        record_log(history, files, noted);
     }
+}
+
+/// Adds the committed entries after this one, if the log reaches back to it. Returns whether any is a request.
+fn record_log<D: Disk>(history: &mut History, files: &Files<D>, after: EntryId) -> bool {
+    history.jump_to(after);
+    let read = wal::read_until_damage(&files.disk, &files.wal_dir, after.index);
+    let Ok((mut log, _)) = read else { return false };
+    let snapshot = wal::valid_snapshots(&files.disk, &files.wal_dir).unwrap_or_default().pop();
+    let snapshot = snapshot.map(|it| EntryId { index: it.index, term: it.term });
+    // Entries that do not lead to a later snapshot may never have been committed.
+    let leads_to = |snapshot| log.entries.iter().any(|entry| entry.id() == snapshot);
+    if snapshot.is_some_and(|it| it.index > after.index && !leads_to(it)) {
+        return false;
+    }
+    log.entries.retain(|entry| entry.index <= log.hard_state.commit);
+    history.record(&log.entries);
+    log.entries.iter().any(|entry| !entry.data.is_empty())
 }
 
 /// The last entry that a database has applied.
@@ -149,9 +153,10 @@ mod tests {
             log.save_snapshot(&wal::SnapshotRecord { index, term, conf_state }).expect("saved");
             log.save(&HardState { term: 3, vote: 0, commit: index }, &[], true).expect("saved");
 
-            let mut holdings = Holdings::default();
-            holdings.record_log(&files, entries[0].id());
-            assert_eq!(holdings.history.last_index(), expected);
+            let mut history = History::default();
+            history.jump_to(entries[0].id());
+            catch_up(&mut history, &files, Some(EntryId { index, term }));
+            assert_eq!(history.last_index(), expected);
         }
     }
 }

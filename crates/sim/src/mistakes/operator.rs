@@ -170,7 +170,10 @@ impl World {
             }
             Act::Wipe(site) => self.replace_volume(site, Some(Default::default())),
             Act::SayExisting(site) => self.sites[site].machine.says_existing = true,
-            Act::Image(site) => self.sites[site].machine.image = Some(self.copy_volume(site)),
+            Act::Image(site) => {
+                self.operator.causes.compactions.extend(self.sites[site].compaction());
+                self.sites[site].machine.image = Some(self.copy_volume(site));
+            }
             Act::RollBack(site) => {
                 let volume = self.sites[site].machine.image.take();
                 self.replace_volume(site, volume);

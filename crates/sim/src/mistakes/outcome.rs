@@ -294,8 +294,14 @@ impl World {
         }
         let keeps = |site: &usize| {
             let place = &self.sites[*site];
+            // A compaction that the others have lost is a change of the data, too.
+            let has_lost_compaction = place.compaction().is_some_and(|revision| {
+                self.operator.causes.compactions.contains(&revision)
+                    && serving.iter().all(|it| self.sites[*it].compaction() != Some(revision))
+            });
             !serving.contains(site)
                 && (place.machine.facts.is_restored
+                    || has_lost_compaction
                     || !volume::committed(&place.disk).is_disjoint(&unserved))
         };
         let keepers: BTreeSet<usize> = (0..self.sites.len()).filter(keeps).collect();

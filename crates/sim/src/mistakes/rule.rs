@@ -1,7 +1,7 @@
 //! The rule that needs neither a twin nor luck: nothing automatic destroys an acknowledged write, or serves a state that never
 //! existed. Each loss must have been seen to happen in an act of the operator or the hardware.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::volume;
 use super::writes::{Writes, find_marks, rows};
@@ -18,6 +18,8 @@ pub(super) struct Causes {
     pub(super) taken: Writes,
     /// Those of which they have left no copy that is known to be committed.
     pub(super) deleted: Writes,
+    /// The last compaction in each image of a disk. Members that go back to earlier images lose it.
+    pub(super) compactions: BTreeSet<i64>,
     /// Whether a member was forced to be a cluster. From then on there may be two, and clients may reach only one.
     pub(super) has_forced: bool,
 }
@@ -58,7 +60,12 @@ impl World {
     /// Carries out an act that can cost data, and notes which writes it has taken. Those that were gone before do not count.
     pub(super) fn with_causes(&mut self, act: impl FnOnce(&mut Self)) {
         let (taken, before) = (self.operator.causes.taken.clone(), self.committed_anywhere());
+        // A member that ends can forget that a write is committed.
+        let uncommitted = &(&taken - &before) - &self.operator.causes.deleted;
+        let stored = &uncommitted - &self.on_no_disk(uncommitted.clone());
         act(self);
+        let last_copies = self.on_no_disk(stored);
+        self.operator.causes.deleted.extend(last_copies);
         let at_risk = &(&self.operator.causes.taken - &taken) | &(&before & &taken);
         if !at_risk.is_empty() {
             let deleted = &at_risk - &self.committed_anywhere();
@@ -109,6 +116,9 @@ impl World {
             cluster.is_some_and(|cluster| sharing.count() > cluster.voters().count() / 2)
         };
         let common: Writes = wrong.iter().copied().filter(is_common).collect();
+        let sender = self.sites[from].process.iter();
+        let voters: Vec<u64> =
+            sender.flat_map(|it| it.applier.cluster().voters()).map(|voter| voter.id).collect();
         // A voter that lags has no hash for the revision of the sender's audit.
         let audited = self.sites[from].monitor().map_or(0, |(monitor, process)| {
             let last = monitor.status().last_audit;
@@ -118,7 +128,7 @@ impl World {
             // The hash of a voter that has found itself damaged does not count.
             let is_sound = self.sites[other].monitor().is_none_or(|(it, _)| it.is_sound());
             let process = self.sites[other].process.as_deref();
-            let process = process.filter(|_| is_sound && self.is_voter(other));
+            let process = process.filter(|it| is_sound && voters.contains(&it.id));
             let process = process.filter(|it| it.reader.current_revision() >= audited);
             for row in process.and_then(rows).unwrap_or_default().iter().filter(|it| it.is_intact) {
                 wrong.remove(&row.write);
@@ -143,8 +153,12 @@ mod tests {
     #[test]
     fn only_the_deletion_of_that_very_write_explains_its_destruction() {
         let all = writes(&[1, 2, 3]);
-        let everything_else =
-            Causes { taken: all.clone(), deleted: writes(&[1, 2]), has_forced: true };
+        let everything_else = Causes {
+            taken: all.clone(),
+            deleted: writes(&[1, 2]),
+            has_forced: true,
+            ..Causes::default()
+        };
         let mut evidence = Evidence {
             causes: everything_else,
             destroyed: all.clone(),
@@ -166,7 +180,8 @@ mod tests {
     #[test]
     fn nothing_explains_a_state_that_never_existed() {
         let all = writes(&[1, 2, 3]);
-        let causes = Causes { taken: all.clone(), deleted: all, has_forced: true };
+        let causes =
+            Causes { taken: all.clone(), deleted: all, has_forced: true, ..Causes::default() };
         let unreal = [(2, "it mixes two histories".to_owned())].into();
         assert_eq!(Evidence { causes, unreal, ..Evidence::default() }.violations().len(), 1);
     }

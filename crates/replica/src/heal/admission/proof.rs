@@ -91,11 +91,16 @@ impl<D: Disk> Admission<D> {
     }
 
     /// The member's id, and the list of a running member that holds its restored backup and has gone on from there. `None` if
-    /// there is no such member, or if another one runs on the same backup.
+    /// there is no such member, or if another one runs on any backup.
     fn overtaken_in<'a>(&self, round: &'a Round) -> Option<(u64, &'a Cluster)> {
         let holdings = self.holdings.as_ref().filter(|it| it.is_restored())?;
         let ids = holdings.log.as_ref()?.ids;
         if !round.witnesses.values().all(|it| it.conflicts_with(&holdings.history)) {
+            return None;
+        }
+        // Without data, the member would follow whichever history elects a leader first.
+        let histories = || round.witnesses.values().filter_map(|it| it.testimony.as_ref());
+        if histories().any(|one| histories().any(|it| it.history.conflicts_with(&one.history))) {
             return None;
         }
         let mut sources = round.witnesses.iter().filter(|(_, it)| it.has_hash(holdings.hash));
