@@ -31,7 +31,9 @@ var guards = map[string]guard{
 	},
 	"auto-defrag-flag": peerPageOf(autoDefragFlag),
 	"self-heal-flag":   peerPageOf(dryRunFlag, selfHealFlag),
-	"repair-flag":      peerPageOf(selfHealFlag),
+	"repair-flag": func(v *visit, q request, got reach) bool {
+		return v.caller.isMember && peerPageOf(selfHealFlag)(v, q, got)
+	},
 	"as-post": func(v *visit, q request, got reach) bool {
 		q.method = http.MethodPost
 		return v.etcdGrants(q, got)
