@@ -148,7 +148,7 @@ fn a_restored_backup_is_of_another_origin_although_its_log_begins_like_a_founder
     let answers = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
     let witnesses = [2, 3].map(|id| (url(id), founder.clone())).into();
     let step = admission(files, 1).step(&Round { answers, witnesses, ..Round::default() });
-    assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))), "{step:?}");
+    assert!(matches!(step, Ok(Step::Wait(Obstacle::Restored))), "{step:?}");
 }
 
 #[test]
