@@ -94,7 +94,7 @@ impl Excuse {
         (Self::KeepsItsData, "excused: stays out with data that only an operator gives up", 50),
         (Self::OperatorDeleted, "excused: the operator has deleted the last copy", 60),
         (Self::MajorityWentBack, "known limit: newer writes are kept, but not served", 25),
-        (Self::Tie, "known limit: a member gets no snapshot during a tie of hashes", 2),
+        (Self::Tie, "known limit: a member gets no snapshot during a tie of hashes", 3),
         (Self::NoRoom, "known limit: a member waits for the place of a learner", 1),
         (Self::JournalLost, "known limit: a volume exchanged during its replacement", 2),
         (Self::OtherMembers, "excused: a change of members was done in one run only", 8),
