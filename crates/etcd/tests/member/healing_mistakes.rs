@@ -115,13 +115,19 @@ fn a_volume_that_returns_between_removal_and_addition_heals_too() {
     assert_replaced(&cluster, old);
 }
 
-#[test]
-fn real_data_is_kept_beside_a_cluster_that_was_founded_on_empty_volumes() {
-    let mut cluster = filled("heal-late", 3);
+/// A cluster that was founded again on empty volumes, while the real ones are not mounted.
+fn founded_again(name: &str) -> Cluster {
+    let mut cluster = filled(name, 3);
     (0..3).for_each(|number| unmount(&mut cluster, number));
     start_all(&mut cluster, &[0, 1, 2]);
     // The stray cluster overtakes the real one, so that only the histories tell them apart.
     (0..3 * KEYS).for_each(|number| cluster.put(0, &format!("stray{number}")));
+    cluster
+}
+
+#[test]
+fn real_data_is_kept_beside_a_cluster_that_was_founded_on_empty_volumes() {
+    let mut cluster = founded_again("heal-late");
     let first = cluster.follower();
     mount(&mut cluster, first);
     let mut waiting = cluster.launch(first, 3, "new").start_waiting();
@@ -157,10 +163,7 @@ fn a_member_that_is_ahead_of_a_rolled_back_majority_keeps_its_data() {
 
 #[test]
 fn a_member_of_another_history_takes_part_in_no_quorum() {
-    let mut cluster = filled("heal-apart", 3);
-    (0..3).for_each(|number| unmount(&mut cluster, number));
-    start_all(&mut cluster, &[0, 1, 2]);
-    (0..3 * KEYS).for_each(|number| cluster.put(0, &format!("stray{number}")));
+    let mut cluster = founded_again("heal-apart");
     (0..2).for_each(|number| mount(&mut cluster, number));
     // To raft, this member and the stray one would be a quorum.
     let mut real = cluster.launch(0, 3, "new").start_waiting();

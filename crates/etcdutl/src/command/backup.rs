@@ -137,7 +137,7 @@ fn warn_of_abandoned(catalog: &Catalog) {
         let (number, revision) = (timeline.id.number, timeline.end().revision);
         let message = format!(
             "the newest timeline does not continue timeline {number}, which ends at revision {revision}. If the cluster has \
-         lost its data, pass --timeline {number}"
+             lost its data, pass --timeline {number}"
         );
         log::warn(&message, &[]);
     }

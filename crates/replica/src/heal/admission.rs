@@ -324,8 +324,7 @@ impl<D: Disk> Admission<D> {
 
     /// Whether the member has stopped for damage, and still has its log.
     fn is_damaged(&self) -> bool {
-        self.journal.stage == Stage::Damaged
-            && self.holdings.as_ref().is_some_and(|it| it.log.is_some())
+        self.journal.stage == Stage::Damaged && self.intact_log().is_some()
     }
 
     /// Whether a member whose log has gone back may vote again, because the others cannot replace it. Without self-healing it

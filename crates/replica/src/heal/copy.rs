@@ -14,6 +14,7 @@ use wal::Wal;
 use wal::snap::{Snapshotter, db_name};
 
 use super::holdings::{IntactLog, applied_in};
+use super::witness::comparable_revision;
 use super::{Files, check_pages};
 use crate::{LogStep, LogWriter};
 
@@ -23,8 +24,7 @@ pub fn revision_to_compare(file: &bolt::ReadTx) -> Option<i64> {
     let rows = backend::Reader::of_file(file.clone());
     let revision = mvcc::stored_revision(&rows).ok()?.max(1);
     let compacted = mvcc::stored_compact_revision(&rows).ok()?;
-    // For the compact revision, a member that has run the compaction answers with the hash from before it.
-    Some(if compacted == Some(revision) { 0 } else { revision })
+    Some(comparable_revision(revision, compacted.unwrap_or(-1)))
 }
 
 /// A copy whose pages are sound, and which continues a member's log.

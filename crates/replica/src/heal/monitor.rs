@@ -13,7 +13,7 @@ use raft::Message;
 use super::audit::is_majority;
 use super::journal::{Journal, Stage};
 use super::successor::Role;
-use super::witness::{Claim, Relation, Witness};
+use super::witness::{Claim, Relation, Witness, comparable_revision};
 use super::{Audit, Files, History, LastAudit, Loss, Obstacle, Repairs, Start, Status, Verdict};
 use crate::{ConfProposal, Event};
 
@@ -638,8 +638,7 @@ fn history_obstacle(audit: &Audit, claim: &Claim<'_>, cluster: &Cluster) -> Obst
 
 /// The newest revision, and during an alarm that of the last compaction, whose hash may have caused the alarm.
 fn revisions_to_compare(current: i64, facts: Facts<'_>) -> Vec<i64> {
-    // For the compact revision, a member that has run the compaction answers with the hash from before it.
-    let newest = if current == facts.reader.compact_revision() { 0 } else { current };
+    let newest = comparable_revision(current, facts.reader.compact_revision());
     let compaction = facts.reader.compaction_hashes().pop().filter(|_| !facts.alarms.is_empty());
     [newest].into_iter().chain(compaction.map(|hash| hash.revision)).collect()
 }

@@ -170,6 +170,12 @@ impl Claim<'_> {
     }
 }
 
+/// The revision to ask others for, to compare data that stands at `current`; 0 is their newest. For the compact revision, a
+/// member that has run the compaction answers with the hash from before it.
+pub(super) fn comparable_revision(current: i64, compacted: i64) -> i64 {
+    if current == compacted { 0 } else { current }
+}
+
 /// Whether two hashes cover the same revisions. Otherwise a difference proves nothing.
 pub(super) fn are_comparable(a: KvHash, b: KvHash) -> bool {
     (a.compact_revision, a.revision) == (b.compact_revision, b.revision)

@@ -86,7 +86,7 @@ impl<D: Disk> Admission<D> {
         Ok(mended)
     }
 
-    fn intact_log(&self) -> Option<&IntactLog> {
+    pub(super) fn intact_log(&self) -> Option<&IntactLog> {
         self.holdings.as_ref()?.log.as_ref()
     }
 
