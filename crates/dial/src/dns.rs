@@ -4,6 +4,7 @@
 
 mod server;
 mod socket;
+mod trim;
 
 use std::net::IpAddr;
 use std::sync::Arc;

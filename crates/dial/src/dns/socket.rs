@@ -12,8 +12,7 @@ use hickory_resolver::net::runtime::{
 use tokio::io::ReadBuf;
 use tokio::net::UdpSocket;
 
-/// The truncation flag in the third byte of a message.
-const TRUNCATED: u8 = 2;
+use super::trim::trim;
 
 #[derive(Clone, Default)]
 pub(super) struct Sockets(TokioRuntimeProvider);
@@ -45,12 +44,17 @@ impl RuntimeProvider for Sockets {
         Box::pin(async move {
             let socket = UdpSocket::bind(local).await?;
             socket.connect(server).await?;
-            Ok(Connected(socket))
+            Ok(Connected { socket, server })
         })
     }
 }
 
-pub(super) struct Connected(UdpSocket);
+pub(super) struct Connected {
+    socket: UdpSocket,
+    /// The address that was asked. It counts as the sender of each answer, since the socket takes no others. Answers to
+    /// `0.0.0.0` come from a loopback address, and hickory would ignore them.
+    server: SocketAddr,
+}
 
 #[async_trait::async_trait]
 impl DnsUdpSocket for Connected {
@@ -62,20 +66,20 @@ impl DnsUdpSocket for Connected {
         buffer: &mut [u8],
     ) -> Poll<io::Result<(usize, SocketAddr)>> {
         let mut buffer = ReadBuf::new(buffer);
-        self.0.poll_recv_from(context, &mut buffer).map_ok(|from| (buffer.filled().len(), from))
+        self.socket
+            .poll_recv(context, &mut buffer)
+            .map_ok(|()| (buffer.filled().len(), self.server))
     }
 
     /// Unlike polling, this also wakes when the socket has an error.
     async fn recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
-        let (len, from) = self.0.recv_from(buffer).await?;
-        // A truncated message may end within a record, and hickory would ignore it. Without records it is valid.
-        if let Some([_, _, flags, _, _, _, record_counts @ ..]) =
-            buffer[..len].first_chunk_mut::<12>()
-            && *flags & TRUNCATED != 0
-        {
-            record_counts.fill(0);
-        }
-        Ok((len, from))
+        let len = self.socket.recv(buffer).await?;
+        // hickory ignores what cannot be trimmed, and waits for another answer.
+        let Some(trimmed) = trim(&buffer[..len]).filter(|it| it.len() <= buffer.len()) else {
+            return Ok((len, self.server));
+        };
+        buffer[..trimmed.len()].copy_from_slice(&trimmed);
+        Ok((trimmed.len(), self.server))
     }
 
     fn poll_send_to(
@@ -84,6 +88,6 @@ impl DnsUdpSocket for Connected {
         message: &[u8],
         _: SocketAddr,
     ) -> Poll<io::Result<usize>> {
-        self.0.poll_send(context, message)
+        self.socket.poll_send(context, message)
     }
 }

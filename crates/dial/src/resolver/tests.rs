@@ -35,6 +35,8 @@ enum Manner {
     Noisy,
     /// Answers with an alias, which it lists after the records.
     Aliases,
+    /// Adds these bytes to each datagram, and counts them as records of the section with this number.
+    Adds(usize, u8, &'static [u8]),
 }
 
 use Manner::*;
@@ -101,7 +103,15 @@ fn reply(manner: Manner, query: &Message, is_udp: bool) -> Vec<Vec<u8>> {
         }
         _ => {}
     }
-    messages.push(mock::encode(query, &answer, is_udp));
+    if matches!(manner, Adds(..)) {
+        answer.edns = None;
+    }
+    let mut bytes = mock::encode(query, &answer, is_udp);
+    if let (Adds(section, count, records), true) = (manner, is_udp) {
+        bytes[5 + 2 * section] += count;
+        bytes.extend(records);
+    }
+    messages.push(bytes);
     messages
 }
 
@@ -199,6 +209,23 @@ fn a_server_that_does_not_help_is_followed_by_the_next() {
 fn a_silent_server_does_not_use_up_the_time_of_the_next() {
     let machine = Machine::new(&[Silent, Healthy], "options timeout:1 attempts:5");
     assert_eq!(machine.find("a.test"), "127.0.1.1");
+}
+
+#[test]
+fn faults_in_records_that_are_not_needed_do_not_matter() {
+    const OPT: &[u8] = b"\0\0\x29\x04\xd0\0\0\0\0\0\0";
+    const TWO_OPTS: &[u8] = b"\0\0\x29\x04\xd0\0\0\0\0\0\0\0\0\x29\x04\xd0\0\0\0\0\0\0";
+    const EMPTY_TXT: &[u8] = b"\0\0\x10\0\x01\0\0\0\0\0\0";
+    const SHORT_SOA: &[u8] = b"\0\0\x06\0\x01\0\0\0\0\0\x01\0";
+    for manner in [
+        Adds(1, 1, OPT),
+        Adds(1, 1, EMPTY_TXT),
+        Adds(2, 1, SHORT_SOA),
+        Adds(3, 1, b""),
+        Adds(3, 2, TWO_OPTS),
+    ] {
+        Machine::new(&[manner], "").finds_each_type(&[manner]);
+    }
 }
 
 #[test]
