@@ -22,6 +22,11 @@ const SCHEMES: [&str; 16] = [
 ];
 /// The variables in which other tools expect the endpoint.
 const FOREIGN_ENDPOINTS: [&str; 3] = ["AWS_S3_ENDPOINT", "AWS_S3_ENDPOINT_URL", "AWS_ENDPOINTS"];
+/// The settings of `object_store` with which the server's certificate is not checked, or by which another stands in for it.
+const WEAKEN_TLS: [ClientConfigKey; 2] =
+    [ClientConfigKey::AllowInvalidCertificates, ClientConfigKey::ProxyCaCertificate];
+/// The domain of Amazon's regions in China, which `object_store` does not know.
+const CHINA: &str = "amazonaws.com.cn";
 
 type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 /// The variables `AWS_*` that are not empty.
@@ -162,10 +167,23 @@ fn open_bucket(path: &str, options: &StoreOptions) -> Result<Clients> {
     let mut builder = AmazonS3Builder::new().with_client_options(host_lookup::client_options());
     for (name, value) in &variables {
         if let Ok(key) = name.to_ascii_lowercase().parse() {
+            if matches!(key, Key::Client(key) if WEAKEN_TLS.contains(&key)) {
+                tracing::warn!(
+                    "{name} is set, so another than the S3 server may get the requests and the data"
+                );
+            }
             builder = builder.with_config(key, value);
         }
     }
     let has_keys = check_credentials(&builder, options)?;
+    if !has_keys {
+        check_role(&variables)?;
+    }
+    if let Some(region) =
+        chinese_region(&variables).filter(|_| !variables.contains_key("AWS_ENDPOINT_URL_STS"))
+    {
+        builder = builder.with_config(Key::StsEndpoint, format!("https://sts.{region}.{CHINA}"));
+    }
     if let Some(endpoint) = endpoint(bucket, options.s3_endpoint.as_ref(), &variables)? {
         let is_plain = endpoint.scheme() == "http";
         builder = builder
@@ -213,13 +231,39 @@ fn check_credentials(builder: &AmazonS3Builder, options: &StoreOptions) -> Resul
     Ok(has_keys)
 }
 
+/// Refuses half of the settings for a role. `object_store` would silently take the role of the instance instead.
+fn check_role(variables: &Variables) -> Result<()> {
+    for (name, needed) in [
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),
+        ("AWS_ROLE_ARN", "AWS_WEB_IDENTITY_TOKEN_FILE"),
+    ] {
+        if variables.contains_key(name) && !variables.contains_key(needed) {
+            return Err(format!("{name} counts only beside {needed}. Set that, too, or unset {name} to use the role of the instance").into());
+        }
+    }
+    Ok(())
+}
+
+fn chinese_region(variables: &Variables) -> Option<&String> {
+    let region = variables.get("AWS_REGION").or(variables.get("AWS_DEFAULT_REGION"));
+    region.filter(|region| region.starts_with("cn-") && is_word(region, "-"))
+}
+
 /// The URL with which every request names `bucket`; `None` for Amazon S3.
 fn endpoint(bucket: &str, flag: Option<&String>, variables: &Variables) -> Result<Option<Url>> {
     let is_on = |name| {
         let value = variables.get(name).map(|value: &String| value.to_ascii_lowercase());
         matches!(value.as_deref(), Some("1" | "true" | "on" | "yes" | "y"))
     };
-    let Some(text) = chosen_endpoint(flag, variables)? else { return Ok(None) };
+    let in_china = chinese_region(variables).map(|region| format!("https://s3.{region}.{CHINA}"));
+    let Some(text) = chosen_endpoint(flag, variables)?.or(in_china.as_ref()) else {
+        return Ok(None);
+    };
+    // Errors have the URL, and a request cannot have both a password and a signature.
+    if text.contains('@') {
+        return Err("the endpoint has a user or a password. Leave that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY".into());
+    }
     let mut url = parse_endpoint(text)
         .ok_or_else(|| format!("the endpoint {text:?} is not a URL like https://HOST:PORT"))?;
     if is_on("AWS_S3_EXPRESS") {
@@ -308,6 +352,18 @@ mod tests {
     }
 
     #[test]
+    fn half_of_the_settings_for_a_role_are_refused() {
+        let check = |names: &[&str]| {
+            check_role(&names.iter().map(|name| (format!("AWS_{name}"), "a".to_owned())).collect())
+        };
+        assert!(check(&[]).is_ok() && check(&["ROLE_ARN", "WEB_IDENTITY_TOKEN_FILE"]).is_ok());
+        assert!(
+            check(&["CONTAINER_CREDENTIALS_FULL_URI", "CONTAINER_AUTHORIZATION_TOKEN"]).is_err()
+        );
+        assert!(check(&["ROLE_ARN"]).is_err() && check(&["WEB_IDENTITY_TOKEN_FILE"]).is_err());
+    }
+
+    #[test]
     fn requests_name_the_bucket_or_the_settings_are_refused() {
         let hosted = "VIRTUAL_HOSTED_STYLE_REQUEST=True";
         for (settings, expected) in [
@@ -322,6 +378,8 @@ mod tests {
             ("ENDPOINT_URL=http://a.test ENDPOINT=http://b.test".to_owned(), "differ"),
             ("ENDPOINT_URL=http://s.test S3_EXPRESS=1".to_owned(), "contacts Amazon"),
             ("S3_ENDPOINT=http://s.test".to_owned(), "is not read"),
+            ("ENDPOINT_URL=http://a:b@s.test".to_owned(), "has a user or a password"),
+            ("REGION=cn-north-1".to_owned(), "https://s3.cn-north-1.amazonaws.com.cn/"),
             ("REGION=s.test/two".to_owned(), "not a region"),
         ] {
             let pairs = settings.split(' ').filter_map(|pair| pair.split_once('='));

@@ -47,6 +47,7 @@ pub struct Store {
     encryption: Arc<Encryption>,
     /// Whether the bucket has refused a write without a checksum, and accepted it with one.
     needs_checksums: AtomicBool,
+    has_checked_versions: AtomicBool,
     keeps_versions: AtomicBool,
 }
 
@@ -57,7 +58,7 @@ impl Store {
         let clients = location::open(location, options).map_err(|error| {
             Error::Refused(format!("cannot open the store {location:?}: {error}"))
         })?;
-        let (needs_checksums, keeps_versions) = Default::default();
+        let (needs_checksums, has_checked_versions, keeps_versions) = Default::default();
         let encryption = Arc::clone(&options.encryption);
         Ok(Self {
             name,
@@ -66,6 +67,7 @@ impl Store {
             timeout: options.timeout,
             encryption,
             needs_checksums,
+            has_checked_versions,
             keeps_versions,
         })
     }
@@ -183,8 +185,19 @@ impl Store {
 
     async fn write_with(&self, client: &impl ObjectStore, name: &str, bytes: Bytes) -> Result {
         let written = self.request("write", name, client.put(&name.into(), bytes.into())).await?;
-        let has_version = written.version.is_some_and(|version| !["", "null"].contains(&&*version));
-        if has_version && !self.keeps_versions.swap(true, Ordering::Relaxed) {
+        if !is_version(written.version.as_deref())
+            || self.has_checked_versions.load(Ordering::Relaxed)
+        {
+            return Ok(());
+        }
+        // Cloudflare's R2 has no versions. It names one in its answer to a write, but not in that to a read.
+        let Ok(read) = self.request("read", name, client.get(&name.into())).await else {
+            return Ok(());
+        };
+        self.has_checked_versions.store(true, Ordering::Relaxed);
+        if is_version(read.meta.version.as_deref())
+            && !self.keeps_versions.swap(true, Ordering::Relaxed)
+        {
             tracing::warn!(
                 "the bucket keeps versions, so objects that are replaced or removed still take space. \
                  Add a lifecycle rule that expires noncurrent versions"
@@ -294,7 +307,21 @@ fn describe(error: &dyn std::error::Error) -> String {
     if let Some(cause) = cause.map(ToString::to_string).filter(|cause| !text.contains(cause)) {
         text = format!("{text}: {cause}");
     }
-    text.replace(char::is_control, " ")
+    without_details(&text).replace(char::is_control, " ")
+}
+
+/// Keeps only the code and the message of a server's error in XML. The other elements repeat the request, with its session token.
+fn without_details(text: &str) -> String {
+    let Some(start) = ["<?xml", "<Error"].iter().filter_map(|it| text.find(it)).min() else {
+        return text.to_owned();
+    };
+    let element = |name| Some(text.split_once(&format!("<{name}>"))?.1.split('<').next()?);
+    let kept: Vec<&str> = ["Code", "Message"].into_iter().filter_map(element).collect();
+    format!("{}{}", &text[..start], kept.join(": "))
+}
+
+fn is_version(id: Option<&str>) -> bool {
+    id.is_some_and(|id| !["", "null"].contains(&id))
 }
 
 /// Whether the reason for a refused write may be that the bucket has Object Lock, and the request had no checksum.

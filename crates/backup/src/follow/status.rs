@@ -41,6 +41,8 @@ struct State {
     pruned_at: Nanos,
     /// Why no session runs.
     interruption: Option<String>,
+    /// Why the last write has failed, until one succeeds.
+    failed_write: Option<String>,
     is_other_cluster: bool,
 }
 
@@ -132,7 +134,13 @@ impl Status {
         self.state().loss = Some(loss);
     }
 
+    pub(super) fn note_failed_write(&self, error: &Error) {
+        self.count(Failure::Store);
+        self.state().failed_write = Some(error.to_string());
+    }
+
     pub(super) fn note_write(&self, bytes: usize) {
+        self.state().failed_write = None;
         self.written_objects.inc();
         self.written_bytes.inc_by(bytes as u64);
     }
@@ -172,7 +180,7 @@ impl Status {
             }
             _ => return None,
         };
-        Some(match &state.interruption {
+        Some(match state.interruption.as_ref().or(state.failed_write.as_ref()) {
             Some(cause) => format!("{problem}: {cause}"),
             None => problem,
         })

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::Backoff;
-use super::status::{Failure, Status};
+use super::status::Status;
 use crate::name::OWNER;
 use crate::{Error, Result, Store, format_time, now};
 
@@ -71,7 +71,7 @@ impl<'a> Writer<'a> {
         loop {
             match self.try_put(name, message).await {
                 Err(error @ Error::Store { .. }) => {
-                    self.status.count(Failure::Store);
+                    self.status.note_failed_write(&error);
                     warn!(%error, "the backup is falling behind; trying again");
                 }
                 Ok(()) if failures > 0 => break,

@@ -139,6 +139,20 @@ fn health_follows_the_store_and_failed_retention_does_not_stop_the_backup() {
 }
 
 #[test]
+fn a_refusal_of_the_store_is_shown_without_the_token_that_it_repeats() {
+    let mut setup = Setup::new();
+    let (s3, (listen, address)) = (MockS3::attach(&mut setup), pages(&setup));
+    s3.state().names_false_versions = true;
+    let follower = setup.follow(&listen, "stored a base");
+    s3.state().fault = Fault::Expired;
+    setup.put("k", "v");
+    wait_for("ExpiredToken", || page(&address, "/health"));
+    follower.logs("ExpiredToken");
+    let shown = follower.log() + &page(&address, "/health");
+    assert!(!shown.contains("of the session") && !shown.contains("keeps versions"), "{shown}");
+}
+
+#[test]
 fn an_idle_follower_writes_little_and_readers_still_tell_whether_it_runs() {
     let setup = Setup::new();
     let (listen, address) = pages(&setup);

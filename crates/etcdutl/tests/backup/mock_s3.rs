@@ -14,6 +14,8 @@ pub(crate) enum Fault {
     None,
     /// Refuses writes until an object is deleted.
     Full,
+    /// Refuses writes, and repeats the session token as S3 does.
+    Expired,
     /// Closes each connection without an answer.
     Unreachable,
     /// Stores segments, but never confirms them.
@@ -35,6 +37,8 @@ pub(crate) struct State {
     pub(crate) held_reads: usize,
     /// As with Object Lock, writes need a checksum and make versions.
     pub(crate) is_locked: bool,
+    /// As with R2, only the answer to a write names a version.
+    pub(crate) names_false_versions: bool,
     objects: BTreeMap<String, Vec<u8>>,
 }
 
@@ -92,7 +96,9 @@ impl MockS3 {
             {
                 body.truncate(body.len() / 2);
             }
-            let version = if is_locked { "x-amz-version-id: 1\r\n" } else { "" };
+            let has_version =
+                is_locked || self.state().names_false_versions && line.starts_with("PUT");
+            let version = if has_version { "x-amz-version-id: 1\r\n" } else { "" };
             if fault == Fault::Slow && line.starts_with("PUT") && line.contains("/segment-") {
                 continue;
             }
@@ -125,6 +131,13 @@ impl State {
                 return self.objects.get(key).map_or((404, Vec::new()), |it| (200, it.clone()));
             }
             ("PUT", Fault::Full) => return (403, b"QuotaExceeded".into()),
+            ("PUT", Fault::Expired) => {
+                return (
+                    400,
+                    b"<Error><Code>ExpiredToken</Code><Token-0>of the session</Token-0></Error>"
+                        .into(),
+                );
+            }
             ("PUT", _) => drop(self.objects.insert(key.to_owned(), body)),
             (_, Fault::IgnoresDeletes) => {}
             (_, Fault::DeletesLeft(0)) => return (403, b"AccessDenied".into()),
