@@ -25,6 +25,8 @@ use crate::progress;
 
 const RESTORE: &str = "If other members are sound, replace this one. Otherwise `etcdutl backup restore` makes a new data directory, \
     without the writes that the backup lacks.";
+/// Where self-healing, too, keeps the database that it has replaced last.
+const ASIDE: &str = "member/damaged/snap";
 /// How many rows a compaction removes in one commit.
 const COMPACTION_ROWS: usize = 10_000;
 
@@ -49,15 +51,21 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         true => (0, false),
         false => repair(&session, &member)?,
     };
+    let folder = member.data_dir.display();
     match (pages, is_rebuilt) {
         _ if session.is_json => {
             writeln!(out, "{}", json!({ "mended_pages": pages, "rebuilt": is_rebuilt }))
         }
-        (0, false) => writeln!(out, "Found no damage; nothing was changed."),
+        (0, false) => writeln!(
+            out,
+            "Found no damage in {folder}. Nothing was changed, and the backup was not read."
+        ),
         (_, false) => writeln!(out, "Mended pages: {pages}. Start the member."),
-        (_, true) => {
-            writeln!(out, "Rebuilt the database from the backup and the log. Start the member.")
-        }
+        (_, true) => writeln!(
+            out,
+            "Rebuilt the database from the backup and the log. Start the member. The old file, if there was one, is now \
+             {folder}/{ASIDE}/db; delete it when you have checked the data."
+        ),
     }?;
     Ok(())
 }
@@ -71,8 +79,9 @@ fn repair(session: &Session<'_>, member: &Member) -> Result<(usize, bool)> {
     let (theirs, own) = (target.timeline.id.cluster, member.ids.cluster_id);
     if theirs != own {
         let message = format!("the backup is of the cluster {theirs:x}, and the member of {own:x}");
-        return Err(Failure::new(message)
-            .with_advice("Check the store, or choose a timeline with --timeline."));
+        return Err(Failure::new(message).with_advice(
+            "Check the store, --data-dir and --wal-dir, or choose a timeline with --timeline.",
+        ));
     }
     let mut stop = session.runtime.block_on(async { Stop::new() })?;
     let mut draft_of = |target: &Target<'_>| {
@@ -125,7 +134,7 @@ impl Member {
         let data_dir = path_flag(input, "data-dir").unwrap_or(Path::new(".")).to_owned();
         let wal_dir = path_flag(input, "wal-dir")
             .map_or_else(|| database::wal_dir(&data_dir), Path::to_owned);
-        if !wal::exists(&OsDisk, &wal_dir)? {
+        if data_dir.is_file() || !wal::exists(&OsDisk, &wal_dir)? {
             let advice = "Check --data-dir, and pass --wal-dir if the member has that flag. A lost log cannot be repaired.";
             let failure = Failure::new(format!("there is no log in {}", wal_dir.display()));
             return Err(failure.with_advice(advice).with_advice(RESTORE));
@@ -172,7 +181,7 @@ impl Member {
             |path: &Path| platform::keep_owner(path, &owned).map_err(Failure::disk("chown", path));
         keep_owner(&draft.0)?;
         if path.exists() {
-            let aside = self.data_dir.join("member/damaged/snap");
+            let aside = self.data_dir.join(ASIDE);
             OsDisk.create_dir_all(&aside, 0o700).map_err(Failure::disk("mkdir", &aside))?;
             aside.ancestors().take(2).try_for_each(keep_owner)?;
             fs::rename(&path, aside.join("db")).map_err(Failure::disk("rename", &path))?;

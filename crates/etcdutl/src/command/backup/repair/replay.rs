@@ -104,8 +104,8 @@ fn compare(member: &Member, rebuilt: &Reader) -> Result<i64> {
     }
     match differing {
         Some(revision) => Err(Failure::new(format!(
-            "the backup and the member differ at revision {revision}, so they have different histories. `backup list` may show \
-             another timeline"
+            "the backup and the member differ at revision {revision}, so they have different histories. Check that this is \
+             the member's own store, and restore nothing from another. `backup list` may show another timeline"
         ))),
         None => Ok(newest),
     }
