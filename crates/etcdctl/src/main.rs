@@ -38,6 +38,7 @@ use crate::session::Session;
 use crate::terminal::{Paint, Style};
 
 fn main() -> ExitCode {
+    stdio::stop::end_first_process_on_signal();
     let words = stdio::words::arguments();
     let arguments = words.get(1..).unwrap_or_default();
     if stdio::version::is_flag(arguments) {

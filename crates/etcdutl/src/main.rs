@@ -24,6 +24,7 @@ use cobra::Outcome;
 use stdio::output;
 
 fn main() -> ExitCode {
+    stdio::stop::end_first_process_on_signal();
     let words = stdio::words::arguments();
     let arguments = words.get(1..).unwrap_or_default();
     if stdio::version::is_flag(arguments) {

@@ -1,11 +1,33 @@
 //! Waits until the user or the system asks the program to end.
 
 use std::io;
+#[cfg(unix)]
+use std::sync::atomic::{AtomicBool, Ordering};
+#[cfg(unix)]
+use std::sync::{Arc, LazyLock};
 
 #[cfg(unix)]
 use tokio::signal::unix::{Signal, SignalKind, signal};
 #[cfg(windows)]
 use tokio::signal::windows::{self, CtrlBreak, CtrlC, CtrlClose, CtrlShutdown};
+
+/// Whether no [`Stop`] has been made yet. Like the handlers of signals, this belongs to the whole process.
+#[cfg(unix)]
+static IS_UNCAUGHT: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
+
+/// Lets Ctrl-C and SIGTERM end the first process of a container, until a [`Stop`] catches them. The kernel ends any other
+/// process by itself. The exit code is 128 plus the signal's number.
+pub fn end_first_process_on_signal() {
+    #[cfg(unix)]
+    if std::process::id() == 1 {
+        for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
+            let is_uncaught = Arc::clone(&IS_UNCAUGHT);
+            // This fails only for signals that cannot be caught.
+            let _ =
+                signal_hook::flag::register_conditional_shutdown(signal, 128 + signal, is_uncaught);
+        }
+    }
+}
 
 /// Catches Ctrl-C and SIGTERM. On Windows it catches Ctrl-C, Ctrl-Break, the closing of the console and a shutdown.
 #[derive(Debug)]
@@ -19,6 +41,8 @@ impl Stop {
     pub fn new() -> io::Result<Self> {
         #[cfg(unix)]
         let requests = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        #[cfg(unix)]
+        IS_UNCAUGHT.store(false, Ordering::SeqCst);
         #[cfg(windows)]
         let requests = (
             windows::ctrl_c()?,

@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use client::Error;
 use stdio::words::os_str;
-use tokio::signal::ctrl_c;
 
+use super::concurrency::Stop;
 use crate::exit::{Exit, INTERRUPTED, as_in_etcd};
 use crate::log;
 use crate::output;
@@ -45,6 +45,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     let begun = Instant::now();
     let bar = terminal::bar("snapshot", Unit::Bytes);
     let mut has_begun = false;
+    let mut stop = session.wait(async { Stop::new() })?;
     let saved = session.wait(async {
         let saving = client.snapshot_save(&file, |progress| {
             if !has_begun {
@@ -60,7 +61,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
         tokio::select! {
             saved = saving => Some(saved),
             // Dropping the future deletes the partial file.
-            _ = ctrl_c() => None,
+            () = stop.wait() => None,
         }
     });
     bar.finish_and_clear();
