@@ -93,6 +93,11 @@ post() { page "$1" "/v3/$2" --data "$3" "${@:4}"; }
 # status URL: prints the HTTP status of a page, or 000 if there is no answer.
 status() { curl --silent --max-time 60 --output /dev/null --write-out '%{http_code}' "$1" || true; }
 
+# our_ctl N ARGUMENT...: runs the etcdctl beside the server under test against a member.
+our_ctl() {
+    "$(dirname "$etcd")/etcdctl" --endpoints "$(client_url "$1")" --dial-timeout 30s --command-timeout 60s "${@:2}"
+}
+
 # metric N NAME: prints the sum of a metric's series.
 metric() {
     page "$1" /metrics | awk -v name="$2" '$1 == name || index($1, name "{") == 1 { sum += $NF } END { printf "%d\n", sum }'

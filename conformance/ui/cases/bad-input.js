@@ -30,7 +30,7 @@ module.exports = {
     await etcd.put('/large/a', lines);
     await tab.use(link);
     await tab.show('/large/a');
-    await tab.reads(tab.detail, 'Only the beginning of 3.3 MiB is shown');
+    await tab.reads(tab.detail, 'Only the beginning of 3.5 MB is shown');
     const shown = tab.role('region', 'Value').locator('code');
     const before = await shown.count();
     await tab.detail.getByText('Show more').click();

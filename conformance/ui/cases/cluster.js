@@ -10,8 +10,8 @@ module.exports = {
     await tab.use(link);
     await tab.screen('Cluster');
     const main = tab.page.getByRole('main');
-    await tab.reads(tab.role('table', 'Members'), new RegExp(`m1.*Leader${etcd.url}3\\.7`));
-    await tab.reads(main, /Healthy.* of 2\.0 GiB.*Forecast(No growth|Grew by)/);
+    await tab.reads(tab.role('table', 'Members'), new RegExp(`m1.*Leader${etcd.url}3\\.7.\\d+ quorate`));
+    await tab.reads(main, /Healthy.* of 2\.1 GB.*Forecast(No growth|Grew by)/);
     const alarm = { memberID: (await etcd.call('maintenance/status')).header.member_id, alarm: 'NOSPACE' };
     await etcd.call('maintenance/alarm', { ...alarm, action: 'ACTIVATE' });
     try {
@@ -38,12 +38,12 @@ module.exports = {
       await shows('Operations a second', /Puts (?!0Deletes)[\d.,]+Deletes.*0(\d\d:\d\d:\d\d){3}$/);
       await shows('Mean latency', /Requests [\d.]+ [µm]?s.*sync [\d.]+ [µm]?s/);
     });
-    await tab.reads(tab.role('figure', 'Size'), /File [\d.]+ [KM]iBIn use/);
+    await tab.reads(tab.role('figure', 'Size'), /File [\d.]+ [kM]BIn use/);
     const tops = await tab.page.evaluate(async () => {
       const { roundUp } = await import('./chart.js');
-      return [roundUp(2), roundUp(130), roundUp(999), roundUp(0.0031), roundUp(3 << 20, 1024), roundUp(900 << 10, 1024)];
+      return [roundUp(2), roundUp(130), roundUp(999), roundUp(0.0031), roundUp(3 << 20), roundUp(900 << 10)];
     });
-    assert.deepEqual(tops, [2, 200, 1000, 0.004, 4 << 20, 1 << 20]);
+    assert.deepEqual(tops, [2, 200, 1000, 0.004, 4e6, 1e6]);
   },
 
   async 'the doctor reports on request, with evidence and a remedy'({ tab, cluster, ui }) {

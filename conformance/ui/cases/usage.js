@@ -43,13 +43,13 @@ module.exports = {
     await tab.screen('Usage');
     await tab.press('Measure');
     const rows = tab.role('table', 'Largest folders and keys').locator('tbody tr');
-    await tab.reads(rows, /^\/244 KiB201240\napp\/195 KiB200200\na\/146 KiB150150\n/);
-    await tab.reads(rows, `${MARKUP}48.8 KiB140`);
+    await tab.reads(rows, /^\/250 kB201240\napp\/200 kB200200\na\/150 kB150150\n/);
+    await tab.reads(rows, `${MARKUP}50 kB140`);
     await tab.role('radio', 'Writes').check();
-    await tab.reads(rows, /\nb\/48.8 KiB5050\n<img/);
+    await tab.reads(rows, /\nb\/50 kB5050\n<img/);
     await tab.role('link', 'app/').click();
     await tab.press('Show sizes');
-    await tab.lists(rows, ['a/146 KiB150150', 'b/48.8 KiB5050']);
+    await tab.lists(rows, ['a/150 kB150150', 'b/50 kB5050']);
 
     const size = async () => Number((await etcd.call('maintenance/status')).dbSize);
     await eventually(async () => assert.ok(await size() > 2_000_000));

@@ -49,6 +49,14 @@ pub fn translate(data: &[u8]) -> Option<Bytes> {
     Some(Bytes::from(translated.encode_to_vec()))
 }
 
+/// Whether an entry writes a client's key through the API v2.
+#[must_use]
+pub fn writes_v2_key(data: &[u8]) -> bool {
+    let is_write =
+        |it: StoreRequest<'_>| matches!(it.method, b"PUT" | b"POST") && it.path.starts_with(b"/1/");
+    StoreRequest::read(data).is_some_and(is_write)
+}
+
 /// The member and the attributes that an entry publishes, in the old format or in today's.
 #[must_use]
 pub fn published(data: &[u8]) -> Option<(u64, Attributes)> {

@@ -25,6 +25,24 @@ fn strings<S: Into<String>>(urls: impl IntoIterator<Item = S>) -> Vec<String> {
 }
 
 impl Client {
+    /// The advertised URLs at which this client may ask a member directly, the most promising first.
+    ///
+    /// If all endpoints of the client have TLS, so have these, because its password or token would otherwise travel in plain
+    /// text. A Unix socket leads to a member only on its own machine, so it counts only if an endpoint is one, too.
+    #[must_use]
+    pub fn urls_of(&self, member: &Member) -> Vec<String> {
+        let endpoints = self.endpoints();
+        let is_secure = |url: &String| self.caller().is_secure(url);
+        let is_socket = |url: &String| url.starts_with("unix:") || url.starts_with("unixs:");
+        let needs_tls = endpoints.iter().all(is_secure);
+        let takes_sockets = endpoints.iter().any(is_socket);
+        let mut urls = member.client_urls.clone();
+        urls.retain(|url| (is_secure(url) || !needs_tls) && (takes_sockets || !is_socket(url)));
+        let prefers_tls = endpoints.iter().any(is_secure);
+        urls.sort_by_key(|url| is_secure(url) != prefers_tls);
+        urls
+    }
+
     /// Adds a member with a vote. It must then be started with these peer URLs.
     ///
     /// If the future is dropped, the request may or may not take effect.

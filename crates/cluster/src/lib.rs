@@ -20,6 +20,7 @@ mod names;
 mod persist;
 mod proposal;
 mod reconfiguration;
+mod redundancy;
 pub mod releases;
 mod repair;
 mod url;
@@ -41,6 +42,7 @@ pub use persist::{
 };
 pub use proposal::{PeerRelease, ProposalError, check_room_for_learner, learner_limit};
 pub use reconfiguration::{Connected, ReconfigurationError};
+pub use redundancy::Partner;
 pub use repair::{Correction, LoggedMembers};
 pub use url::Url;
 pub use version::Version;

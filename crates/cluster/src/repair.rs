@@ -29,6 +29,7 @@ pub struct LoggedMembers {
     described: BTreeMap<u64, Member>,
     /// The members whose addition or new peer URLs may have been refused. They are described with all URLs that they may have.
     doubtful: BTreeSet<u64>,
+    has_v2_keys: bool,
 }
 
 /// How a wrong row was corrected.
@@ -57,13 +58,20 @@ impl LoggedMembers {
     /// The members of a snapshot. `data` is that of the `.snap` file; it may be empty.
     #[must_use]
     pub fn new(conf_state: &ConfState, data: &[u8]) -> Self {
-        let members = v2store::members(data).into_iter();
+        let (members, has_v2_keys) = v2store::read(data);
         Self {
             voters: conf_state.voters.iter().copied().collect(),
             learners: conf_state.learners.iter().copied().collect(),
-            described: members.map(|member| (member.id, member)).collect(),
+            described: members.into_iter().map(|member| (member.id, member)).collect(),
             doubtful: BTreeSet::new(),
+            has_v2_keys,
         }
+    }
+
+    /// Whether the snapshot has keys that clients wrote through the API v2.
+    #[must_use]
+    pub fn has_v2_keys(&self) -> bool {
+        self.has_v2_keys
     }
 
     /// Applies a change that came after the snapshot.

@@ -81,20 +81,24 @@ impl StoredNode {
     }
 }
 
-/// Reads the members in the data of a `.snap` file; an empty list if the data is not a v2 store.
-pub(crate) fn members(data: &[u8]) -> Vec<Member> {
+/// Reads the members in the data of a `.snap` file, and whether it has keys of clients. Data that is no v2 store has neither.
+pub(crate) fn read(data: &[u8]) -> (Vec<Member>, bool) {
     #[derive(Deserialize)]
     struct Stored {
         #[serde(rename = "Root")]
         root: StoredNode,
     }
-    let Ok(Stored { root }) = serde_json::from_slice(data) else { return Vec::new() };
+    let Ok(Stored { root }) = serde_json::from_slice(data) else { return (Vec::new(), false) };
+    let keys = root.at(&["1"]).and_then(|node| node.children.as_ref());
     let members = root.at(&["0", "members"]).and_then(|node| node.children.as_ref());
     let member = |(id, node): (&String, &StoredNode)| {
         let id = u64::from_str_radix(id, 16).ok()?;
         node.member(id)
     };
-    members.into_iter().flatten().filter_map(member).collect()
+    (
+        members.into_iter().flatten().filter_map(member).collect(),
+        keys.is_some_and(|it| !it.is_empty()),
+    )
 }
 
 impl Store {

@@ -17,6 +17,8 @@ pub(crate) struct Facts {
     pub(crate) members: Result<Vec<Member>, Failure>,
     pub(crate) hashes: Hashes,
     pub(crate) ports: Vec<Port>,
+    /// A sentence about each member that has keys of the API v2.
+    pub(crate) v2_keys: Vec<String>,
 }
 
 /// Why a request has no answer.
@@ -64,7 +66,7 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// A member publishes its client URLs at its first start.
+    /// A member publishes its client URLs at its first start. A shadow has none, and never counts as started.
     pub(crate) fn has_started(&self) -> bool {
         !self.entry.client_urls.is_empty() || self.observation.is_ok()
     }

@@ -1,7 +1,7 @@
 //! Asks the members for the facts. No request here adds an entry to the log: alarms are taken from the status, because
 //! the call that lists them needs a quorum.
 
-mod certificates;
+pub(crate) mod certificates;
 mod hashes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,10 +32,10 @@ pub(crate) async fn gather(client: &Client, options: &Options) -> Facts {
     let cluster_id = first.map_or(0, |identity| identity.cluster_id);
     let members = match newest_list(client, &statuses, cluster_id).await {
         Ok(entries) => {
-            let advertised = entries.iter().flat_map(|entry| client_urls(entry, &given));
+            let advertised = entries.iter().flat_map(|entry| client_urls(client, entry));
             let new = advertised.filter(|url| !statuses.contains_key(url)).collect();
             statuses.extend(ask_statuses(client, new).await);
-            let find = |entry| find(entry, cluster_id, &given, &statuses);
+            let find = |entry| find(client, entry, cluster_id, &statuses);
             Ok(observe(client, entries.into_iter().map(find).collect(), options).await)
         }
         Err(failure) => Err(failure),
@@ -43,7 +43,14 @@ pub(crate) async fn gather(client: &Client, options: &Options) -> Facts {
     let listed = members.as_deref().unwrap_or_default();
     let hashes = hashes::gather(client, listed, options).await;
     let ports = certificates::gather(&given, listed, options).await;
-    Facts { endpoints, cluster_id, members, hashes, ports }
+    let v2_keys = join_all(listed.iter().map(|member| v2_keys(client, member))).await;
+    let v2_keys = v2_keys.into_iter().flatten().collect();
+    Facts { endpoints, cluster_id, members, hashes, ports, v2_keys }
+}
+
+async fn v2_keys(client: &Client, member: &Member) -> Option<String> {
+    let seen = member.observation.as_ref().ok()?;
+    crate::v2_keys(client, &member.name(), &seen.url, &seen.last.status.version).await
 }
 
 impl From<client::Error> for Failure {
@@ -116,13 +123,9 @@ async fn list(member: &Client) -> Result<Vec<Entry>, Failure> {
     }
 }
 
-/// The advertised URLs that may be contacted. Those of Unix sockets lead to the member only on its own machine. If the
-/// user's endpoints have TLS, the token is not sent without.
-fn client_urls(entry: &Entry, given: &[String]) -> Vec<String> {
-    let needs_tls = given.iter().all(|url| url.starts_with("https://"));
-    let is_usable =
-        |url: &&String| url.starts_with("https://") || url.starts_with("http://") && !needs_tls;
-    entry.client_urls.iter().filter(is_usable).take(URLS_MAX).cloned().collect()
+/// The advertised URLs that are contacted.
+fn client_urls(client: &Client, entry: &Entry) -> Vec<String> {
+    client.urls_of(entry).into_iter().take(URLS_MAX).collect()
 }
 
 /// A member, and where it answers.
@@ -133,13 +136,14 @@ struct Found {
 }
 
 /// Chooses the URL of a member. An advertised one comes first, because a given endpoint may be a load balancer.
-fn find(entry: Entry, cluster_id: u64, given: &[String], statuses: &Statuses) -> Found {
+fn find(client: &Client, entry: Entry, cluster_id: u64, statuses: &Statuses) -> Found {
+    let given = client.endpoints();
     let own = Identity { cluster_id, member_id: entry.id };
     let identity = |url: &String| statuses.get(url)?.as_ref().ok().map(Identity::of);
-    let advertised = client_urls(&entry, given);
+    let advertised = client_urls(client, &entry);
     let others = advertised.iter().filter_map(|url| Some((url.clone(), identity(url)?)));
     let wrong_urls = others.filter(|(_, found)| *found != own).collect();
-    let url = advertised.iter().chain(given).find(|url| identity(url) == Some(own));
+    let url = advertised.iter().chain(&given).find(|url| identity(url) == Some(own));
     let url = url.cloned().ok_or_else(|| match advertised.first() {
         Some(url) => match &statuses[url] {
             Ok(_) => Failure::new(format!("another member answers at {url}")),

@@ -127,7 +127,7 @@ impl<'a> Cluster<'a> {
             .windows(2)
             .any(|pair| pair[0].last.status.version != pair[1].last.status.version)
         {
-            steps.push("# The members run different releases, so the majority proves nothing. Follow \"When members differ\" in docs/migration.md.".to_owned());
+            steps.push("# The members run different releases, so the majority proves nothing. Follow When members differ in docs/migration.md.".to_owned());
             return steps;
         }
         let other = self
@@ -136,7 +136,7 @@ impl<'a> Cluster<'a> {
             .find(|seen| seen.member.entry.id != member.entry.id && !seen.member.entry.is_learner);
         let Some(other) = other else {
             return vec![
-                "# No other voter answers. Restore a snapshot with `etcdutl snapshot restore`."
+                "# No other voter answers. Restore a snapshot with etcdutl snapshot restore."
                     .to_owned(),
             ];
         };
@@ -148,7 +148,7 @@ impl<'a> Cluster<'a> {
                 "member add --learner --peer-urls={peer_urls} -- {}",
                 shell_word(&member.name())
             )),
-            "# Start it with the variables that this prints, and promote it with `etcdctl member promote`.".to_owned(),
+            "# Start it with the variables that this prints, and promote it with etcdctl member promote.".to_owned(),
         ]);
         steps
     }

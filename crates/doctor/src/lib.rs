@@ -11,13 +11,17 @@ mod metrics;
 mod releases;
 mod report;
 mod text;
+mod v2;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub use check::Check;
+pub use gather::certificates::common_name_at;
 pub use releases::unsafe_releases;
 pub use report::{Finding, NotChecked, Report, Severity};
+pub use text::comment;
+pub use v2::v2_keys;
 
 /// What to examine, and how patiently.
 #[derive(Clone, Debug)]

@@ -28,6 +28,19 @@ pub(crate) fn shell_word(text: &str) -> String {
     }
 }
 
+/// A line of a remedy that only explains. An interactive zsh has no comments: it looks for a command `#`, and first expands the
+/// rest of the line. So a text with anything that a shell acts on is quoted.
+#[must_use]
+pub fn comment(text: &str) -> String {
+    if text.chars().all(|c| c.is_alphanumeric() || " /:.,_-=%+@".contains(c)) {
+        format!("# {text}")
+    } else if text.contains(['"', '$', '`', '\\', '!']) {
+        format!("# {}", shell_word(text))
+    } else {
+        format!("# \"{text}\"")
+    }
+}
+
 pub(crate) fn size(bytes: i64) -> String {
     gotext::size(bytes.max(0).unsigned_abs())
 }

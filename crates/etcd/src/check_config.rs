@@ -6,25 +6,26 @@
 //! DIFF(etcd): etcd has no such command.
 
 mod env_file;
+mod pod;
+mod source;
 #[cfg(test)]
 mod tests;
+mod unit;
 mod warnings;
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use cobra::goflag::UsageError;
 use serde_json::{Value, json};
 use server::{LaunchOptions, StartError};
 
+use self::source::{Launch, Source};
 use crate::options::{self, Options, Refusal, Request};
 use crate::{Environment, commandline};
 
-pub(crate) const USAGE: &str = "  etcd check-config [--env-file=PATH]... [flags]
+pub(crate) const USAGE: &str = "  etcd check-config [--env-file=PATH... | --unit=NAME | --pod=PATH | --pid=ID] [flags]
     Print in JSON whether a server would start with these settings, without starting it. See also `etcdctl doctor config`.
 ";
-
-const ENV_FILE: &str = "--env-file=";
 
 /// An error or a warning about the settings.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -55,47 +56,42 @@ impl Problem {
     }
 }
 
-/// Exits with 0 if the member would start, with 1 if not, and with 2 if an environment file cannot be read.
+/// Exits with 0 if the member would start, with 1 if not, and with 2 if the source of the settings cannot be read.
 pub(crate) fn main(arguments: &[String], own_environment: Environment) -> ExitCode {
-    let files: Vec<&str> = arguments.iter().map_while(|it| it.strip_prefix(ENV_FILE)).collect();
-    let flags = &arguments[files.len()..];
+    let sources: Vec<_> = arguments.iter().map_while(|it| Source::parse(it)).collect();
+    let flags = &arguments[sources.len()..];
     if matches!(commandline::parse(flags), Err(UsageError::Help)) {
         print!("Usage:\n\n{USAGE}");
         return ExitCode::SUCCESS;
     }
-    let read = match files.is_empty() {
-        true => Ok((own_environment, Vec::new())),
-        false => read_env_files(&files),
-    };
-    let (environment, mut problems) = match read {
-        Ok(read) => read,
+    let mut launch = match read_launch(&sources, own_environment) {
+        Ok(launch) => launch,
         Err(why) => {
             eprintln!("{why}");
             return ExitCode::from(crate::EXIT_USAGE);
         }
     };
-    problems.extend(check(flags, &environment));
+    launch.flags.extend_from_slice(flags);
+    let mut problems: Vec<_> = launch.warnings.into_iter().map(Problem::warning).collect();
+    problems.extend(check(&launch.flags, &launch.variables.into_iter().collect()));
     let starts = problems.iter().all(|problem| !problem.stops_start);
     let problems: Vec<Value> = problems.iter().map(Problem::to_json).collect();
     println!("{}", json!({"starts": starts, "problems": problems}));
     if starts { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// The variables of the files, which take the place of this process's own, and warnings about them.
-fn read_env_files(paths: &[&str]) -> Result<(Environment, Vec<Problem>), String> {
-    let mut variables = BTreeMap::new();
-    let mut problems = Vec::new();
-    for path in paths {
-        let in_file = |why: String| format!("{path}: {why}");
-        let bytes = crate::file::read_bytes(path).map_err(|err| in_file(gotext::os_error(&err)))?;
-        let warnings = env_file::read(&bytes, &mut variables).map_err(in_file)?;
-        problems.extend(warnings.into_iter().map(in_file).map(Problem::warning));
+/// The settings of the sources, which take the place of this process's own variables.
+fn read_launch(sources: &[Source<'_>], own: Environment) -> Result<Launch, String> {
+    if sources.is_empty() {
+        return Ok(Launch { variables: own.into_iter().collect(), ..Launch::default() });
     }
-    variables.retain(|name, _| name.starts_with("ETCD_"));
-    if variables.is_empty() {
-        return Err(format!("{}: no variable begins with ETCD_", paths.join(", ")));
+    let mut launch = source::read(sources)?;
+    launch.variables.retain(|name, _| name.starts_with("ETCD_"));
+    if let Some(directory) = &launch.directory {
+        let failed = |error| format!("{}: {}", directory.display(), gotext::os_error(&error));
+        std::env::set_current_dir(directory).map_err(failed)?;
     }
-    Ok((variables.into_iter().collect(), problems))
+    Ok(launch)
 }
 
 fn check(arguments: &[String], environment: &Environment) -> Vec<Problem> {

@@ -6,7 +6,7 @@
 
 mod go_fields;
 mod value;
-mod yaml;
+pub(crate) mod yaml;
 
 use std::fs::File;
 use std::io::{self, Read as _};

@@ -121,7 +121,13 @@ impl LiveSettings {
             _ => None,
         });
         let unknown_keys: Vec<String> = unknown_keys.take(UNKNOWN_KEYS_MAX).collect();
-        let in_file = contents.values;
+        let mut in_file = contents.values;
+        // A setting that counts beside the file stays as it is.
+        let beside = self.values.0.iter().filter(|given| {
+            given.setting.is(&table::MAX_CLUSTER_VERSION)
+                && !matches!(given.source, Source::File { .. })
+        });
+        in_file.0.splice(..0, beside.cloned());
         let dropped_list = REVOCATION_LISTS
             .into_iter()
             .find(|list| in_file.get(list).is_none() && self.values.get(list).is_some());

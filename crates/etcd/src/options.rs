@@ -17,7 +17,7 @@ use cobra::goflag::UsageError;
 use platform::default_host;
 use server::log::{LogOptions, Output};
 use server::{Config, DebugPages};
-use settings::{Destination, ExtraSettings, Values, table};
+use settings::{Declaration, Destination, ExtraSettings, Given, Source, Values, table};
 
 use crate::commandline;
 pub(crate) use note::Note;
@@ -92,8 +92,9 @@ pub(crate) fn read(
     let file = values.non_empty(&table::CONFIG_FILE);
     let file = file.or(variable.map(|(_, path)| path.as_str()).filter(|path| !path.is_empty()));
     if let Some(path) = file.map(str::to_owned) {
-        // A configuration file replaces all flags and variables.
+        // A configuration file replaces all flags and variables, except for the held version.
         options.notes.extend(Note::ignored_beside_file(&values, environment));
+        let held = held_version(&values, environment);
         values = Values::default();
         options.notes.push(Note::File(path.clone()));
         options.file = Some(path.clone());
@@ -103,6 +104,15 @@ pub(crate) fn read(
                 options.notes.extend(contents.notes);
             }
             Err(why) => errors.push(why),
+        }
+        if let Some(held) = held {
+            match values.non_empty(held.setting) {
+                None => values.0.push(held),
+                Some(in_file) if in_file == held.text => {}
+                Some(in_file) => {
+                    errors.push(format!("{held} contradicts {in_file} in {path}; remove one"))
+                }
+            }
         }
     } else {
         environment::merge(&mut values, environment, &mut options.notes, &mut errors)?;
@@ -119,6 +129,16 @@ pub(crate) fn read(
     options.fill(&values, errors);
     options.values = values;
     Ok(Request::Run(Box::new(options)))
+}
+
+/// `--max-cluster-version` or its variable. Ignoring it would let the cluster's version rise, which cannot be undone.
+fn held_version(flags: &Values, environment: &[(String, String)]) -> Option<Given> {
+    let setting: &'static Declaration = &table::MAX_CLUSTER_VERSION;
+    let flag = flags.non_empty(setting).map(|text| (text, Source::CommandLine));
+    let variable =
+        environment.iter().find(|(name, text)| *name == setting.variable() && !text.is_empty());
+    let (text, source) = flag.or(variable.map(|(_, text)| (text.as_str(), Source::Variable)))?;
+    Some(Given { setting, text: text.to_owned(), source })
 }
 
 /// Checks and converts the values of a running member.

@@ -81,6 +81,11 @@ impl Access {
         }
     }
 
+    /// Whether the client has a token that does not name its user, as a simple token does not.
+    pub(crate) fn has_nameless_token(&self) -> bool {
+        matches!(self.credentials, Credentials::Token(_)) && self.user_name().is_none()
+    }
+
     /// The server at an endpoint, for the log.
     pub(crate) fn peer(&self, endpoint: &str) -> Peer {
         let lowercase = endpoint.to_ascii_lowercase();

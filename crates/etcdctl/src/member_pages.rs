@@ -4,7 +4,7 @@ use gotext::json;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::command::endpoint::endpoints;
+use crate::command::endpoint::safe_endpoints;
 use crate::debug_page::{self, DebugPage};
 use crate::exit::{BAD_ARGUMENTS, BAD_FEATURE, ERROR, Exit};
 use crate::output;
@@ -53,7 +53,7 @@ pub(crate) fn ask_each<T: DeserializeOwned>(
         return Err(Exit::new(BAD_FEATURE, what));
     }
     let (mut answers, mut result) = (Vec::new(), Ok(()));
-    for endpoint in endpoints(session).map_err(Exit::printable)? {
+    for endpoint in safe_endpoints(session).map_err(Exit::printable)? {
         let answer = match session.client_at(&endpoint) {
             Ok(client) => {
                 session.wait(page.ask(&client, &endpoint, json_body)).map_err(|why| (ERROR, why))

@@ -48,9 +48,9 @@ pub use heap::trim_heap;
 pub use layered::{Call, Layer, Layered, LayeredFile};
 pub use mem::{Fault, Losses, MemDisk, MemFile, MemMap, Moment, Operation, Survival, Unsynced};
 pub use os::{OsDisk, OsFile, OsMap};
+pub use process::{ProcessStart, end_with_parent, process_scope, process_state};
 #[cfg(unix)]
-pub use process::raise_descriptor_limit;
-pub use process::{end_with_parent, process_scope, process_state};
+pub use process::{host_name, raise_descriptor_limit};
 pub use resources::Resources;
 #[cfg(unix)]
 pub use socket::limit_unsent;

@@ -1,7 +1,8 @@
 //! This process's limits, and the state of other processes.
 
-use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
+use std::{fs, io};
 
 /// Raises the soft limit on descriptors as far as the system permits, as Go's runtime does. The usual limit, 1,024 on Linux
 /// and 256 on macOS, leaves room for few clients. After a failure the old limit applies.
@@ -49,6 +50,43 @@ pub fn end_with_parent(command: &mut Command) -> &mut Command {
         unsafe { command.pre_exec(arm) };
     }
     command
+}
+
+/// What a running process was started with.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ProcessStart {
+    /// Its program and arguments.
+    pub arguments: Vec<String>,
+    /// Its variables, each as `NAME=value`.
+    pub variables: Vec<String>,
+    /// A path that leads to its working directory.
+    pub directory: PathBuf,
+}
+
+impl ProcessStart {
+    /// Reads that of a process. Only Linux tells.
+    ///
+    /// # Errors
+    /// If there is no such process, or it belongs to another user.
+    pub fn of(process: u32) -> io::Result<Self> {
+        if !crate::is_linux() {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        let list = |name| -> io::Result<Vec<String>> {
+            let bytes = fs::read(format!("/proc/{process}/{name}"))?;
+            Ok(String::from_utf8_lossy(&bytes).split_terminator('\0').map(Into::into).collect())
+        };
+        let directory = format!("/proc/{process}/cwd").into();
+        Ok(Self { arguments: list("cmdline")?, variables: list("environ")?, directory })
+    }
+}
+
+/// The name of this machine.
+#[cfg(unix)]
+#[must_use]
+pub fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 /// Identifies this boot of the machine, and the namespaces that give processes their ids and times. Only Linux tells.

@@ -46,6 +46,8 @@ pub struct Restart<D: Disk> {
 /// The state of a member that has been started before.
 #[derive(Debug)]
 pub struct State {
+    /// Whether the last snapshot or the log has keys of the API v2, which are not kept.
+    pub has_v2_keys: bool,
     /// The members.
     pub cluster: Cluster,
     /// Corrections of member rows that an old release had stored wrongly.
@@ -101,10 +103,13 @@ pub fn restart<D: Disk>(
         let mut cluster = Cluster::restore(&backend)?;
         cluster.set_ids(replay.metadata.node_id, replay.metadata.cluster_id);
         let mut corrections = Vec::new();
+        let mut has_v2_keys = false;
         if LoggedMembers::count_in(&backend.reader())?
             && let Some(logged) = logged_members(snapshotter, &record, &replay.entries, applied)?
         {
             corrections = cluster.correct(&logged, &mut backend)?;
+            has_v2_keys = logged.has_v2_keys()
+                || replay.entries.iter().any(|entry| apply::legacy::writes_v2_key(&entry.data));
         }
         let conf_state = cluster.conf_state();
         let boot = Boot::Restart {
@@ -114,7 +119,7 @@ pub fn restart<D: Disk>(
             conf_state: conf_state.clone(),
             applied,
         };
-        Some(State { cluster, corrections, conf_state, boot })
+        Some(State { cluster, corrections, has_v2_keys, conf_state, boot })
     } else {
         None
     };

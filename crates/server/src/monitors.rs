@@ -4,3 +4,4 @@ pub(crate) mod cluster_version;
 pub(crate) mod corruption;
 pub(crate) mod defrag_turns;
 pub(crate) mod peer_releases;
+pub(crate) mod redundancy;

@@ -82,10 +82,18 @@ pub trait Owner: Send + Sync + 'static {
     fn max_learners(&self) -> Option<usize> {
         None
     }
+
+    /// Whether the member reports that it is not ready until the cluster could lose another one. Then `/version` has the header
+    /// [`AWAITS_REDUNDANCY_HEADER`].
+    fn awaits_redundancy(&self) -> bool {
+        false
+    }
 }
 
 /// The header of `/version` that has [`Owner::max_learners`]. It also tells a member of quorate from one of etcd.
 pub const MAX_LEARNERS_HEADER: &str = "x-quorate-max-learners";
+/// The header that `/version` has while [`Owner::awaits_redundancy`] holds.
+pub const AWAITS_REDUNDANCY_HEADER: &str = "x-quorate-awaits-redundancy";
 
 /// The other side of a connection to the peer port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -62,8 +62,8 @@ pub use config::{Config, DEFAULT_IO_TIMEOUT};
 pub use connections::Connections;
 pub use donation::{Donor, Download};
 pub use event::{
-    Caller, Event, HashKv, LeaseRefusal, LeaseTtl, MAX_LEARNERS_HEADER, Owner, Refusal, Request,
-    Versions,
+    AWAITS_REDUNDANCY_HEADER, Caller, Event, HashKv, LeaseRefusal, LeaseTtl, MAX_LEARNERS_HEADER,
+    Owner, Refusal, Request, Versions,
 };
 pub use incoming::MinThroughput;
 #[deprecated(note = "renamed to `MinThroughput`")]

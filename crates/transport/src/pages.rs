@@ -14,7 +14,9 @@ use prost::Message as _;
 use tokio::sync::oneshot;
 use tracing::warn;
 
-use crate::event::{Caller, HashKv, LeaseRefusal, MAX_LEARNERS_HEADER, Request};
+use crate::event::{
+    AWAITS_REDUNDANCY_HEADER, Caller, HashKv, LeaseRefusal, MAX_LEARNERS_HEADER, Request,
+};
 use crate::headers::{self, CLUSTER_ID_MISMATCH};
 use crate::hex;
 use crate::incoming::{BodyError, read_body};
@@ -61,9 +63,12 @@ pub(crate) async fn version(shared: &Shared, method: &Method) -> Page {
         versions.cluster.as_deref().unwrap_or("not_decided"),
         versions.storage.as_deref().unwrap_or("unknown"),
     ));
-    // DIFF(etcd): etcd has no such header.
+    // DIFF(etcd): etcd has neither of these headers.
     if let Some(max) = shared.owner.max_learners() {
         page.headers_mut().insert(MAX_LEARNERS_HEADER, max.into());
+    }
+    if shared.owner.awaits_redundancy() {
+        page.headers_mut().insert(AWAITS_REDUNDANCY_HEADER, HeaderValue::from_static("true"));
     }
     page
 }

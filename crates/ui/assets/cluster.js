@@ -25,7 +25,7 @@ export function clusterScreen(app, signal) {
       cluster.error && note('bad', answering(cluster).length === 0 && h('strong', null, 'No member answers. '), cluster.error),
       cluster.alarms.map((alarm) => alarmNote(app, alarm, cluster)),
       tiles(cluster),
-      card('Members', cluster.cluster_id && h('span.hint', null, 'Cluster ', mono(cluster.cluster_id)), membersTable(cluster)),
+      card('Members', cluster.cluster_id && h('span.hint', null, 'Cluster ', mono(cluster.cluster_id)), membersTable(cluster, traffic)),
       trafficCard(traffic),
       cluster.database && databaseCard(app, cluster.database),
     ];
@@ -73,7 +73,7 @@ function role(member, leader) {
   return member.id === leader ? badge('Leader', 'accent') : badge('Follower');
 }
 
-function membersTable({ members, leader, alarms }) {
+function membersTable({ members, leader, alarms }, { quorate }) {
   const status = (cell) => (member) => (member.status && !member.error ? cell(member.status) : '–');
   const address = (member) => [
     mono(visible(member.client_urls.join('\n')) || 'Not started'),
@@ -84,7 +84,7 @@ function membersTable({ members, leader, alarms }) {
     ['Name', (member) => [h('strong', null, h('bdi', null, memberName(member))), h('p.hint.wide-only', null, member.id)]],
     ['Role', badges],
     ['Client address', address, 'address'],
-    ['Version', status(({ version }) => version), 'wide-only'],
+    ['Version', (member) => status(({ version }) => [version, quorate.includes(member.id) && [' ', badge('quorate')]])(member), 'wide-only'],
     ['Database', status(({ db_size: size }) => bytes(size)), 'number'],
     ['Applied index', status(({ raft_applied_index: index }) => number(index)), 'number wide-only'],
     ['Answers in', status(({ latency_ms: time }) => latency(time / 1000)), 'number wide-only'],

@@ -21,7 +21,7 @@ export function databaseCard(app, { size, in_use: inUse, quota, samples, forecas
     facts(['Forecast', h(isSoon ? 'span.toned.warn' : 'span', null, forecastText(forecast, share))]),
     h('div.row', null, app.canWrite && [button('Compact', () => compact(app)), button('Defragment', () => defragment(app))], h('a', { href: '#/usage' }, 'What fills it')),
   );
-  const sizes = chart({ title: 'Size', points: samples, lines: { size: 'File', in_use: 'In use' }, write: bytes, least: 1024, base: 1024 });
+  const sizes = chart({ title: 'Size', points: samples, lines: { size: 'File', in_use: 'In use' }, write: bytes, least: 1000 });
   return card('Database', h('span.hint', null, 'The largest among the members'), h('div.database.halves', null, usage, sizes));
 }
 

@@ -8,11 +8,13 @@ export const plural = (count, noun) => `${number(count)} ${noun}${Number(count) 
 
 export const percent = (share) => (share > 0 && share < 0.001 ? 'under 0.1 %' : `${(share * 100).toFixed(1)} %`);
 
+// A size as etcdctl writes it: in powers of 1000, with one decimal below 10.
 export function bytes(count) {
-  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
+  const units = ['B', 'kB', 'MB', 'GB', 'TB', 'PB', 'EB'];
   let [value, unit] = [Number(count), 0];
-  for (; value >= 1024 && unit < units.length - 1; unit += 1) value /= 1024;
-  return `${unit === 0 || value >= 100 ? Math.round(value) : value.toFixed(1)} ${units[unit]}`;
+  for (; value >= 1000 && unit < units.length - 1; unit += 1) value /= 1000;
+  const rounded = Math.round(value * 10) / 10;
+  return `${rounded.toFixed(unit > 0 && rounded < 10 ? 1 : 0)} ${units[unit]}`;
 }
 
 // The duration of a request, or the sum of several.

@@ -7,7 +7,7 @@ import { ancestors, link, toText } from './keyname.js';
 const NAME_MAX = 300;
 const FOLDERS_MAX = 20;
 
-export const shortText = (key) => toText(key.slice(0, NAME_MAX)) + (key.length > NAME_MAX ? '…' : '');
+export const shortText = (key, max = NAME_MAX) => toText(key.slice(0, max)) + (key.length > max ? '…' : '');
 
 export function heading(key, actions) {
   const folders = ancestors(key).slice(0, FOLDERS_MAX);

@@ -68,7 +68,8 @@ export function leasesScreen(app, signal) {
 }
 
 function keysCell(lease) {
-  if (!lease) return null;
+  if (lease === undefined) return h('span.muted', null, 'Loading…');
+  if (lease === null) return h('span.muted', null, 'Cannot be read');
   if (lease.total === 0) return h('span.muted', null, 'No keys');
   return [mono(lease.keys[0].text), lease.total > 1 && h('span.muted', null, ` and ${number(lease.total - 1)} more`)];
 }

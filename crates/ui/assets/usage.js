@@ -3,13 +3,14 @@
 import { fill, h } from './dom.js';
 import { progressView } from './folder-reports.js';
 import { bytes, number, percent, plural } from './format.js';
-import { entryLink } from './heading.js';
-import { toText } from './keyname.js';
+import { entryLink, shortText } from './heading.js';
 import { frame, tile } from './screen.js';
 import { latest } from './tasks.js';
 import { bar, button, card, choice, empty, failure, note, table } from './widgets.js';
 
 const ORDERS = { bytes: 'Size', keys: 'Keys', writes: 'Writes' };
+// A longer name would push the figures of its row out of sight.
+const NAME_MAX = 80;
 
 // Measures, and shows the progress in `area`. Returns the result; or null if it has failed, which `area` then says.
 export async function measure(app, request, area, signal) {
@@ -35,7 +36,7 @@ export function ranking(usage, prefix) {
     const above = [prefix];
     const rows = usage[`by_${order}`].map((row) => {
       const key = above[row.level + 1] = atob(row.key);
-      return { ...row, key, name: toText(key.slice(above[row.level].length, 1024)) || row.text };
+      return { ...row, key, name: shortText(key.slice(above[row.level].length), NAME_MAX) || row.text };
     });
     const name = (row) => {
       const cell = h('div.indented', null, entryLink(row.folder ? 'folder' : 'key', row.key, row.name));

@@ -50,8 +50,8 @@ pub(crate) struct Readable {
 impl Readable {
     /// Removes the whole text of a secret. Masking only its fields would miss copies, such as the one that `kubectl
     /// apply` keeps in an annotation.
-    pub(crate) fn hide_if_secret(&mut self, key: &[u8]) {
-        self.hidden = secret::reason(key, self);
+    pub(crate) fn hide_if_secret(&mut self, key: &[u8], value: &[u8]) {
+        self.hidden = secret::reason(key, value, self);
         if self.hidden.is_some() {
             self.content.clear();
             self.source = None;

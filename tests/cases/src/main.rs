@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use harness::process;
 use harness::tools::{self, Alone, Tools};
-use harness::{Outcome, our_binary, run_parallel};
+use harness::{Outcome, our_binary, our_tool, run_parallel};
 use lexopt::prelude::{Long, Value, ValueExt as _};
 
 use case::Case;
@@ -64,7 +64,7 @@ fn run(options: Options) -> Result<bool, String> {
         Some(_) => tools::folders()?,
         None => tools::prepare(&mut outcome.skipped)?,
     };
-    let runner = Runner::prepare(&tools, &options)?;
+    let runner = Runner::prepare(&tools, &options, &cases)?;
     let workers = if runner.alone.has_network { options.workers } else { 1 };
     let run_and_time = |case: &Case| {
         let begun = Instant::now();
@@ -107,17 +107,27 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
 }
 
 impl Runner {
-    fn prepare(tools: &Tools, options: &Options) -> Result<Self, String> {
+    fn prepare(tools: &Tools, options: &Options, cases: &[Case]) -> Result<Self, String> {
         let reference = match &options.reference {
             Some(folder) => folder.clone(),
             None => {
                 tools.next_release()?;
+                if cases.iter().any(|case| case.has_name("moving")) {
+                    tools.release("3.5.37")?;
+                }
+                if cases.iter().any(|case| case.has_name("upgrade")) {
+                    tools.our_last_release()?;
+                }
                 tools.programs().to_owned()
             }
         };
         let work = tools.work.join("cases");
         fs::create_dir_all(&work).map_err(|e| format!("{}: {e}", work.display()))?;
-        Ok(Self { ours: our_binary(options.ours.clone())?, reference, alone: tools.alone()?, work })
+        let ours = our_binary(options.ours.clone())?;
+        for tool in ["etcdctl", "etcdutl"] {
+            our_tool(tool, &ours, options.ours.is_some())?;
+        }
+        Ok(Self { ours, reference, alone: tools.alone()?, work })
     }
 
     fn run(&self, case: &Case) -> Result<(), String> {

@@ -66,3 +66,11 @@ fn a_name_that_is_not_utf8_is_published() {
     let expected = Attributes { name: "m\u{fffd}".to_owned(), client_urls: vec!["u".to_owned()] };
     assert_eq!(published(&entry), Some((10, expected)));
 }
+
+#[test]
+fn only_writes_below_the_folder_of_clients_are_keys_of_the_old_api() {
+    assert!(writes_v2_key(&store_request("PUT", "/1/a", "b")));
+    assert!(writes_v2_key(&store_request("POST", "/1/queue", "b")));
+    assert!(!writes_v2_key(&store_request("QGET", "/1/a", "")));
+    assert!(!writes_v2_key(&store_request("PUT", "/0/version", "3.5.0")));
+}

@@ -160,3 +160,23 @@ fn users_do_what_their_roles_permit() {
         assert!(!client.auth_status().await.expect("a status").enabled);
     });
 }
+
+#[test]
+fn a_client_with_tls_asks_members_only_with_tls() {
+    run(async {
+        let urls = ["http://a:1", "https://a:2", "unix://a:3"];
+        let member = client::cluster::Member {
+            client_urls: urls.map(str::to_owned).into(),
+            ..Default::default()
+        };
+        for (endpoints, expected) in [
+            (&["https://127.0.0.1:1"][..], &[urls[1]][..]),
+            (&["http://127.0.0.1:1"], &urls[..2]),
+            (&["unix:none"], &[urls[0], urls[2], urls[1]]),
+        ] {
+            let config = client::Config::new(endpoints.iter().copied());
+            let client = Client::connect(config).await.expect("a client");
+            assert_eq!(client.urls_of(&member), expected, "{endpoints:?}");
+        }
+    });
+}

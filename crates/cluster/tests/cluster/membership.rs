@@ -326,3 +326,36 @@ fn a_reconnected_member_counts_for_the_quorum_but_not_yet_as_healthy() {
     assert_eq!(with(Connected::Lately), Err(ReconfigurationError::Unhealthy));
     assert_eq!(with(Connected::Long), Err(ReconfigurationError::Unhealthy));
 }
+
+#[test]
+fn a_member_lets_a_restart_go_on_only_if_any_other_could_stop() {
+    // Each letter is a partner: connected, not connected, or waiting with a higher or a lower id.
+    for (voters, partners, expected) in [
+        (1, "", true),
+        (2, "c", false),
+        (2, "h", true),
+        (3, "", false),
+        (3, "c", false),
+        (3, "cn", false),
+        (3, "cc", true),
+        (3, "h", true),
+        (3, "l", false),
+        (3, "hn", false),
+        (5, "cc", false),
+        (5, "ccc", true),
+        (5, "h", false),
+        (5, "hh", true),
+    ] {
+        let members: Vec<_> = (1..=voters).map(|id| member(id, "a")).collect();
+        let partner = |letter| cluster::Partner {
+            id: if letter == 'l' { 0 } else { 2 },
+            has_connected: letter != 'n',
+            is_waiting: matches!(letter, 'h' | 'l'),
+        };
+        let answers: Vec<_> = partners.chars().map(partner).collect();
+        let cluster = cluster_of(&members, &mut backend());
+        assert_eq!(cluster.is_ready_for_restart(&answers), expected, "{voters} {partners}");
+    }
+    let learner = Member { is_learner: true, ..member(1, "a") };
+    assert!(!cluster_of(&[member(2, "b"), learner], &mut backend()).is_ready_for_restart(&[]));
+}

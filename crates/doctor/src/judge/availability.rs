@@ -11,7 +11,7 @@ const DESCRIPTORS_CRITICAL: i64 = 95;
 
 const LOST_QUORUM: [&str; 2] = [
     "# Start the stopped members with their data directories, or repair the network between the peer URLs.",
-    "# Only if a majority is lost for good: restore a snapshot with `etcdutl snapshot restore`.",
+    "# Only if a majority is lost for good: restore a snapshot with etcdutl snapshot restore.",
 ];
 
 pub(super) fn reachability(cluster: &Cluster<'_>, sheet: &mut Sheet) {
@@ -134,7 +134,7 @@ pub(super) fn descriptors(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             severity,
             format!("{} is running out of file descriptors", seen.name()),
             [format!("{open} of {limit} are open")],
-            ["# Look for a client that leaks connections. Raise LimitNOFILE in the member's unit, or its `ulimit -n`."],
+            ["# Look for a client that leaks connections. Raise LimitNOFILE in the member's unit, or its ulimit -n."],
         );
     }
 }

@@ -9,7 +9,7 @@ use crate::facts::{Hash, Hashes};
 /// The error in a status that the check of the quorum reports.
 const NO_LEADER: &str = "etcdserver: no leader";
 const DAMAGED_PAGES: &str = "etcd_server_scrub_damaged_pages";
-const NO_MAJORITY: &str = "# No majority agrees. Save a snapshot of each member, choose the right one, and restore it with `etcdutl snapshot restore`.";
+const NO_MAJORITY: &str = "# No majority agrees. Save a snapshot of each member, choose the right one, and restore it with etcdutl snapshot restore.";
 
 pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let mut alarms: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
@@ -67,8 +67,8 @@ fn damaged_pages(
             !other.member.entry.is_learner && damaged.unwrap_or(0) == 0
         });
         let last_resort = match others.count() > cluster.voters().count() / 2 {
-            true => format!("# If that fails, replace {}, as \"Replace a member\" in docs/runbooks.md says.", seen.name()),
-            false => "# If that fails, stop it and run `etcdutl backup repair`, or see docs/checksums.md. Remove no member: too few sound ones would be left.".to_owned(),
+            true => format!("# If that fails, replace {}, as Replace a member in docs/runbooks.md says.", seen.name()),
+            false => "# If that fails, stop it and run etcdutl backup repair, or see docs/checksums.md. Remove no member: too few sound ones would be left.".to_owned(),
         };
         sheet.find(
             Critical,

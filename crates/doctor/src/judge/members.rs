@@ -14,7 +14,14 @@ pub(super) fn members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     for member in cluster.members {
         let id = member.entry.id;
         let evidence = [format!("member {id:x} at {}", member.entry.peer_urls.join(","))];
-        if !member.has_started() {
+        if member.entry.is_learner && member.entry.name == cluster::SHADOW_NAME {
+            sheet.find(
+                Info,
+                "the cluster has a shadow, which serves no clients and is not examined",
+                evidence,
+                ["# Its command removes it. If that was killed, see After a shadow was killed, in docs/migration.md."],
+            );
+        } else if !member.has_started() {
             sheet.find(
                 Warning,
                 format!("{} was added, but has never started", member.name()),
@@ -30,7 +37,7 @@ pub(super) fn members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
                 format!("{} is a learner, and has no vote", member.name()),
                 evidence,
                 [
-                    "# Only if it is meant to vote. A shadow must stay a learner.".to_owned(),
+                    "# Only if it is meant to vote:".to_owned(),
                     cluster.command(&format!("member promote {id:x}")),
                 ],
             );
@@ -66,7 +73,7 @@ fn strangers(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             answered().map(|(url, identity)| format!("{url}: cluster {:x}", identity.cluster_id)),
             [
                 format!("# Only cluster {cluster_id:x} was examined. Take the other endpoints from all clients."),
-                "# A member that has founded a cluster by mistake must be emptied, and added with `etcdctl member add`.".to_owned(),
+                "# A member that has founded a cluster by mistake must be emptied, and added with etcdctl member add.".to_owned(),
             ],
         );
     }

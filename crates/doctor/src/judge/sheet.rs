@@ -1,7 +1,7 @@
 //! The results of one check. All texts of a report pass through here, and are escaped line by line.
 
 use crate::facts::Member;
-use crate::text::escape;
+use crate::text::{comment, escape};
 use crate::{Check, Finding, NotChecked, Report, Severity};
 
 pub(super) struct Sheet {
@@ -27,8 +27,8 @@ impl Sheet {
             check: self.check,
             severity,
             summary: escape(summary.as_ref()),
-            evidence: join(evidence),
-            remedy: join(remedy),
+            evidence: join(evidence, |line| line),
+            remedy: join(remedy, |line| line.strip_prefix("# ").map(comment).unwrap_or(line)),
         });
     }
 
@@ -65,6 +65,6 @@ impl Sheet {
     }
 }
 
-fn join(lines: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    lines.into_iter().map(|line| escape(line.as_ref())).collect::<Vec<_>>().join("\n")
+fn join(lines: impl IntoIterator<Item = impl AsRef<str>>, finish: fn(String) -> String) -> String {
+    lines.into_iter().map(|line| finish(escape(line.as_ref()))).collect::<Vec<_>>().join("\n")
 }

@@ -67,6 +67,7 @@ fn healthy() -> Facts {
     };
     let identity = Ok(Identity { cluster_id: 7, member_id: 1 });
     Facts {
+        v2_keys: Vec::new(),
         endpoints: vec![Endpoint { url: "m1:2379".to_owned(), identity, lacks_leader: false }],
         cluster_id: 7,
         members: Ok([1, 2, 3].map(member).to_vec()),
@@ -315,6 +316,47 @@ fn a_name_cannot_add_a_command_to_a_remedy() {
     let remedy = report(&facts).findings.remove(0).remedy;
     assert!(remedy.lines().all(|line| line.starts_with("# ") || line.starts_with("etcdctl ")));
     assert!(remedy.contains(r" -- 'x\nreboot\x1b'\''; $(id)'"), "{remedy}");
+}
+
+#[test]
+fn a_comment_is_harmless_in_a_shell_that_has_no_comments() {
+    for (text, expected) in [
+        ("Start m-1, or else:", "# Start m-1, or else:"),
+        ("the others' keys; then (a|b) > c", r#"# "the others' keys; then (a|b) > c""#),
+        ("b$(id) `id` \"!' x", r#"# 'b$(id) `id` "!'\'' x'"#),
+    ] {
+        assert_eq!(crate::comment(text), expected);
+    }
+    let mut facts = healthy();
+    facts.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
+    member(&mut facts, 2).entry.name = "b$(id)".to_owned();
+    let remedy = report(&facts).findings.remove(0).remedy;
+    let mut comments = remedy.lines().filter(|line| line.starts_with('#') && line.contains('$'));
+    assert!(
+        comments.clone().count() > 0 && comments.all(|line| line.starts_with("# '")),
+        "{remedy}"
+    );
+}
+
+#[test]
+fn a_shadow_and_keys_of_the_old_api_are_named() {
+    let mut facts = healthy();
+    let entry = Entry {
+        id: 9,
+        name: cluster::SHADOW_NAME.to_owned(),
+        is_learner: true,
+        ..Entry::default()
+    };
+    let observation = Err(Failure::new("it advertises no URL"));
+    facts.members.as_mut().expect("members").push(Member {
+        entry,
+        wrong_urls: Vec::new(),
+        observation,
+    });
+    assert_eq!(found(&facts), [("members", Info)]);
+    assert!(!report(&facts).findings[0].remedy.contains("member remove"));
+    let v2_keys = vec!["m1 has keys".to_owned()];
+    assert_eq!(found(&Facts { v2_keys, ..healthy() }), [("versions", Warning)]);
 }
 
 #[test]

@@ -21,6 +21,14 @@ pub(super) fn versions(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             ],
         );
     }
+    if !cluster.facts.v2_keys.is_empty() {
+        sheet.find(
+            Warning,
+            "the cluster has keys of the API v2, which neither quorate nor etcd 3.6 keeps",
+            &cluster.facts.v2_keys,
+            ["# Before a move, save those keys, and bring their clients to the API v3."],
+        );
+    }
     let voters = releases().filter(|(seen, _)| !seen.member.entry.is_learner);
     let distinct: BTreeSet<&str> = voters.map(|(_, release)| release).collect();
     let minors: BTreeSet<_> = distinct.iter().map(|release| minor(release)).collect();

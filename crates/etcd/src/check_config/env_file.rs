@@ -4,9 +4,7 @@
 //! The two agree on quotation marks around a value and on backslashes. Only a shell replaces `$NAME` and `${NAME}`, and ends a
 //! value at a space.
 
-use std::collections::BTreeMap;
-
-type Variables = BTreeMap<String, String>;
+use super::source::Variables;
 
 /// The longest value. Replacements could otherwise double it with each line.
 const VALUE_BYTES_MAX: usize = 128 << 10;

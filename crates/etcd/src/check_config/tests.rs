@@ -1,3 +1,5 @@
+use std::collections::BTreeMap;
+
 use super::*;
 
 fn variables(text: &str) -> Result<String, String> {
@@ -70,4 +72,61 @@ fn each_refused_flag_is_reported_and_the_others_are_kept() {
     for (problem, flag) in problems.iter().zip(flags) {
         assert!(problem.stops_start && problem.message.contains(flag), "{problem:?}");
     }
+}
+
+fn shown(launch: Result<Launch, String>) -> String {
+    launch.map_or_else(|why| why, |it| format!("{:?} {:?}", it.flags, it.variables))
+}
+
+#[test]
+fn a_unit_is_read_as_by_systemd() {
+    let unit = "[Unit]\nExecStart=no\n[Service]\nEnvironment=A=%l \"B=--x 'y z'\"\nEnvironmentFile=-/no/such/file\n\
+                ExecStart=-/usr/bin/etcd $B \\\n# a comment\n  --name=${A}-%i$$ $NONE\n";
+    for (drop_in, expected) in [
+        ("", r#"["--x", "y z", "--name=h-1$"] {"A": "h", "B": "--x 'y z'"}"#),
+        (
+            "Environment=\nEnvironment=C=1\nExecStart=\nExecStart=/etcd-v3.5 ${C}",
+            r#"["1"] {"C": "1"}"#,
+        ),
+        ("ExecStart=/etcd", "expected one ExecStart="),
+        ("ExecStart=\nExecStart=/bin/sh -c etcd", "it runs /bin/sh, not the server"),
+        ("ExecStart=\nExecStart=/etcd-wrapper", "it runs /etcd-wrapper, not the server"),
+        ("Environment=A=%m", "only systemd knows %m"),
+        ("Environment='A=1", "a quotation mark is not closed"),
+        ("EnvironmentFile=/no/such/file", "/no/such/file: no such file"),
+    ] {
+        let files = [unit.to_owned(), format!("[Service]\n{drop_in}")];
+        let found = shown(unit::parse("etcd@1.service", "h.example", &files));
+        assert!(found.starts_with(expected), "{drop_in}: {found}");
+    }
+}
+
+#[test]
+fn a_pod_is_read_as_by_the_kubelet() {
+    let name = "{name: A, valueFrom: {fieldRef: {fieldPath: metadata.name}}}";
+    let secret =
+        |name| format!("{{name: {name}, valueFrom: {{secretKeyRef: {{name: a, key: b}}}}}}");
+    let doubling = format!("{{name: A, value: xx}}{}", ", {name: A, value: $(A)$(A)}".repeat(40));
+    for (fields, expected) in [
+        (
+            format!("command: [etcd, --a=$(A)], args: [$$(A), $(B)], env: [{name}]"),
+            r#"["--a=p", "$(A)", "$(B)"] {"A": "p"}"#,
+        ),
+        (format!("args: [--a], env: [{}]", secret("B")), r#"["--a"] {}"#),
+        (
+            format!("args: [--a=$(B)], env: [{}]", secret("B")),
+            "only Kubernetes knows the value of B",
+        ),
+        (format!("env: [{}]", secret("ETCD_NAME")), "only Kubernetes knows the value of ETCD_NAME"),
+        ("envFrom: [{}]".to_owned(), "only Kubernetes knows the value of envFrom"),
+        ("command: [sh, -c, etcd]".to_owned(), "it runs sh, not the server"),
+        (format!("env: [{doubling}]"), "the command and its variables are too long"),
+    ] {
+        let pod = format!(
+            "metadata: {{name: p}}\nspec: {{containers: [{{name: a}}, {{name: etcd, {fields}}}]}}"
+        );
+        let found = shown(pod::parse(&pod));
+        assert!(found.starts_with(expected), "{fields}: {found}");
+    }
+    assert!(shown(pod::parse("name: a")).starts_with("expected a pod"));
 }

@@ -13,13 +13,13 @@ const DEPTH_MAX: usize = 32;
 
 /// A value and the line on which it begins.
 #[derive(Debug)]
-pub(super) struct Node {
-    pub(super) line: usize,
-    pub(super) value: Value,
+pub(crate) struct Node {
+    pub(crate) line: usize,
+    pub(crate) value: Value,
 }
 
 #[derive(Debug)]
-pub(super) enum Value {
+pub(crate) enum Value {
     /// `is_plain`: the scalar is not quoted, so `null` and `~` mean that there is no value.
     Scalar {
         text: String,
@@ -32,14 +32,14 @@ pub(super) enum Value {
 
 impl Node {
     /// Whether the value is empty: `key:`, `~` or `null`.
-    pub(super) fn is_null(&self) -> bool {
+    pub(crate) fn is_null(&self) -> bool {
         let Value::Scalar { text, is_plain: true } = &self.value else { return false };
         matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL")
     }
 }
 
 /// Parses the first document of a text; `None` if the text has no document.
-pub(super) fn parse(text: &str) -> Result<Option<Rc<Node>>, String> {
+pub(crate) fn parse(text: &str) -> Result<Option<Rc<Node>>, String> {
     let mut options = Options::default();
     options.emit_comments = false;
     options.flow_nesting_limit = DEPTH_MAX;

@@ -54,9 +54,8 @@ impl Note {
         };
         let mut names = Vec::new();
         // Container images set `ETCD_VERSION` for their own use.
-        for setting in
-            settings::flags().filter(|it| !it.is(&table::CONFIG_FILE) && !it.is(&table::VERSION))
-        {
+        let count = [&*table::CONFIG_FILE, &*table::VERSION, &*table::MAX_CLUSTER_VERSION];
+        for setting in settings::flags().filter(|it| !count.iter().any(|other| it.is(other))) {
             names.extend(flags.given(setting).map(|_| format!("--{}", setting.name)));
             names.extend(Some(setting.variable()).filter(is_set));
         }

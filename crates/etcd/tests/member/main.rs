@@ -32,6 +32,7 @@ mod portable;
 mod ports;
 mod process;
 mod quota;
+mod redundancy;
 mod settings;
 mod several_members;
 mod signals;

@@ -1,6 +1,9 @@
 //! The commands `member` and `move-leader`.
 
 use super::kv::is_serializable;
+use client::Client;
+use client::cluster::Member;
+
 use crate::answer::Answer;
 use crate::exit::{ERROR, Exit};
 use crate::output;
@@ -143,8 +146,11 @@ pub(crate) fn move_leader(session: &mut Session) -> Result<(), Exit> {
     Err(Exit::arguments(format!("no leader endpoint given at [{endpoints}]")))
 }
 
-/// Returns the client URLs of all members.
-pub(crate) fn client_urls(session: &Session) -> Result<Vec<String>, Exit> {
+/// Completes a sentence about a member that has client URLs, but none for [`Client::urls_of`].
+pub(crate) const NO_URL: &str = "advertises no client URL of the kind of --endpoints. If those all have TLS, no login is sent without it";
+
+/// Connects to the endpoints, and lists the members.
+pub(crate) fn members(session: &Session) -> Result<(Client, Vec<Member>), Exit> {
     let client = session
         .connect(session.endpoints())
         .map_err(|exit| Exit { code: ERROR, ..exit })?
@@ -153,5 +159,5 @@ pub(crate) fn client_urls(session: &Session) -> Result<Vec<String>, Exit> {
         let what = "failed to fetch endpoints from etcd cluster member list";
         Exit::new(ERROR, format!("{what}: {error}"))
     })?;
-    Ok(answer.members.into_iter().flat_map(|member| member.client_urls).collect())
+    Ok((client, answer.members))
 }

@@ -16,13 +16,30 @@ use crate::terminal::{self, Paint, Style};
 /// The endpoints of the flag, or those of all members with `--cluster`.
 pub(crate) fn endpoints(session: &Session) -> Result<Vec<String>, Exit> {
     if session.input.bool("cluster") {
-        cluster::client_urls(session)
+        Ok(cluster::members(session)?.1.into_iter().flat_map(|member| member.client_urls).collect())
     } else if !session.input.text("discovery-srv").is_empty() {
         // DIFF(etcd): etcd's tool looks up the records, and then asks `--endpoints` all the same.
         Ok(session.endpoints().to_vec())
     } else {
         Ok(session.input.list("endpoints").to_vec())
     }
+}
+
+/// Like [`endpoints`], for the commands that etcd's tool lacks. That tool also logs in at URLs without TLS; these do not.
+pub(crate) fn safe_endpoints(session: &Session) -> Result<Vec<String>, Exit> {
+    if !session.input.bool("cluster") {
+        return endpoints(session);
+    }
+    let (client, members) = cluster::members(session)?;
+    let mut urls = Vec::new();
+    for member in members.iter().filter(|member| !member.client_urls.is_empty()) {
+        let url = client.urls_of(member);
+        if url.is_empty() {
+            return Err(Exit::new(ERROR, format!("{} {}", member.name, cluster::NO_URL)));
+        }
+        urls.extend(url);
+    }
+    Ok(urls)
 }
 
 fn since(begun: Instant) -> String {

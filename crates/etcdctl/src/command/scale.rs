@@ -10,6 +10,7 @@ use client::{Client, Code};
 use cobra::{Command, Flag, Kind};
 
 use self::plan::{Health, Seat, Step};
+use super::cluster::NO_URL;
 use crate::exit::{ERROR, Exit};
 use crate::session::{Action, Session};
 use crate::{output, printable};
@@ -20,8 +21,14 @@ pub(crate) const COMMAND: Command<Action> = Command::<Action>::new(
     run,
 )
 .long(LONG)
-.flags(&[Flag::new("wait", Kind::Duration, "1m0s", "how long to wait for each step")])
+.flags(FLAGS)
 .extra();
+
+#[rustfmt::skip]
+const FLAGS: &[Flag] = &[
+    Flag::new("wait", Kind::Duration, "1m0s", "how long to wait for each step"),
+    Flag::new("pods", Kind::List, "[]", "the present pods, as for --initial-cluster; if all of them stay, no member is asked"),
+];
 
 const LONG: &str = "Removes the members whose ordinal is <count> or more, one at a time. The ordinal is the number at the\n\
                     end of a name such as etcd-4, as a StatefulSet gives it. Run this before the pods go.\n\n\
@@ -55,6 +62,10 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let count = count(session)?;
     let patience = Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
     session.configure(&[])?;
+    if plan::all_stay(session.input.list("pods"), count) {
+        output::line(&format!("No pod has an ordinal of {count} or more"));
+        return Ok(());
+    }
     let cluster = session.connect(session.endpoints()).map_err(|exit| {
         let why = exit.message.unwrap_or_default();
         let advice = "Check the credentials, and that the cluster has a quorum";
@@ -113,7 +124,7 @@ fn take_step(session: &Session, cluster: &Client, count: usize) -> Result<Option
     let mut seats = Vec::new();
     let mut clients = Vec::new();
     for (member, ordinal) in list.members.iter().zip(ordinals) {
-        let (health, client) = match examine(session, member) {
+        let (health, client) = match examine(session, cluster, member) {
             Ok((health, client)) => (health, Some(client)),
             Err(Failure::HeldUp(why)) => (Health::Down(why), None),
             Err(refused) => return Err(refused),
@@ -140,9 +151,15 @@ fn take_step(session: &Session, cluster: &Client, count: usize) -> Result<Option
 }
 
 /// Asks a member itself how it is, at the first of its client URLs that leads to it.
-fn examine(session: &Session, member: &Member) -> Result<(Health, Client), Failure> {
-    let mut result = Err(Failure::HeldUp("it has not started".to_owned()));
-    for url in member.client_urls.iter().filter(|_| !member.is_learner) {
+fn examine(
+    session: &Session,
+    cluster: &Client,
+    member: &Member,
+) -> Result<(Health, Client), Failure> {
+    let has_started = !member.is_learner && !member.client_urls.is_empty();
+    let why = if has_started { format!("it {NO_URL}") } else { "it has not started".to_owned() };
+    let mut result = Err(Failure::HeldUp(why));
+    for url in cluster.urls_of(member).iter().filter(|_| !member.is_learner) {
         result = examine_at(session, member.id, url);
         if !matches!(result, Err(Failure::HeldUp(_))) {
             break;

@@ -21,7 +21,7 @@ use self::feed::Feed;
 use self::layout::Canvas;
 use self::overview::Picture;
 use super::concurrency::Stop;
-use super::endpoint::endpoints;
+use super::endpoint::safe_endpoints;
 use crate::exit::{BAD_FEATURE, ERROR, Exit};
 use crate::printer::Format;
 use crate::session::Session;
@@ -68,7 +68,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         let what = "only simple, table and json are supported as output formats";
         return Err(Exit::new(BAD_FEATURE, what));
     }
-    let endpoints = endpoints(session).map_err(Exit::printable)?;
+    let endpoints = safe_endpoints(session).map_err(Exit::printable)?;
     let members = endpoints.into_iter().map(|at| Member::connect(session, at)).collect();
     let top = Top { members, pause: Duration::from_nanos(pause), zone: TimeZone::system() };
     let (once, is_json) = (session.input.bool("once"), format == Format::Json);

@@ -34,6 +34,11 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         return Err(Exit::arguments("--manage-users needs --write"));
     }
     let client = session.client()?;
+    if manage_users && session.access().has_nameless_token() {
+        return Err(Exit::arguments(
+            "--manage-users must know the page's own user, so that it cannot lock you out, and this token names none. Log in with --user",
+        ));
+    }
     let report = |outcome: &str| output::stderr(&format!("{outcome}\n"));
     let options = Options {
         port,

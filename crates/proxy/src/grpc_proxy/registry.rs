@@ -77,7 +77,7 @@ impl Registry {
         address: String,
         registration: Option<Registration>,
     ) -> Self {
-        let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let name = platform::host_name();
         // etcd's proxies expect a string with JSON in it.
         let own = Endpoint { address, metadata: json!({ "name": name }).to_string().into() };
         let proxies: Rc<Proxies> = Rc::default();

@@ -9,11 +9,23 @@ use api::etcdserverpb::ResponseHeader;
 use cluster::Cluster;
 use parking_lot::RwLock;
 use replica::heal;
+use tokio::sync::watch;
 
 use crate::member::ledger::Ledger;
 use crate::member::login::TokenOwner;
 use crate::member::pool::Pool;
 use crate::{DebugPages, Login, PeerReleases, RangeMemory};
+
+/// Whether the cluster has been able to lose another member since this one started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Redundancy {
+    /// No probe has asked.
+    Unasked,
+    /// A probe has asked, and the member tries to find out.
+    Awaited,
+    /// It has.
+    Reached,
+}
 
 /// The member's state as its front door sees it. Single values are atomics that are read without any order between
 /// them; the lists are small and change rarely.
@@ -46,6 +58,7 @@ pub struct State {
     /// When the connection to each other member was established. Members without a connection are not listed.
     pub active_since: RwLock<BTreeMap<u64, Instant>>,
     peer_releases: PeerReleases,
+    redundancy: watch::Sender<Redundancy>,
     /// The cluster version, such as `3.7.0`, once it is decided.
     pub cluster_version: RwLock<Option<String>>,
     /// The storage version in the backend, such as `3.7.0`, once it is written.
@@ -93,6 +106,7 @@ impl State {
             cluster: RwLock::default(),
             active_since: RwLock::default(),
             peer_releases: PeerReleases::default(),
+            redundancy: watch::Sender::new(Redundancy::Unasked),
             cluster_version: RwLock::default(),
             storage_version: RwLock::default(),
             defragmenting: AtomicBool::new(false),
@@ -189,6 +203,12 @@ impl State {
     #[must_use]
     pub fn peer_releases(&self) -> &PeerReleases {
         &self.peer_releases
+    }
+
+    /// What `/readyz?include=redundancy` asks for, and what the member has found.
+    #[must_use]
+    pub fn redundancy(&self) -> &watch::Sender<Redundancy> {
+        &self.redundancy
     }
 
     /// Whether this member leads, as far as it knows.

@@ -9,7 +9,7 @@ use apply::Applier;
 use bytes::Bytes;
 use platform::Disk;
 use replica::Event;
-use rpc::{AccessLog, AskLeader};
+use rpc::{AccessLog, AskLeader, Redundancy};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use transport::{Caller, Donor, MinThroughput, Owner, Request, Tls, Transport};
@@ -18,7 +18,7 @@ use wal::snap::Snapshotter;
 use crate::StartError;
 use crate::config::version_hold::VersionHold;
 use crate::monitors::defrag_turns::TurnTaker;
-use crate::monitors::{cluster_version, corruption, peer_releases};
+use crate::monitors::{cluster_version, corruption, peer_releases, redundancy};
 use crate::peers::donor::Data;
 use crate::peers::promotion::OwnPromotions;
 use crate::peers::requests::PeerRequests;
@@ -63,6 +63,7 @@ pub(crate) fn start<D: Disk>(
     let check_time = shared.config.downgrade_check_time;
     transport.handle().spawn(cluster_version::end_downgrades(Arc::clone(&requests), check_time));
     transport.handle().spawn(corruption::run(Arc::clone(&requests), intervals));
+    transport.handle().spawn(redundancy::run(Arc::clone(&requests), Arc::downgrade(&transport)));
     Ok((Peers { transport, requests }, leader))
 }
 
@@ -192,6 +193,10 @@ impl Owner for EventReceiver {
 
     fn max_learners(&self) -> Option<usize> {
         Some(self.max_learners)
+    }
+
+    fn awaits_redundancy(&self) -> bool {
+        *self.requests.state.redundancy().borrow() == Redundancy::Awaited
     }
 
     fn request(&self, request: Request) {

@@ -66,7 +66,8 @@ impl Sampler {
     }
 
     fn endpoint(&self, member: &client::cluster::Member) -> Option<String> {
-        self.endpoints.get(&Id(member.id)).or(member.client_urls.first()).cloned()
+        let advertised = || self.client.urls_of(member).into_iter().next();
+        self.endpoints.get(&Id(member.id)).cloned().or_else(advertised)
     }
 
     async fn ask(&self, endpoints: BTreeSet<String>) -> Answers {
@@ -116,7 +117,8 @@ impl Sampler {
                 Err(format!("The member does not answer at {endpoint}."))
             }
             Some((_, Err(error))) => Err(error.message.clone()),
-            None => Err("The member has not started yet.".to_owned()),
+            None if member.client_urls.is_empty() => Err("The member has not started yet.".to_owned()),
+            None => Err("The member advertises no URL of the kind of the page's endpoints. If those all have TLS, no login is sent without it.".to_owned()),
         };
         Member {
             id,

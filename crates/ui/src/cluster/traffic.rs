@@ -1,4 +1,4 @@
-//! The rates and latencies of the last minutes, from the members' `/metrics`.
+//! The rates and latencies of the last minutes, and which members run quorate, from the members' `/metrics`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -34,6 +34,8 @@ pub(crate) struct Traffic {
     points: VecDeque<Point>,
     /// Why the last point lacks a member that is running.
     error: Option<String>,
+    /// The members whose metrics were last those of quorate.
+    quorate: Vec<Id>,
 }
 
 /// The figures of one interval. Each is `None` if no member has reported it.
@@ -64,9 +66,12 @@ pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch
         let mut now = BTreeMap::new();
         let mut rates = Vec::new();
         let mut error = None;
+        let mut quorate = Vec::new();
         for (id, answer) in join_all(answers).await {
             match answer {
-                Ok((at, counters)) => {
+                Ok((at, page)) => {
+                    quorate.extend(is_of_quorate(&page).then_some(id));
+                    let counters = parse(&page);
                     let old = before.get(&id);
                     rates
                         .extend(old.and_then(|(then, old)| per_second(old, &counters, at - *then)));
@@ -85,18 +90,25 @@ pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch
                 traffic.points.push_back(Point::new(Timestamp::now().as_second(), &rates));
             }
             traffic.error = error;
+            traffic.quorate = quorate;
         });
     }
 }
 
-async fn read(client: &Client, endpoint: &str) -> Result<(Instant, Counters), String> {
+async fn read(client: &Client, endpoint: &str) -> Result<(Instant, String), String> {
     let failure = |why| format!("The member at {endpoint} does not give its metrics ({why}).");
     let response = client.http(endpoint, "/metrics", None).await;
     let response = response.map_err(|error| failure(error.to_string()))?;
     match response.status {
-        200 => Ok((Instant::now(), parse(&String::from_utf8_lossy(&response.body)))),
+        200 => Ok((Instant::now(), String::from_utf8_lossy(&response.body).into_owned())),
         status => Err(failure(format!("HTTP status {status}"))),
     }
+}
+
+fn is_of_quorate(page: &str) -> bool {
+    text::lines(page).any(
+        |line| matches!(line, Line::Sample { series, .. } if series.shows_quorate() == Some(true)),
+    )
 }
 
 /// Reads the counters of a page, and adds up those that differ only in their labels.

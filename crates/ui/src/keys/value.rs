@@ -66,7 +66,7 @@ pub(crate) async fn value(store: &Store, request: ValueRequest) -> Result<Value>
     let version = Version::from(&kv);
     let mut readable = readable::render(&kv.value);
     if !reveal {
-        readable.hide_if_secret(&kv.key);
+        readable.hide_if_secret(&kv.key, &kv.value);
     }
     Ok(json!(Shown { key: Key(kv.key), version, readable }))
 }

@@ -1,29 +1,48 @@
-//! Guesses whether a value is a secret, which the page shows only on request.
+//! Decides whether a value may be a secret of a known kind, which the page shows only on request.
 //!
+//! The text is searched word by word, whatever its syntax, so that one format inside another hides nothing. In doubt it is a secret.
 //! This guards against onlookers and shared screens. It is not a permission: the token allows reading every value.
 
-use super::Readable;
+use super::{Kind, Readable};
 
-/// The ends of names that announce a secret, in lower case and without separators.
-const NAMES: [&str; 9] = [
+/// The parts of names that announce a secret. Names are compared in lower case, with only their letters.
+const PARTS: [&str; 8] = [
     "password",
     "passwd",
     "passphrase",
     "secret",
-    "token",
     "credential",
     "apikey",
     "privatekey",
-    "secretkey",
+    "accesskey",
 ];
+/// The same for the ends of names, with or without a plural s.
+const ENDS: [&str; 8] = [
+    "token",
+    "pwd",
+    "keydata",
+    "authorization",
+    "auths",
+    "encryptionkey",
+    "signingkey",
+    "masterkey",
+];
+/// The ends of names that only say where a secret is.
+const REFERENCES: [&str; 6] = ["name", "ref", "file", "path", "dir", "type"];
+/// The fields in which Kubernetes' own kinds refer to secrets.
+const KUBERNETES_REFERENCES: [&str; 4] =
+    ["secret", "secrets", "imagepullsecrets", "serviceaccounttoken"];
+/// What may follow a name without being a secret.
+const NOT_TEXTS: [&str; 7] = ["\"\"", "''", "{}", "[]", "true", "false", "null"];
+/// What only private keys contain: those of PEM, PGP and age.
+const KEY_MARKS: [&str; 2] = ["PRIVATE KEY", "AGE-SECRET-KEY-"];
 
-/// What may follow such a name without being a secret.
-const NOT_TEXTS: [&str; 9] = ["", "\"\"", "{", "{}", "[", "[]", "true", "false", "null"];
+const KUBERNETES_SECRET: &str = "It is a Kubernetes Secret.";
 
-/// Returns a sentence that says why the value of this key looks like a secret.
-pub(super) fn reason(key: &[u8], value: &Readable) -> Option<&'static str> {
-    match &value.kubernetes {
-        Some(object) if object.kind == "Secret" => return Some("It is a Kubernetes Secret."),
+/// Returns a sentence that says why the value of this key may be a secret.
+pub(super) fn reason(key: &[u8], value: &[u8], readable: &Readable) -> Option<&'static str> {
+    match &readable.kubernetes {
+        Some(object) if object.kind == "Secret" => return Some(KUBERNETES_SECRET),
         // The name of another object, such as the pod `external-secrets`, says nothing about its content.
         Some(_) => {}
         None if String::from_utf8_lossy(key).split(['/', '.', ':']).any(is_secret_name) => {
@@ -31,29 +50,101 @@ pub(super) fn reason(key: &[u8], value: &Readable) -> Option<&'static str> {
         }
         None => {}
     }
-    if value.content.contains("PRIVATE KEY-----") {
-        return Some("It contains a private key.");
+    // These kinds have a fixed schema. Those of other groups, and these two, can hold anything.
+    let is_built_in = readable.kubernetes.as_ref().is_some_and(|object| {
+        !object.api_version.contains('.')
+            && object.kind != "ConfigMap"
+            && !object.kind.ends_with("List")
+    });
+    match readable.kind {
+        // The names of protobuf's fields are only in the rendered text.
+        Kind::Kubernetes => search(&readable.content, is_built_in),
+        _ => search(&String::from_utf8_lossy(value), is_built_in),
     }
-    has_secret_field(&value.content).then_some("It has a field that is named like a secret.")
+}
+
+fn letters(name: &str) -> String {
+    name.chars().filter(char::is_ascii_alphabetic).map(|it| it.to_ascii_lowercase()).collect()
 }
 
 fn is_secret_name(name: &str) -> bool {
-    let letters = name.chars().filter(char::is_ascii_alphabetic);
-    let name: String = letters.map(|letter| letter.to_ascii_lowercase()).collect();
-    let singular = name.strip_suffix('s').unwrap_or(&name);
-    NAMES.iter().any(|end| singular.ends_with(end))
+    let name = letters(name);
+    let has_end = |end: &&str| name.ends_with(end) || name.trim_end_matches('s').ends_with(end);
+    (PARTS.iter().any(|part| name.contains(part)) || ENDS.iter().any(has_end))
+        && !REFERENCES.iter().any(has_end)
 }
 
-/// Whether JSON, YAML or a list of variables gives a text to a field such as `db_password`.
-fn has_secret_field(content: &str) -> bool {
-    let mut previous = "";
-    content.lines().filter_map(|line| line.split_once([':', '='])).any(|(name, text)| {
-        let text = text.trim().trim_end_matches(',');
-        // A variable of a container has its name in the field before its value.
-        let name = if name.trim_matches([' ', '"']) == "value" { previous } else { name };
-        previous = text;
-        !NOT_TEXTS.contains(&text) && is_secret_name(name)
+fn is_in_word(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "_-.".contains(c)
+}
+
+/// The words of a text, each with the text after it.
+fn words(mut rest: &str) -> impl Iterator<Item = (&str, &str)> {
+    std::iter::from_fn(move || {
+        let start = &rest[rest.find(is_in_word)?..];
+        let word;
+        (word, rest) = start.split_at(start.find(|c| !is_in_word(c)).unwrap_or(start.len()));
+        Some((word, rest))
     })
+}
+
+fn search(text: &str, is_built_in: bool) -> Option<&'static str> {
+    if KEY_MARKS.iter().any(|mark| text.contains(mark)) {
+        return Some("It contains a private key.");
+    }
+    // JSON within a string has its line breaks and quotation marks escaped.
+    let text = text.replace("\\n", "\n").replace('\\', "");
+    let mut earlier = [""; 3];
+    for (word, rest) in words(&text) {
+        let [third, _, previous] = earlier;
+        if word == "Secret" && previous == "kind" && !is_built_in {
+            return Some(KUBERNETES_SECRET);
+        }
+        if has_password(rest) || (word.starts_with("eyJ") && word.contains(".eyJ")) {
+            return Some("It contains a password in a URL, or a token.");
+        }
+        let is_set = || {
+            let next = || words(rest).next().map(|(next, _)| next);
+            // A variable of a container has its name in one field, and its value in another.
+            let is_variable = previous == "name" && (third == "value" || next() == Some("value"));
+            let is_reference = is_built_in && KUBERNETES_REFERENCES.contains(&&*letters(word));
+            is_variable
+                || assigned(word, rest).is_some_and(|value| {
+                    let is_collection = value.starts_with(['{', '[', '-']) || is_field(value);
+                    let refers = is_collection && (is_reference || next() == Some("secretName"));
+                    !refers && !NOT_TEXTS.iter().any(|it| is_whole(value, it))
+                })
+        };
+        if is_secret_name(word) && is_set() {
+            return Some("It has a field that is named like a secret.");
+        }
+        earlier = [earlier[1], previous, word];
+    }
+    None
+}
+
+/// The text from the value on, if `word` is a field, a variable, an element of XML or a flag.
+fn assigned<'a>(word: &str, rest: &'a str) -> Option<&'a str> {
+    let after_sign = rest.trim_start_matches(['"', '\'', ' ', '\t']).strip_prefix([':', '=', '>']);
+    let value = after_sign.or(word.starts_with("--").then_some(rest))?.trim_start();
+    (!value.is_empty()).then_some(value)
+}
+
+/// Whether a text begins with this value, and not with a longer one.
+fn is_whole(text: &str, value: &str) -> bool {
+    text.strip_prefix(value)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with([',', '}', ']', '\r', '\n']))
+}
+
+/// Whether a text begins with a field of YAML.
+fn is_field(text: &str) -> bool {
+    text.trim_start_matches(is_in_word).starts_with(':')
+}
+
+/// Whether the text after a URL's scheme has a user with a password.
+fn has_password(rest: &str) -> bool {
+    let authority = rest.strip_prefix("://").and_then(|it| it.split(['/', '"', ' ', '\n']).next());
+    authority.and_then(|it| it.rsplit_once('@')).is_some_and(|(user, _)| user.contains(':'))
 }
 
 #[cfg(test)]
@@ -62,23 +153,49 @@ mod tests {
     use crate::readable::render;
 
     fn is_secret(key: &str, value: &str) -> bool {
-        reason(key.as_bytes(), &render(value.as_bytes())).is_some()
+        reason(key.as_bytes(), value.as_bytes(), &render(value.as_bytes())).is_some()
     }
 
     #[test]
     fn secrets_are_found_by_kind_name_and_content() {
+        let late = format!(r#"{{"a":[{}1],"password":"b"}}"#, "1,".repeat(200_000));
         for (key, value) in [
             ("/a", r#"{"apiVersion":"v1","kind":"Secret","data":{"a":"Yg=="}}"#),
+            ("/a", "apiVersion: v1\ndata:\n  a: Yg==\nkind: Secret\n"),
             ("/registry/secrets/shop/db", "k8s:enc:aescbc:v1:key:\u{1}"),
             ("/app/DB_PASSWORD", "x"),
             ("/app/api-key.txt", "x"),
             ("/tls", "-----BEGIN EC PRIVATE KEY-----\nAA==\n"),
+            ("/tls", "\0-----BEGIN EC PRIVATE KEY-----\nAA==\n"),
             ("/config", r#"{"db":{"user":"a","password":"b"}}"#),
             ("/config", "db:\n  clientSecret: b\n"),
+            ("/config", "db: {user: a, password: b}\n"),
+            ("/config", "password:\n  b\n"),
+            ("/config", "password: true story\n"),
+            ("/config", "tokens:\n- a\n"),
+            ("/config", r#"{"credentials":{"name":"a","key":"b"}}"#),
+            ("/config", "<db><password>b</password></db>"),
+            ("/config", "url = postgres://a:b@host/db"),
+            ("/config", "run --token b"),
+            ("/config", "Bearer eyJhbGciOiJub25lIn0.eyJhIjoxfQ."),
+            ("/config", &late),
+            (
+                "/map",
+                r#"{"apiVersion":"v1","kind":"ConfigMap","data":{"a":"{\"user\":\"a\",\"password\":\"b\"}"}}"#,
+            ),
+            (
+                "/map",
+                r#"{"apiVersion":"v1","kind":"ConfigMap","data":{"a":"secrets:\n- name: b"}}"#,
+            ),
             ("/pod", "env:\n- name: DB_PASSWORD\n  value: b\n"),
+            (
+                "/pod",
+                r#"{"apiVersion":"v1","kind":"Pod","env":[{"value":"b","name":"DB_PASSWORD"}]}"#,
+            ),
             ("/env", "HOST=a\nexport ACCESS_TOKEN=b\n"),
+            ("/env", "AWS_SECRET_ACCESS_KEY=b\n"),
         ] {
-            assert!(is_secret(key, value), "{key}: {value}");
+            assert!(is_secret(key, value), "{key}: {value:.200}");
         }
     }
 
@@ -86,10 +203,15 @@ mod tests {
     fn references_to_secrets_are_shown() {
         for (key, value) in [
             ("/registry/pods/external-secrets/a", r#"{"apiVersion":"v1","kind":"Pod"}"#),
+            (
+                "/pod",
+                r#"{"apiVersion":"v1","kind":"Pod","imagePullSecrets":[{"name":"a"}],"serviceAccountToken":{"path":"token"}}"#,
+            ),
             ("/pod", "env:\n- name: DB_PASSWORD\n  valueFrom:\n    secretKeyRef: {}\n"),
             ("/tokenizer/size", "3"),
             ("/ca", "-----BEGIN CERTIFICATE-----\nAA==\n"),
             ("/config", r#"{"secret":{"secretName":"a"},"mountToken":true,"password":""}"#),
+            ("/config", "passwordFile: /a\nurl: https://a@host:1/b:c@d\n"),
         ] {
             assert!(!is_secret(key, value), "{key}: {value}");
         }

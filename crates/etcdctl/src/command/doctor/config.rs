@@ -23,11 +23,11 @@ pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
 .flags(FLAGS)
 .refusal_code(super::UNKNOWN);
 
-const LONG: &str = "Says whether quorate's server would start with a member's flags, environment or
-configuration file, and what to change. Nothing is started or written.
+const LONG: &str = "Says whether quorate's server would start with a member's flags, environment,
+configuration file, unit, pod or process, and what to change. Nothing is started or written.
 
 Run it on the member's machine, as its user and in its working directory, since the
-certificates are read. Without --env-file, the variables of this shell apply.
+certificates are read. The variables of this shell apply only to flags and --config-file.
 
 The exit code is 2 if the server would not start, 1 if it would start with warnings,
 3 if the settings could not be checked, and else 0.
@@ -36,6 +36,9 @@ The exit code is 2 if the server would not start, 1 if it would start with warni
 #[rustfmt::skip]
 const FLAGS: &[Flag] = &[
     Flag::new("env-file", Kind::List, "[]", "files with the member's environment variables, as for systemd or a shell"),
+    text("unit", "the name or path of the member's unit of systemd"),
+    text("pod", "the manifest of the member's pod"),
+    text("pid", "the id of the member's running process"),
     text("config-file", "the member's configuration file"),
     text("server", "path of quorate's server (by default the etcd beside this program, or on PATH)"),
 ];
@@ -84,7 +87,7 @@ fn finding(problem: &Problem) -> Finding {
         severity: if problem.stops_start { Severity::Critical } else { Severity::Warning },
         summary: escape(&problem.message),
         evidence: problem.details.iter().map(|it| escape(it)).collect::<Vec<_>>().join("\n"),
-        remedy: format!("# {}", escape(advice)),
+        remedy: doctor::comment(&escape(advice)),
     }
 }
 
@@ -111,6 +114,9 @@ fn ask_server(session: &mut Session) -> Result<Verdict, Exit> {
 fn arguments(session: &Session) -> Result<Vec<String>, Exit> {
     let files = session.input.list("env-file").iter();
     let mut arguments: Vec<String> = files.map(|path| format!("--env-file={path}")).collect();
+    for source in ["unit", "pod", "pid"].into_iter().filter(|name| session.input.changed(name)) {
+        arguments.push(format!("--{source}={}", session.input.text(source)));
+    }
     if session.input.changed("config-file") {
         let path = session.input.text("config-file");
         std::fs::metadata(&path).map_err(|error| Exit::arguments(format!("{path}: {error}")))?;
@@ -128,7 +134,7 @@ fn arguments(session: &Session) -> Result<Vec<String>, Exit> {
     let has_variables = env::vars_os().any(|(name, _)| is_of_server(&name));
     if arguments.is_empty() && !has_variables {
         return Err(Exit::arguments(
-            "there is nothing to check: give --env-file, --config-file, or the member's flags after --",
+            "there is nothing to check: give --unit, --pod, --pid, --env-file, --config-file, or the member's flags after --",
         ));
     }
     Ok(arguments)

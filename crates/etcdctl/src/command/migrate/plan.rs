@@ -41,6 +41,7 @@ The exit code is 0 if all checks pass, so that you can go on, and otherwise not 
 const FLAGS: &[Flag] = &[
     Flag::new("back-to", Kind::Text, "", "plan the way back to this release of etcd, such as 3.5 or 3.5.37"),
     Flag::switch("close", "plan for members without --max-cluster-version, which closes the way back"),
+    Flag::switch("drop-v2-keys", "go on although the cluster has keys of the API v2, which are lost"),
     Flag::new("wait", Kind::Duration, "0s", "repeat the checks for this long until they pass"),
 ];
 
@@ -160,6 +161,9 @@ async fn make(
         Check::new("no shadow is left", shadows.iter().map(survey::about_other_shadow)),
         checks::version(&nodes, &steps, version, goal),
     ];
+    if !matches!(goal, Goal::Back(_)) {
+        checks.extend(checks::v2_keys(&nodes, session.input.bool("drop-v2-keys")).await);
+    }
     let releases = releases::check(&steps, goal, session.input.bool(ALLOW_UNSAFE_RELEASE.name));
     let is_settled = checks.iter().all(|check| check.problems.is_empty());
     let go_on = is_settled && releases.problems.is_empty();

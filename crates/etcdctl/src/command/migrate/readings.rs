@@ -7,7 +7,7 @@ use metrics::text::{self, Line};
 /// A member's metrics at one moment. What the page does not have is `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Readings {
-    /// Whether the server is quorate. It reports etcd's version, but names its compiler where etcd names that of Go.
+    /// Whether the server is quorate.
     pub(super) is_quorate: Option<bool>,
     pub(super) is_learner: Option<bool>,
     pub(super) cluster_version: Option<Version>,
@@ -34,11 +34,8 @@ impl Readings {
         for line in text::lines(page) {
             let Line::Sample { series, value } = line else { continue };
             let version = || Version::parse_downgrade_target(series.label("cluster_version")?);
+            readings.is_quorate = readings.is_quorate.or(series.shows_quorate());
             match series.name() {
-                "etcd_server_go_version" => {
-                    let compiler = series.label("server_go_version");
-                    readings.is_quorate = compiler.map(|name| name.starts_with("rust"));
-                }
                 "etcd_server_is_learner" => readings.is_learner = Some(value != 0.0),
                 // Earlier versions of the cluster stay on the page, with the value 0.
                 "etcd_cluster_version" if value != 0.0 => {

@@ -3,6 +3,7 @@
 //! The order of the steps leaves nothing unrecorded when the command is killed: the [`folder`] with its record comes
 //! first, then the [`learner`], then the [`server`]. At the end the learner goes first, and the folder last.
 
+mod admission;
 mod folder;
 mod interrupts;
 mod learner;
@@ -12,6 +13,7 @@ mod report;
 mod server;
 mod trial;
 
+use std::cell::RefCell;
 use std::io::{self, Write as _};
 use std::net::TcpListener;
 
@@ -106,6 +108,7 @@ async fn try_out(
     check_room(&roster.members, options)?;
     let voters = reach_voters(session, client, &roster.members, metrics_urls).await?;
     check_releases(session, client, &roster.members, &voters, metrics_urls).await?;
+    let admission = admission::flag(&roster.members, options, session.timeout()).await?;
     let login = Login::choose(client, session.access()).await?;
     let without_hashes = survey::too_large_to_hash(session, &voters);
     // While the port is taken, no other server can be the one that a learner with this URL was added for.
@@ -131,9 +134,11 @@ async fn try_out(
         folder.write(&record)?;
         learner::wait_until_known(&voters).await;
         drop(port);
-        let server = server.insert(Server::start(options, &folder, &login, id, &members)?);
+        let server =
+            server.insert(Server::start(options, admission, &folder, &login, id, &members)?);
         say(&format!("Started quorate as process {}.", server.process_id()));
-        let trial = Trial { options, server, voters: &voters, login: &login, without_hashes };
+        let (voters, login, silent) = (&voters, &login, RefCell::default());
+        let trial = Trial { options, server, voters, login, without_hashes, silent };
         tokio::select! {
             result = trial.run(session.timeout(), report) => result.map(|()| End::Finished),
             why = server.wait_for_end() => Err(failure(why)),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::time::Duration;
 
 use client::cluster::Member;
 use client::maintenance::StatusResponse;
@@ -12,11 +13,14 @@ use cluster::releases::oldest_safe;
 
 use super::hashes::{HASH_TIMEOUT, Hash, HashError, Replica};
 use super::readings::Readings;
+use crate::command::cluster::NO_URL;
 use crate::exit::{BAD_CONNECTION, ERROR, Exit};
 use crate::session::{CLIENT_LOG, Session};
 
 /// The oldest release whose members can read what quorate writes to the log.
 pub(super) const OLDEST: Version = Version::new(3, 5, 0);
+/// The pause between two looks at a member that computes a hash.
+const LIVENESS_PAUSE: Duration = Duration::from_secs(1);
 
 /// The list of members, as confirmed by a quorum.
 pub(super) struct Roster {
@@ -92,8 +96,11 @@ impl Node {
         metrics_urls: &MetricsUrls,
     ) -> Result<Self, String> {
         let name = label(member);
-        let mut why = format!("{name} has never started; start it or remove it");
-        for endpoint in &member.client_urls {
+        let mut why = match member.client_urls.is_empty() {
+            true => format!("{name} has never started; start it or remove it"),
+            false => format!("{name} {NO_URL}"),
+        };
+        for endpoint in &cluster.urls_of(member) {
             let client = match member.is_learner {
                 true => Ok(cluster.clone()),
                 false => log_in(session, endpoint).await,
@@ -132,8 +139,24 @@ impl Node {
         self.client.status(&self.endpoint).await.map_err(|error| explain(&error))
     }
 
+    /// Returns the reason once no connection to the member can be opened. A call would wait for it to come back.
+    async fn wait_until_unreachable(&self) -> String {
+        loop {
+            tokio::time::sleep(LIVENESS_PAUSE).await;
+            let status = self.client.status(&self.endpoint).await;
+            if let Err(client::Error::DeadlineExceeded { connection: Some(why) }) = status {
+                return why;
+            }
+        }
+    }
+
     pub(super) async fn readings(&self) -> Result<Readings, String> {
         Readings::from_response(self.client.http(&self.metrics_url, "/metrics", None).await)
+    }
+
+    /// A sentence about the member, if it has keys that a move would drop.
+    pub(super) async fn v2_keys(&self) -> Option<String> {
+        doctor::v2_keys(&self.client, &self.name(), &self.endpoint, &self.status.version).await
     }
 
     /// A sentence about the member, if its release cannot be in a cluster with quorate, whatever the operator allows.
@@ -159,7 +182,12 @@ impl Replica for Node {
     }
 
     async fn hash(&self, revision: i64) -> Result<Hash, HashError> {
-        match self.client.with_timeout(HASH_TIMEOUT).hash_kv(&self.endpoint, revision).await {
+        let patient = self.client.with_timeout(HASH_TIMEOUT);
+        let answer = tokio::select! {
+            answer = patient.hash_kv(&self.endpoint, revision) => answer,
+            why = self.wait_until_unreachable() => return Err(HashError::Failed(why)),
+        };
+        match answer {
             Ok(answer) => Ok(Hash {
                 value: answer.hash,
                 // etcd 3.5 does not say which revision it has hashed.

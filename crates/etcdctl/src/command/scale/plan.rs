@@ -39,14 +39,26 @@ fn pod_name(member: &Member) -> &str {
     if member.name.is_empty() { host().unwrap_or_default() } else { &member.name }
 }
 
+/// The name of a pod's StatefulSet, and the pod's ordinal.
+fn split_name(name: &str) -> (&str, Option<usize>) {
+    let (stem, digits) = name.rsplit_once('-').unwrap_or_default();
+    (stem, digits.parse::<usize>().ok().filter(|it| it.to_string() == digits))
+}
+
+/// Whether these pods, each as `NAME` or `NAME=URL`, are known to stay. Kubernetes passes on the name of a variable that it
+/// cannot fill in, so any other text means that they are not known.
+pub(super) fn all_stay(pods: &[String], count: usize) -> bool {
+    let ordinal = |pod: &String| split_name(pod.split('=').next()?).1;
+    !pods.is_empty() && pods.iter().all(|pod| ordinal(pod).is_some_and(|it| it < count))
+}
+
 /// The ordinal of each member. Fails unless their names can be those of one StatefulSet.
 pub(super) fn ordinals(members: &[Member]) -> Result<Vec<usize>, String> {
     let mut set_name = None;
     let mut ordinals = Vec::new();
     for member in members {
         let name = pod_name(member);
-        let (stem, digits) = name.rsplit_once('-').unwrap_or_default();
-        let ordinal = digits.parse::<usize>().ok().filter(|it| it.to_string() == digits);
+        let (stem, ordinal) = split_name(name);
         match ordinal.filter(|it| *set_name.get_or_insert(stem) == stem && !ordinals.contains(it)) {
             Some(ordinal) => ordinals.push(ordinal),
             None => {
@@ -120,6 +132,17 @@ mod tests {
             Seat { member, ordinal, health }
         });
         next_step(&seats.collect::<Vec<_>>(), count)
+    }
+
+    #[test]
+    fn only_a_list_of_pods_that_all_stay_spares_the_members() {
+        let stay = |pods: &[&str]| {
+            all_stay(&pods.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>(), 3)
+        };
+        assert!(stay(&["a-0=http://a-0.b-7:2380", "a-2"]));
+        for pods in [&[][..], &["$(PODS)"], &[""], &["a-0", "a-3=http://a-1"], &["a-0", "b"]] {
+            assert!(!stay(pods), "{pods:?}");
+        }
     }
 
     #[test]

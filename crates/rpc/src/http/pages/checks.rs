@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::Error;
 use api::etcdserverpb::AlarmType;
@@ -10,14 +10,20 @@ use http::StatusCode;
 use mvcc::RangeArgs;
 
 use super::{Page, Shared, TEXT, error, nosniff, parameters};
+use crate::Redundancy;
 
-/// A single health check, which also has a path of its own.
+/// How long the check `redundancy` waits for the other members.
+const REDUNDANCY_WAIT: Duration = Duration::from_millis(500);
+
+/// A single health check. Those of etcd also have a path of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Check {
     DataCorruption,
     SerializableRead,
     LinearizableRead,
     NonLearner,
+    /// DIFF(etcd): etcd has no such check. It runs only with `?include=redundancy`.
+    Redundancy,
 }
 
 /// The checks that belong to a path.
@@ -48,6 +54,7 @@ impl Check {
             Self::SerializableRead => "serializable_read",
             Self::LinearizableRead => "linearizable_read",
             Self::NonLearner => "non_learner",
+            Self::Redundancy => "redundancy",
         }
     }
 
@@ -65,8 +72,26 @@ impl Check {
                 let is_learner = shared.state.is_learner.load(Ordering::Relaxed);
                 if is_learner { Err("not supported for learner".to_owned()) } else { Ok(()) }
             }
+            Self::Redundancy => await_redundancy(shared).await,
         }
     }
+}
+
+async fn await_redundancy(shared: &Shared) -> Result<(), String> {
+    let redundancy = shared.state.redundancy();
+    redundancy.send_if_modified(|it| {
+        let is_first = *it == Redundancy::Unasked;
+        if is_first {
+            *it = Redundancy::Awaited;
+        }
+        is_first
+    });
+    let mut changes = redundancy.subscribe();
+    let reached = changes.wait_for(|it| *it == Redundancy::Reached);
+    tokio::time::timeout(REDUNDANCY_WAIT, reached).await.map(drop).map_err(|_| {
+        "the cluster could not lose another member yet; the log names those that are missing"
+            .to_owned()
+    })
 }
 
 /// Runs the checks. Answers `ok`, or status 503 with the checks that have failed.
@@ -74,7 +99,10 @@ pub(super) async fn page(shared: &Shared, group: Group, query: &str) -> Page {
     let excluded: Vec<String> = parameters(query, "exclude").collect();
     let mut report = String::new();
     let mut is_ok = true;
-    for check in group.checks {
+    let is_included = |check: &Check| {
+        group == Group::READY && parameters(query, "include").any(|name| name == check.name())
+    };
+    for check in group.checks.iter().copied().chain(Some(Check::Redundancy).filter(is_included)) {
         let name = check.name();
         if excluded.iter().any(|excluded| excluded == name) {
             let _ = writeln!(report, "[+]{name} excluded: ok");

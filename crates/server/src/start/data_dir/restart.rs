@@ -39,13 +39,21 @@ pub(super) fn restart<D: Disk>(
         warn!(path = %wal_dir.display(), "repaired the torn tail of the log");
     }
     let mut storage = Storage { backend, committer, log, snapshotter, wal_dir, db };
-    let Some(boot::State { mut cluster, corrections, conf_state, mut boot }) = opened.state else {
+    let Some(boot::State { mut cluster, corrections, has_v2_keys, conf_state, mut boot }) =
+        opened.state
+    else {
         return first_start::repeat(config, storage, &metadata, tls, start);
     };
     // Checked again, because the database may just have been replaced by that of a snapshot.
     version_check::check_database(&storage.backend.reader(), &storage.db)?;
     version_check::check_cluster(&cluster)?;
     corrections.iter().for_each(log_correction);
+    if has_v2_keys {
+        warn!(
+            advice = "if they are needed, save them now from a member that still runs etcd 3.5 with --enable-v2, or copy this directory before its next snapshot",
+            "this data directory has had keys of the API v2, which this server neither serves nor keeps"
+        );
+    }
     cluster.set_max_learners(config.max_learners);
     join::check_learners(config, &cluster)?;
     let forced = if matches!(start, Start::Forced) {

@@ -4,6 +4,7 @@
 //! one for metrics, and one with the peer protocol, because a learner gives its hash only to peers.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::PathBuf;
@@ -27,6 +28,7 @@ use crate::server_program;
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much of the end of the log is searched for the last complaint.
 const LOG_TAIL_BYTES: u64 = 64 << 10;
+const COMPLAINTS_MAX: usize = 5;
 /// Each server logs this with the default settings.
 const USUAL_WARNING: &str = "simple token is not cryptographically signed";
 
@@ -40,9 +42,10 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Starts the server as the learner `id` among `members`.
+    /// Starts the server as the learner `id` among `members`. `admission` is a further flag.
     pub(super) fn start(
         options: &Options,
+        admission: Option<String>,
         folder: &Folder,
         login: &Login,
         id: u64,
@@ -74,7 +77,7 @@ impl Server {
             format!("--max-learners={}", options.max_learners),
             "--log-level=warn".to_owned(),
         ]);
-        command.args(login.server_flags()).args(&options.server_flags);
+        command.args(login.server_flags()).args(admission).args(&options.server_flags);
         command.stdout(std::process::Stdio::null()).stderr(log_file);
         // Ctrl-C must reach only this command, which removes the learner before it ends the server.
         #[cfg(unix)]
@@ -180,7 +183,7 @@ impl Drop for Server {
     }
 }
 
-/// The last two different warnings or errors in a log. That of a failed start often lacks the cause, which the one before has.
+/// The last different warnings and errors in a log. Those of a failed start lack the cause, which an earlier one has.
 fn last_complaints(log: &str) -> Vec<String> {
     let summary = |line: &str| {
         let entry: serde_json::Value = serde_json::from_str(line).ok()?;
@@ -192,9 +195,11 @@ fn last_complaints(log: &str) -> Vec<String> {
         // A mistake in the flags is reported in plain text, with the usage after it.
         complaints.extend(log.lines().next().map(str::to_owned));
     }
-    complaints.retain(|complaint| complaint != USUAL_WARNING);
-    complaints.dedup();
-    complaints.split_off(complaints.len().saturating_sub(2))
+    let mut seen = BTreeSet::from([USUAL_WARNING.to_owned()]);
+    let new = complaints.into_iter().rev().filter(|complaint| seen.insert(complaint.clone()));
+    let mut last: Vec<String> = new.take(COMPLAINTS_MAX).collect();
+    last.reverse();
+    last
 }
 
 /// A server that joins recognizes the others by their URLs. They are listed under their ids, because their names may be
@@ -217,8 +222,10 @@ mod tests {
     fn a_complaint_comes_with_the_one_that_has_led_to_it() {
         let usual = format!("{{\"msg\":\"{USUAL_WARNING}\"}}\n");
         let cause = "{\"msg\":\"no response\",\"error\":\"bad certificate\"}\n";
-        let log = format!("{{\"msg\":\"old\"}}\n{cause}{cause}{usual}{{\"msg\":\"failed\"}}\n");
-        assert_eq!(last_complaints(&log), ["no response: bad certificate", "failed"]);
+        let log =
+            format!("{cause}{cause}{usual}{{\"msg\":\"no members\"}}\n{{\"msg\":\"failed\"}}\n")
+                .repeat(9);
+        assert_eq!(last_complaints(&log), ["no response: bad certificate", "no members", "failed"]);
         assert_eq!(last_complaints("invalid value\nUsage:\n"), ["invalid value"]);
         assert!(last_complaints(&usual).is_empty() && last_complaints("").is_empty());
     }

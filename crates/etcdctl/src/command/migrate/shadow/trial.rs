@@ -1,5 +1,7 @@
 //! The time in which the shadow runs: it catches up, and then comparisons alternate with pauses, in which it is measured.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gotext::std_duration;
@@ -25,6 +27,8 @@ pub(super) struct Trial<'a> {
     pub(super) login: &'a Login,
     /// Why only ranges are compared, if so.
     pub(super) without_hashes: Option<String>,
+    /// The ids of the voters that did not answer when they were last asked.
+    pub(super) silent: RefCell<BTreeSet<u64>>,
 }
 
 /// How far the cluster has come.
@@ -71,12 +75,27 @@ impl Trial<'_> {
     async fn progress(&self) -> Result<Progress, String> {
         let mut statuses = Vec::new();
         for voter in self.voters {
-            statuses.extend(voter.current_status().await);
+            let status = voter.current_status().await;
+            let (id, name) = (voter.member.id, voter.name());
+            match &status {
+                Ok(_) if self.silent.borrow_mut().remove(&id) => {
+                    say(&format!("{name} answers again."))
+                }
+                Err(why) if self.silent.borrow_mut().insert(id) => {
+                    say(&format!("{name} does not answer: {why}. The shadow goes on without it."));
+                }
+                _ => {}
+            }
+            statuses.extend(status);
         }
         let committed = statuses.iter().map(|status| status.raft_index).max();
         let revision = statuses.iter().map(|it| it.header.unwrap_or_default().revision).min();
         let (committed, revision) = committed.zip(revision).ok_or("no voter answers")?;
         Ok(Progress { committed, revision })
+    }
+
+    fn answers(&self, voter: &Node) -> bool {
+        !self.silent.borrow().contains(&voter.member.id)
     }
 
     /// Waits until the shadow has applied all that is committed now.
@@ -106,12 +125,17 @@ impl Trial<'_> {
         // A shadow that has stalled would otherwise be equal at an old revision forever.
         let progress = self.catch_up(self.options.interval.max(timeout)).await?;
         let mut round = Round { revision: progress.revision, ..Round::default() };
+        let (voters, silent): (Vec<_>, Vec<_>) =
+            self.voters.iter().partition(|it| self.answers(it));
+        round
+            .obstacles
+            .extend(silent.iter().map(|voter| format!("{} does not answer", voter.name())));
         let candidates = match &self.without_hashes {
             Some(why) => {
                 round.obstacles.push(format!("hashes are left out: {why}"));
-                self.voters.iter().collect()
+                voters
             }
-            None => self.compare_hashes(timeout, &mut round).await?,
+            None => self.compare_hashes(voters, timeout, &mut round).await?,
         };
         // The members take turns.
         if let Some(voter) = number.checked_rem(candidates.len()).map(|turn| candidates[turn]) {
@@ -139,12 +163,12 @@ impl Trial<'_> {
 
     /// Returns the voters whose ranges are worth comparing: those that differ, where a range may name a key, or else
     /// those that are equal.
-    async fn compare_hashes(
+    async fn compare_hashes<'v>(
         &self,
+        voters: Vec<&'v Node>,
         timeout: Duration,
         round: &mut Round,
-    ) -> Result<Vec<&Node>, String> {
-        let voters: Vec<&Node> = self.voters.iter().collect();
+    ) -> Result<Vec<&'v Node>, String> {
         let comparison = hashes::compare(self.server, &voters, timeout).await?;
         if comparison.revision < round.revision {
             round.differences.push(format!(
@@ -186,7 +210,9 @@ impl Trial<'_> {
                 }
                 shadow.add(readings, committed, is_continued);
                 for (voter, usage) in self.voters.iter().zip(&mut *voters) {
-                    usage.add(voter.readings().await.unwrap_or_default(), committed, is_continued);
+                    let readings =
+                        if self.answers(voter) { voter.readings().await.ok() } else { None };
+                    usage.add(readings.unwrap_or_default(), committed, is_continued);
                 }
                 is_continued = true;
             }

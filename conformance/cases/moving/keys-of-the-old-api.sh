@@ -1,0 +1,18 @@
+#!/usr/bin/env bash
+# A member of 3.5 has keys of the API v2, first in its log and then in a snapshot. Each step of a move says that they will be lost.
+# Not with etcd: it has no doctor and no plan.
+. "$(dirname "$0")/../lib.sh"
+for count in 100000 2; do
+    rm -rf default.etcd log1
+    start "$official/etcd-3.5.37" --enable-v2 --snapshot-count "$count"
+    expect_no v2 our_ctl 1 migrate plan --wait=1m
+    page 1 /v2/keys/a --fail -X PUT --data value=b
+    for number in {1..9}; do ctl 1 put "k$number" v; done
+    expect 'keys of the API v2' our_ctl 1 doctor --observe=1s
+    expect 'FAILED  no keys of the API v2 are lost' our_ctl 1 migrate plan
+    our_ctl 1 migrate plan --drop-v2-keys
+    stop 1
+    start "$etcd"
+    expect 'has had keys of the API v2' cat log1
+    stop 1
+done

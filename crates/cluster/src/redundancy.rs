@@ -1,0 +1,32 @@
+//! Whether a member that has started may tell a rolling restart to go on.
+
+use crate::Cluster;
+
+/// Another voter that has just completed a linearizable read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Partner {
+    /// Its member id.
+    pub id: u64,
+    /// Whether it has opened its streams to this member. After a restart at another address, a cached name can delay that.
+    pub has_connected: bool,
+    /// Whether it waits for the same decision, and so gets no clients either.
+    pub is_waiting: bool,
+}
+
+impl Cluster {
+    /// Whether this member may report that it is ready, to a caller that then stops another member.
+    ///
+    /// It may if a connected quorum remains whichever partner stops. If the cluster lacks that and all partners wait too, then
+    /// the one with the lowest id may, because clients would otherwise reach none although there is a quorum.
+    pub fn is_ready_for_restart(&self, partners: &[Partner]) -> bool {
+        if self.member(self.local_id).is_none_or(|member| member.is_learner) {
+            return false;
+        }
+        let voters = self.voters().count();
+        let connected = partners.iter().filter(|partner| partner.has_connected).count();
+        let goes_first = |partner: &Partner| partner.is_waiting && self.local_id < partner.id;
+        voters == 1
+            || connected > voters / 2
+            || (partners.len() >= voters / 2 && partners.iter().all(goes_first))
+    }
+}

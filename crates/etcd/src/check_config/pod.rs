@@ -1,0 +1,117 @@
+//! Reads how the manifest of a pod starts a member, such as the one that kubeadm writes.
+
+use std::rc::Rc;
+
+use super::source::{Launch, Variables, flags_of, is_server};
+use crate::file::yaml::{self, Node, Value};
+
+/// The most bytes of all words and variables after their references are replaced. Linux takes no more.
+const BYTES_MAX: usize = 2 << 20;
+
+pub(super) fn parse(manifest: &str) -> Result<Launch, String> {
+    let pod = yaml::parse(manifest)?.ok_or("it is empty")?;
+    let containers = items(&pod, "spec.containers");
+    let runs_server = |it: &&Rc<Node>| {
+        text(it, "name") == Some("etcd") || texts(it, "command").next().is_some_and(is_server)
+    };
+    let container = containers.iter().find(runs_server);
+    let container = container.ok_or("expected a pod with a container that runs etcd")?;
+    if !items(container, "envFrom").is_empty() {
+        return Err(unknown("envFrom"));
+    }
+    let mut expander = Expander::default();
+    for variable in items(container, "env") {
+        let name = text(variable, "name").ok_or("a variable has no name")?;
+        let value =
+            match (field(variable, "valueFrom"), text(variable, "valueFrom.fieldRef.fieldPath")) {
+                (None, _) => expander.expand(text(variable, "value").unwrap_or_default())?,
+                (_, path) => match path.and_then(|path| text(&pod, path)) {
+                    Some(value) => value.to_owned(),
+                    None if name.starts_with("ETCD_") => return Err(unknown(name)),
+                    None => {
+                        expander.unknown.push(name.to_owned());
+                        continue;
+                    }
+                },
+            };
+        expander.variables.insert(name.to_owned(), value);
+    }
+    // Without a command, the arguments take the place of the image's own.
+    let words = texts(container, "command").chain(texts(container, "args"));
+    let mut command = words.map(|word| expander.expand(word)).collect::<Result<Vec<_>, _>>()?;
+    if command.first().is_none_or(|first| first.starts_with('-')) {
+        command.insert(0, "etcd".to_owned());
+    }
+    Ok(Launch { flags: flags_of(command)?, variables: expander.variables, ..Launch::default() })
+}
+
+fn unknown(what: &str) -> String {
+    format!("only Kubernetes knows the value of {what}; name the member's process with --pid")
+}
+
+/// Replaces `$(NAME)` as the kubelet does.
+#[derive(Default)]
+struct Expander {
+    variables: Variables,
+    /// The variables whose values are not in the manifest.
+    unknown: Vec<String>,
+    bytes: usize,
+}
+
+impl Expander {
+    fn expand(&mut self, mut rest: &str) -> Result<String, String> {
+        let mut text = String::new();
+        while let Some((before, after)) = rest.split_once('$') {
+            let reference = after.strip_prefix('(').and_then(|inner| {
+                let end = inner.find([')', '$']).filter(|end| inner[*end..].starts_with(')'))?;
+                Some((&inner[..end], &inner[end + 1..]))
+            });
+            let (part, left) = match reference {
+                Some((name, _)) if self.unknown.iter().any(|it| it == name) => {
+                    return Err(unknown(name));
+                }
+                Some((name, left)) if self.variables.contains_key(name) => {
+                    (&*self.variables[name], left)
+                }
+                _ => ("$", after.strip_prefix('$').unwrap_or(after)),
+            };
+            self.bytes += part.len();
+            if self.bytes > BYTES_MAX {
+                return Err("the command and its variables are too long".to_owned());
+            }
+            text.extend([before, part]);
+            rest = left;
+        }
+        Ok(text + rest)
+    }
+}
+
+/// The value at a path such as `spec.containers`.
+fn field<'a>(node: &'a Node, path: &str) -> Option<&'a Node> {
+    path.split('.').try_fold(node, |node, key| match &node.value {
+        Value::Section(entries) => entries.iter().rfind(|it| it.0 == key).map(|it| &*it.1),
+        _ => None,
+    })
+}
+
+fn scalar(node: &Node) -> Option<&str> {
+    match &node.value {
+        Value::Scalar { text, .. } if !node.is_null() => Some(text),
+        _ => None,
+    }
+}
+
+fn text<'a>(node: &'a Node, path: &str) -> Option<&'a str> {
+    scalar(field(node, path)?)
+}
+
+fn items<'a>(node: &'a Node, path: &str) -> &'a [Rc<Node>] {
+    match field(node, path).map(|it| &it.value) {
+        Some(Value::List(items)) => items,
+        _ => &[],
+    }
+}
+
+fn texts<'a>(node: &'a Node, path: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    items(node, path).iter().filter_map(|it| scalar(it))
+}

@@ -1,0 +1,128 @@
+//! Finds the flags and variables that a member runs with, where its operator keeps them.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::{env_file, pod, unit};
+
+pub(super) type Variables = BTreeMap<String, String>;
+
+/// The variable in which Debian's unit takes flags.
+const FLAGS_VARIABLE: &str = "DAEMON_ARGS";
+
+/// How a member is started.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Launch {
+    pub(super) flags: Vec<String>,
+    pub(super) variables: Variables,
+    /// The directory in which its relative paths begin, if the source names one.
+    pub(super) directory: Option<PathBuf>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// An argument of `check-config` that names a source.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Source<'a> {
+    EnvFile(&'a str),
+    Unit(&'a str),
+    Pod(&'a str),
+    Process(&'a str),
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn parse(argument: &'a str) -> Option<Self> {
+        match argument.split_once('=')? {
+            ("--env-file", path) => Some(Self::EnvFile(path)),
+            ("--unit", name) => Some(Self::Unit(name)),
+            ("--pod", path) => Some(Self::Pod(path)),
+            ("--pid", id) => Some(Self::Process(id)),
+            _ => None,
+        }
+    }
+}
+
+/// Reads any number of environment files, or one other source.
+pub(super) fn read(sources: &[Source<'_>]) -> Result<Launch, String> {
+    match *sources {
+        [Source::Unit(name)] => unit::read(name),
+        [Source::Pod(path)] => {
+            pod::parse(&read_text(path)?).map_err(|why| format!("{path}: {why}"))
+        }
+        [Source::Process(id)] => read_process(id).map_err(|why| format!("process {id}: {why}")),
+        _ => read_env_files(sources),
+    }
+}
+
+fn read_env_files(sources: &[Source<'_>]) -> Result<Launch, String> {
+    let mut launch = Launch::default();
+    let mut paths = Vec::new();
+    for source in sources {
+        let Source::EnvFile(path) = *source else {
+            return Err("--unit, --pod and --pid each name all settings; give only one".to_owned());
+        };
+        launch.add_env_file(path)?;
+        paths.push(path);
+    }
+    let in_files = |why: &str| format!("{}: {why}", paths.join(", "));
+    if let Some(flags) = launch.variables.get(FLAGS_VARIABLE) {
+        launch.flags =
+            unit::words(flags).map_err(|why| in_files(&format!("{FLAGS_VARIABLE}: {why}")))?;
+    }
+    if launch.flags.is_empty() && !launch.variables.keys().any(|name| name.starts_with("ETCD_")) {
+        return Err(in_files("no variable begins with ETCD_"));
+    }
+    Ok(launch)
+}
+
+fn read_process(id: &str) -> Result<Launch, String> {
+    let id = id.parse().map_err(|_| "expected the id of one process".to_owned())?;
+    let start = platform::ProcessStart::of(id).map_err(|error| {
+        format!(
+            "{}; check that it runs, and run this as its user or as root",
+            gotext::os_error(&error)
+        )
+    })?;
+    let pairs = start.variables.iter().filter_map(|it| it.split_once('='));
+    Ok(Launch {
+        variables: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        flags: flags_of(start.arguments)?,
+        directory: Some(start.directory),
+        warnings: Vec::new(),
+    })
+}
+
+impl Launch {
+    pub(super) fn add_env_file(&mut self, path: &str) -> Result<(), String> {
+        let in_file = |why: String| format!("{path}: {why}");
+        let warnings = env_file::read(&read_bytes(path)?, &mut self.variables).map_err(in_file)?;
+        self.warnings.extend(warnings.into_iter().map(in_file));
+        Ok(())
+    }
+}
+
+/// The words after the program. A script or a container engine would make other flags of its own.
+pub(super) fn flags_of(mut command: Vec<String>) -> Result<Vec<String>, String> {
+    let program = command.first().ok_or("it names no program")?;
+    if !is_server(program) {
+        return Err(format!(
+            "it runs {program}, not the server; name the server's process with --pid"
+        ));
+    }
+    Ok(command.split_off(1))
+}
+
+/// Whether a program has a name such as `etcd` or `etcd-3.5`.
+pub(super) fn is_server(program: &str) -> bool {
+    let rest = Path::new(program).file_name().and_then(|name| name.to_str()?.strip_prefix("etcd"));
+    rest.is_some_and(|rest| !rest.contains(|c: char| c.is_alphabetic() && c != 'v'))
+}
+
+fn read_bytes(path: &str) -> Result<Vec<u8>, String> {
+    crate::file::read_bytes(path).map_err(|error| format!("{path}: {}", gotext::os_error(&error)))
+}
+
+pub(super) fn read_text(path: &str) -> Result<String, String> {
+    let bytes = read_bytes(path)?;
+    let text = stdio::encoding::decode(&bytes).map_err(|why| format!("{path}: {why}"))?;
+    Ok(text.replace("\r\n", "\n"))
+}

@@ -1,0 +1,179 @@
+//! Reads how a unit of systemd starts a member: its command, its variables and their files, with its drop-ins.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::source::{Launch, Variables, flags_of, read_text};
+
+/// Where systemd looks for units and their drop-ins. Of two files with one name, the earlier counts.
+const FOLDERS: [&str; 5] = [
+    "/etc/systemd/system",
+    "/run/systemd/system",
+    "/usr/local/lib/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+];
+/// The most bytes of a command after its variables are replaced. Linux takes no more.
+const COMMAND_BYTES_MAX: usize = 2 << 20;
+
+/// Reads a unit, given its name or its path.
+pub(super) fn read(given: &str) -> Result<Launch, String> {
+    let path = Path::new(given);
+    let mut name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let is_path = path.is_file() || given.contains('/');
+    if !is_path && !name.ends_with(".service") {
+        name += ".service";
+    }
+    let mut folders = FOLDERS.map(PathBuf::from).to_vec();
+    let parent = path.parent().filter(|_| is_path);
+    // A unit in another folder is not installed, so the drop-ins of this machine are not its own.
+    if let Some(parent) = parent.filter(|parent| !folders.iter().any(|it| it == parent)) {
+        folders = vec![parent.to_owned()];
+    }
+    let template = name.split_once('@').map(|(stem, _)| format!("{stem}@.service"));
+    let names: Vec<&String> = [&name].into_iter().chain(&template).collect();
+    let places = || names.iter().flat_map(|name| folders.iter().map(move |it| it.join(name)));
+    let unit = if is_path { Some(path.to_owned()) } else { places().find(|it| it.is_file()) };
+    let unit = unit.ok_or_else(|| format!("there is no unit {name}; give its name or its path"))?;
+    let mut drop_ins = BTreeMap::new();
+    for folder in places().map(|it| PathBuf::from(format!("{}.d", it.display()))) {
+        for file in folder.read_dir().into_iter().flatten().flatten() {
+            if file.path().extension().is_some_and(|it| it == "conf") {
+                drop_ins.entry(file.file_name()).or_insert_with(|| file.path());
+            }
+        }
+    }
+    let files = [unit].into_iter().chain(drop_ins.into_values());
+    let texts: Result<Vec<_>, _> = files.map(|it| read_text(&it.to_string_lossy())).collect();
+    parse(&name, &platform::host_name(), &texts?).map_err(|why| format!("{given}: {why}"))
+}
+
+/// `files` are the texts of the unit and of its drop-ins, in their order.
+pub(super) fn parse(name: &str, host: &str, files: &[String]) -> Result<Launch, String> {
+    let assignments: Vec<_> = files.iter().flat_map(|text| service_section(text)).collect();
+    // An empty assignment clears the list.
+    let list = |key: &str| -> Result<Vec<String>, String> {
+        let values: Vec<_> = assignments.iter().filter(|it| it.0 == key).map(|it| &it.1).collect();
+        let kept = values.rsplit(|value| value.is_empty()).next().unwrap_or_default();
+        kept.iter().map(|value| replace_specifiers(value, name, host)).collect()
+    };
+    let mut launch = Launch::default();
+    for line in list("Environment")? {
+        for word in words(&line)? {
+            let (name, value) = word.split_once('=').ok_or("Environment= needs NAME=value")?;
+            launch.variables.insert(name.to_owned(), value.to_owned());
+        }
+    }
+    for file in list("EnvironmentFile")? {
+        match file.strip_prefix('-') {
+            Some(optional) if Path::new(optional).try_exists().is_ok_and(|exists| !exists) => {}
+            optional => launch.add_env_file(optional.unwrap_or(&file))?,
+        }
+    }
+    let [command] = &list("ExecStart")?[..] else {
+        return Err("expected one ExecStart= in the section [Service]".to_owned());
+    };
+    let command = words(command.trim_start_matches(['-', '+', '!']))?;
+    launch.flags = flags_of(replace_variables(&command, &launch.variables)?)?;
+    let directory = list("WorkingDirectory")?.pop();
+    launch.directory =
+        Some(directory.as_deref().map_or("/", |it| it.trim_start_matches('-')).into());
+    Ok(launch)
+}
+
+/// The keys and values of the section `[Service]`.
+fn service_section(text: &str) -> Vec<(String, String)> {
+    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
+    let joined = lines.collect::<Vec<_>>().join("\n").replace("\\\n", " ");
+    let mut is_inside = false;
+    let mut assignments = Vec::new();
+    for line in joined.lines() {
+        if line.starts_with('[') {
+            is_inside = line == "[Service]";
+        } else if let Some((key, value)) = line.split_once('=').filter(|_| is_inside) {
+            assignments.push((key.trim().to_owned(), value.trim().to_owned()));
+        }
+    }
+    assignments
+}
+
+fn replace_specifiers(text: &str, name: &str, host: &str) -> Result<String, String> {
+    let stem = name.trim_end_matches(".service");
+    let (prefix, instance) = stem.split_once('@').unwrap_or((stem, ""));
+    let mut replaced = String::new();
+    let mut characters = text.chars();
+    while let Some(c) = characters.next() {
+        if c != '%' {
+            replaced.push(c);
+            continue;
+        }
+        replaced += match characters.next() {
+            Some('%') | None => "%",
+            Some('H') => host,
+            Some('l') => host.split('.').next().unwrap_or(host),
+            Some('n') => name,
+            Some('N') => stem,
+            Some('p') => prefix,
+            Some('i') => instance,
+            Some(other) => {
+                return Err(format!(
+                    "only systemd knows %{other}; name the member's process with --pid"
+                ));
+            }
+        };
+    }
+    Ok(replaced)
+}
+
+/// Splits a text at spaces outside quotation marks, as systemd does.
+pub(super) fn words(text: &str) -> Result<Vec<String>, String> {
+    let mut words = Vec::new();
+    let mut word: Option<String> = None;
+    let mut mark = None;
+    let mut characters = text.chars();
+    while let Some(c) = characters.next() {
+        match c {
+            c if mark == Some(c) => mark = None,
+            '\'' | '"' if mark.is_none() => {
+                mark = Some(c);
+                word.get_or_insert_default();
+            }
+            '\\' => word.get_or_insert_default().extend(characters.next()),
+            c if c.is_whitespace() && mark.is_none() => words.extend(word.take()),
+            c => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    if mark.is_none() { Ok(words) } else { Err("a quotation mark is not closed".to_owned()) }
+}
+
+/// A word `$NAME` becomes the words of that variable. `${NAME}` stays within its word.
+fn replace_variables(command: &[String], variables: &Variables) -> Result<Vec<String>, String> {
+    let mut bytes = 0;
+    let mut value = |name: &str| {
+        let value = variables.get(name).map_or("", String::as_str);
+        bytes += value.len();
+        (bytes <= COMMAND_BYTES_MAX).then_some(value).ok_or("the command is too long")
+    };
+    let mut replaced = Vec::new();
+    for word in command {
+        if let Some(name) = word.strip_prefix('$').filter(|it| !it.starts_with(['{', '$'])) {
+            replaced.extend(words(value(name)?)?);
+            continue;
+        }
+        let (mut text, mut rest) = (String::new(), word.as_str());
+        while let Some((before, after)) = rest.split_once('$') {
+            let (part, left) = match after.strip_prefix('{') {
+                Some(inner) => {
+                    let (name, left) = inner.split_once('}').ok_or("a ${ is not closed")?;
+                    (value(name)?, left)
+                }
+                None => ("$", after.strip_prefix('$').unwrap_or(after)),
+            };
+            text.extend([before, part]);
+            rest = left;
+        }
+        replaced.push(text + rest);
+    }
+    Ok(replaced)
+}

@@ -1,0 +1,69 @@
+//! Decides whom the shadow's peer port admits. A caller there can read the data, and send the cluster any change.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use client::cluster::Member;
+
+use super::options::Options;
+use super::{failure, say};
+use crate::command::migrate::survey::label;
+use crate::exit::Exit;
+
+const ALLOWED_NAMES: &str = "--peer-cert-allowed-cn";
+
+/// Refuses a peer port that would be more open than those of the members. Returns a further flag for the server, if it needs one.
+///
+/// No member tells which names it admits, and clients often have their certificates from the same authority. So unless the
+/// operator says otherwise, the shadow admits only the common names that the voters show.
+pub(super) async fn flag(
+    members: &[Member],
+    options: &Options,
+    timeout: Duration,
+) -> Result<Option<String>, Exit> {
+    let is_secure = |url: &String| url.starts_with("https://");
+    if !members.iter().flat_map(|member| &member.peer_urls).all(is_secure) {
+        return Ok(None);
+    }
+    if let Some(url) =
+        [&options.peer_url, &options.listen_url].into_iter().find(|it| !it.is_secure())
+    {
+        return Err(failure(format!(
+            "all members use TLS among themselves, and {url} would admit everyone; use https, with a certificate as in docs/migration.md"
+        )));
+    }
+    let has = |start: &str| options.server_flags.iter().any(|flag| flag.starts_with(start));
+    if !has("--peer-trusted-ca-file") && !has("--peer-client-cert-auth") {
+        say("Warning: without --peer-trusted-ca-file, the shadow's peer port admits everyone.");
+        return Ok(None);
+    }
+    if has("--peer-cert-allowed-") {
+        return Ok(None);
+    }
+    let mut names = BTreeSet::new();
+    for member in members.iter().filter(|member| !member.is_learner) {
+        names.insert(common_name(member, timeout).await.map_err(|why| {
+            failure(format!(
+                "cannot tell the certificate of {} from those of clients: {why}. After --, give the members' {ALLOWED_NAMES} or --peer-cert-allowed-hostname; {ALLOWED_NAMES}= admits all of the authority",
+                label(member)
+            ))
+        })?);
+    }
+    let names = Vec::from_iter(names).join(",");
+    say(&format!("The shadow admits peers with the common names {names}."));
+    Ok(Some(format!("{ALLOWED_NAMES}={names}")))
+}
+
+async fn common_name(member: &Member, timeout: Duration) -> Result<String, String> {
+    let mut why = "it has no peer URL".to_owned();
+    for url in &member.peer_urls {
+        why = match doctor::common_name_at(url, timeout).await {
+            Ok(name) if name.is_empty() || name.contains(',') => {
+                format!("its common name is {name:?}")
+            }
+            Ok(name) => return Ok(name),
+            Err(error) => format!("{url}: {error}"),
+        };
+    }
+    Err(why)
+}
