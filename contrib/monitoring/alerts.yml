@@ -1,28 +1,38 @@
 # Alert rules for Prometheus. docs/monitoring.md says what to do about each.
 #
 # A job with "etcd" in its name is one cluster. The job of a backup follower is named like "etcd-backup", or "backup" as in the Helm chart.
-# If several clusters share a job's name, add the label that tells them apart to each `by (job)` and `on (job)`.
+# On Kubernetes, the labels namespace and service tell the clusters of one job apart. For another label, add it beside those two.
+#
+# A pod that is deleted or pending is no target, so its series end. The rules miss it for a day after it was last seen.
 groups:
   - name: etcd-availability
     rules:
+      # There may be fewer targets than before if the cluster has as few members.
       - alert: EtcdMemberDown
-        expr: up{job=~".*etcd.*", job!~".*backup.*"} == 0
+        expr: |
+          up{job=~".*etcd.*", job!~".*backup.*"} == 0
+            or (
+              count by (job, namespace, service) (up{job=~".*etcd.*", job!~".*backup.*"})
+                < max_over_time(count by (job, namespace, service) (up{job=~".*etcd.*", job!~".*backup.*"})[1d:1m])
+              unless count by (job, namespace, service) (up{job=~".*etcd.*", job!~".*backup.*"})
+                >= max by (job, namespace, service) (count without (Remote) (etcd_network_known_peers == 1))
+            )
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer. Start it, or replace it."
+          summary: "{{ or $labels.instance (print \"A pod of \" $labels.service) }} does not answer. Start it, or replace it."
 
       - alert: EtcdNoQuorum
         expr: |
-          count by (job) (up{job=~".*etcd.*", job!~".*backup.*"})
-            unless on (job) etcd_server_has_leader == 1
+          count by (job, namespace, service) (last_over_time(up{job=~".*etcd.*", job!~".*backup.*"}[1d]))
+            unless on (job, namespace, service) etcd_server_has_leader == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No member of {{ $labels.job }} reports a leader. Bring a majority of the members back."
+          summary: "No member of {{ or $labels.service $labels.job }} reports a leader. Bring a majority of the members back."
 
       - alert: EtcdMemberCutOff
-        expr: etcd_server_has_leader == 0 and on (job) etcd_server_has_leader == 1
+        expr: etcd_server_has_leader == 0 and on (job, namespace, service) etcd_server_has_leader == 1
         for: 3m
         labels: {severity: warning}
         annotations:
@@ -38,10 +48,10 @@ groups:
   - name: etcd-space
     rules:
       - alert: EtcdNoSpace
-        expr: max by (job) (etcd_debugging_server_alarms{alarm_type="NOSPACE"}) == 1
+        expr: max by (job, namespace, service) (etcd_debugging_server_alarms{alarm_type="NOSPACE"}) == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} refuses writes. Compact, defragment, and disarm the alarm."
+          summary: "{{ or $labels.service $labels.job }} refuses writes. Compact, defragment, and disarm the alarm."
 
       # A member without a quota reports a negative one.
       - alert: EtcdQuotaNearlyFull
@@ -78,10 +88,10 @@ groups:
   - name: etcd-integrity
     rules:
       - alert: EtcdCorrupt
-        expr: max by (job, server_id) (etcd_debugging_server_alarms{alarm_type="CORRUPT"}) == 1
+        expr: max by (job, namespace, service, server_id) (etcd_debugging_server_alarms{alarm_type="CORRUPT"}) == 1
         labels: {severity: critical}
         annotations:
-          summary: "The data of member {{ $labels.server_id }} of {{ $labels.job }} differs from that of the others. Replace the member."
+          summary: "The data of member {{ $labels.server_id }} of {{ or $labels.service $labels.job }} differs from that of the others. Replace the member."
 
       - alert: EtcdDamagedPages
         expr: etcd_server_scrub_damaged_pages > 0
@@ -133,7 +143,7 @@ groups:
           (
             rate(etcd_disk_wal_fsync_duration_seconds_sum[5m]) / rate(etcd_disk_wal_fsync_duration_seconds_count[5m]) > 0.02
               and etcd_server_is_leader == 1
-          ) > on (job) group_left () 4 * min by (job) (
+          ) > on (job, namespace, service) group_left () 4 * min by (job, namespace, service) (
             rate(etcd_disk_wal_fsync_duration_seconds_sum[5m]) / rate(etcd_disk_wal_fsync_duration_seconds_count[5m])
               and etcd_server_is_learner == 0
           )
@@ -144,15 +154,15 @@ groups:
 
       # A rolling restart of three members changes the leader up to three times.
       - alert: EtcdFrequentLeaderChanges
-        expr: max by (job) (increase(etcd_server_leader_changes_seen_total[30m])) > 5
+        expr: max by (job, namespace, service) (increase(etcd_server_leader_changes_seen_total[30m])) > 5
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has changed its leader more than five times in half an hour. Check disks, processors and network."
+          summary: "{{ or $labels.service $labels.job }} has changed its leader more than five times in half an hour. Check disks, processors and network."
 
       - alert: EtcdSlowRequests
         expr: |
-          histogram_quantile(0.99, sum by (job, instance, le) (
+          histogram_quantile(0.99, sum by (job, namespace, service, instance, le) (
             rate(etcd_server_request_duration_seconds_bucket{type=~"Range|Put|DeleteRange|Txn|ReadonlyTxn"}[5m])
           )) > 0.5
         for: 10m
@@ -163,8 +173,8 @@ groups:
       # "too many requests" has the code Unknown, and "too many incomplete requests" has ResourceExhausted.
       - alert: EtcdOverloaded
         expr: |
-          sum by (job, instance) (rate(grpc_server_handled_total{grpc_service="etcdserverpb.KV", grpc_code=~"Unknown|ResourceExhausted"}[5m]))
-            / sum by (job, instance) (rate(grpc_server_handled_total{grpc_service="etcdserverpb.KV"}[5m])) > 0.01
+          sum by (job, namespace, service, instance) (rate(grpc_server_handled_total{grpc_service="etcdserverpb.KV", grpc_code=~"Unknown|ResourceExhausted"}[5m]))
+            / sum by (job, namespace, service, instance) (rate(grpc_server_handled_total{grpc_service="etcdserverpb.KV"}[5m])) > 0.01
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -187,11 +197,13 @@ groups:
   - name: etcd-backup
     rules:
       - alert: EtcdBackupBehind
-        expr: etcd_backup_healthy == 0 or up{job=~"backup|.*etcd.*backup.*"} == 0
+        expr: |
+          etcd_backup_healthy == 0 or up{job=~"backup|.*etcd.*backup.*"} == 0
+            or (count by (job, namespace, service) (last_over_time(up{job=~"backup|.*etcd.*backup.*"}[1d])) unless on (job, namespace, service) up)
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "The backup of {{ $labels.instance }} is behind, or its follower is down. Its /health and its log have the reason."
+          summary: "The backup of {{ or $labels.instance $labels.service }} is behind, or its follower is down. Its /health and its log have the reason."
 
       # The window covers two of the hourly prunes.
       - alert: EtcdBackupFailures

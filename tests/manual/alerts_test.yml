@@ -330,3 +330,55 @@ tests:
         exp_samples:
           - {labels: '{alertname="EtcdBackupNewTimeline"}', value: 1}
       - {expr: *firing, eval_time: 95m, exp_samples: []}
+
+  - name: the pod of a member is gone
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", namespace="a", instance="m1"}', values: 1x20}
+      - {series: 'up{job="etcd", namespace="a", instance="m2"}', values: 1x5 stale}
+      - {series: 'etcd_server_has_leader{job="etcd", namespace="a", instance="m1"}', values: 1x20}
+      - {series: 'etcd_network_known_peers{job="etcd", namespace="a", instance="m1", Remote="1"}', values: 1x20}
+      - {series: 'etcd_network_known_peers{job="etcd", namespace="a", instance="m1", Remote="2"}', values: 1x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="EtcdMemberDown"}', value: 1}
+
+  - name: a member is removed, and then its pod
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", namespace="a", instance="m1"}', values: 1x20}
+      - {series: 'up{job="etcd", namespace="a", instance="m2"}', values: 1x5 stale}
+      - {series: 'etcd_server_has_leader{job="etcd", namespace="a", instance="m1"}', values: 1x20}
+      - {series: 'etcd_network_known_peers{job="etcd", namespace="a", instance="m1", Remote="1"}', values: 1x20}
+      - {series: 'etcd_network_known_peers{job="etcd", namespace="a", instance="m1", Remote="2"}', values: 1x4 0x15}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 20m, exp_samples: []}
+
+  - name: a pod returns at another address
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", namespace="a", instance="m1"}', values: 1x20}
+      - {series: 'up{job="etcd", namespace="a", instance="m2"}', values: 1x5 stale}
+      - {series: 'etcd_server_has_leader{job="etcd", namespace="a", instance="m1"}', values: 1x20}
+      - {series: 'etcd_network_known_peers{job="etcd", namespace="a", instance="m1", Remote="1"}', values: 1x20}
+      - {series: 'etcd_network_known_peers{job="etcd", namespace="a", instance="m1", Remote="2"}', values: 1x20}
+      - {series: 'up{job="etcd", namespace="a", instance="m3"}', values: _x6 1x14}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 20m, exp_samples: []}
+
+  - name: all pods of one release are gone, and another release is well
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", namespace="a", instance="m1"}', values: 1x5 stale}
+      - {series: 'up{job="backup", namespace="a", instance="b"}', values: 1x5 stale}
+      - {series: 'up{job="etcd", namespace="b", instance="m2"}', values: 1x20}
+      - {series: 'etcd_server_has_leader{job="etcd", namespace="b", instance="m2"}', values: 1x20}
+      - {series: 'up{job="backup", namespace="b", instance="c"}', values: 1x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="EtcdBackupBehind"}', value: 1}
+          - {labels: '{alertname="EtcdNoQuorum"}', value: 1}
