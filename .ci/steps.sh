@@ -11,8 +11,8 @@ readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # The default run has no time for an optimised build. Its samples of the long suites use the programs that the tests have built.
 readonly DEFAULT=("${CHECKS[@]}" build tests raft-scripts peers manual chart-sample conformance-sample cases-sample suite-sample faults-sample)
 readonly ALL=(
-    "${CHECKS[@]}" clippy-plain oldest-rust build tests tests-threads raft-scripts peers manual chart
-    release cost dist conformance cases suite faults robustness
+    "${CHECKS[@]}" clippy-plain oldest-rust build tests tests-threads raft-scripts peers manual
+    release chart cost dist conformance cases suite faults robustness
     sim sim-heal sim-mistakes sim-twice sim-found sim-quiet crash semver
 )
 
@@ -41,12 +41,24 @@ from_debian() {
     command -v "$1" >/dev/null || echo "!! $1 is missing: apt-get install $package"
 }
 
-# from_conda PACKAGE VERSION: installs a package of conda-forge below `tools`, and puts its programs on PATH. Fails without micromamba.
+# unpack_from_debian PACKAGE...: puts the programs of packages on PATH. Installing these would start a service, or replace a package.
+unpack_from_debian() {
+    local prefix=$tools/$1 file
+    if [[ ! -d $prefix/usr ]]; then
+        mkdir -p "$prefix"
+        (cd "$prefix" && { apt-get download "$@" || { apt-get update --quiet && apt-get download "$@"; }; }) || return
+        for file in "$prefix"/*.deb; do dpkg --extract "$file" "$prefix"; done
+    fi
+    PATH=$prefix/usr/bin:$prefix/bin:$PATH
+}
+
+# from_conda PACKAGE VERSION [SPEC...]: installs a package of conda-forge below `tools`, or the packages SPEC under its name, and puts
+# the programs on PATH. Fails without micromamba.
 from_conda() {
-    local prefix=$tools/$1-$2
+    local prefix=$tools/$1-$2 specs=("${@:3}")
     if [[ ! -d $prefix/bin ]]; then
         command -v micromamba >/dev/null || return
-        micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "$1=$2" || return
+        micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "${specs[@]:-$1=$2}" || return
     fi
     PATH=$prefix/bin:$PATH
 }
@@ -77,7 +89,7 @@ step_runner() {
     bash .ci/run-test.sh
 }
 
-step workflow 10m 'actionlint on the workflow file'
+step workflow 10m 'actionlint on the workflow files'
 step_workflow() {
     local version=1.7.12
     if ! from_conda actionlint "$version"; then
@@ -183,26 +195,29 @@ step_manual() {
 }
 
 install_for_chart() {
-    install_for_tests
     from_debian curl
     # Without micromamba, the test takes these programs from PATH, or says which it lacks.
     from_conda kubernetes-helm 4.2.0 || true
-    from_conda kubernetes-server 1.34.3 || true
-    from_conda kubernetes-client 1.34.3 || true
+    if [[ ! -w /sys/fs/cgroup/memory ]]; then return; fi
+    from_debian ip iproute2
+    from_debian nft nftables
+    from_debian buildah
+    from_conda kubernetes 1.34.3 kubernetes-{client,node,server}=1.34.3 runc=1.4.1 cni-plugins=1.3.0 coredns=1.8.4 || true
+    unpack_from_debian containerd busybox-static || true
 }
 
-step chart 20m 'the Helm chart in a real API server, with its pods as processes' --needs build --totals 'chart: '
+step chart 75m 'the Helm chart and the recipe for kubeadm, on a real Kubernetes' --needs 'build release' --totals 'chart: '
 step_chart() {
     install_for_chart
-    "$debug/chart" --ours "$debug/etcd"
+    "$debug/chart" --ours "$target/release/etcd"
 }
 
 # Samples of the long suites.
 
-step chart-sample 15m 'the commands of the page on the Helm chart' --needs build --totals 'chart: '
+step chart-sample 15m 'the values of the Helm chart, and one pod on a real Kubernetes' --needs build --totals 'chart: '
 step_chart_sample() {
     install_for_chart
-    "$debug/chart" --ours "$debug/etcd" --manual
+    "$debug/chart" --ours "$debug/etcd" --only objects
 }
 
 step conformance-sample 25m "etcd's tools, client library, JSON gateway and members" --needs build --totals 'conformance: '
@@ -253,7 +268,7 @@ step_conformance() {
     "$debug/conformance" --all
 }
 
-step cases 20m "situations of etcd's users" --needs 'build release' --totals 'cases: '
+step cases 40m "situations of etcd's users" --needs 'build release' --totals 'cases: '
 step_cases() {
     install_for_tests
     from_debian curl

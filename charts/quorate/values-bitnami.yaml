@@ -3,12 +3,10 @@
 
 # This gives the same names, selector and peer URLs.
 nameOverride: etcd
-# The volumes have data. If they are not found, no empty cluster may take their place.
-initialClusterState: existing
 
-# The password and the key for tokens stay in their secrets. Turn this off if the release has auth.rbac.create=false.
+# The password and the key for tokens stay in their secrets. Set create to false if the release has that.
 auth:
-  enabled: true
+  rbac: {create: true}
   token: jwt
 
 # The owner of the files on the volumes.

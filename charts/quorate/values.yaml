@@ -1,7 +1,10 @@
 # docs/helm.md in the repository explains how these work together.
 
-# The number of members: 1, 3, 5 or 7. Change it with `helm upgrade`, never with `kubectl scale`.
-replicas: 3
+# The number of members: 1, 3, 5 or 7. The default is 3. Change it with `helm upgrade`, never with `kubectl scale`.
+replicas:
+
+# With OnDelete, an upgrade restarts no pod, and you delete them in an order of your own.
+updateStrategy: {type: RollingUpdate}
 
 image:
   # Required: the image in a registry of yours, such as registry.example.com/quorate/etcd.
@@ -26,7 +29,9 @@ extraEnv: []
 # Kubernetes does not let these change after the installation.
 persistence:
   size: 8Gi
+  # The default is global.defaultStorageClass, or else that of the cluster. "-" is for volumes without a class.
   storageClass: ""
+  selector: {}
   accessModes: [ReadWriteOnce]
   labels: {}
   annotations: {}
@@ -50,7 +55,8 @@ tls:
     commonName: ""
 
 auth:
-  enabled: false
+  # The default is false.
+  enabled:
   # The secret with root's password. Without one, the chart makes a secret, and keeps it when it is uninstalled.
   existingSecret: ""
   existingSecretKey: etcd-root-password
@@ -96,13 +102,20 @@ restore:
   bumpRevision: 0
   extraArgs: []
 
+# The job that tries the image, the secrets and the settings of an upgrade before any member gets them.
+checkHook:
+  enabled: true
+
 # The job that removes members before their pods go.
 scaleHook:
   enabled: true
   # How long it waits for the members that stay to be healthy.
   wait: 1m
 
+# This also takes externalTrafficPolicy, loadBalancerClass, loadBalancerIP and loadBalancerSourceRanges, as in a Service.
 service:
+  # The default is ClusterIP.
+  type: ""
   annotations: {}
 
 serviceMonitor:
@@ -115,6 +128,10 @@ networkPolicy:
   enabled: true
   # The sources that may reach the client port besides the chart's own pods, as in a NetworkPolicy. Empty means all.
   clients: []
+  # The same for the port with the metrics.
+  metrics: []
+  # Rules for the members' own connections, as in a NetworkPolicy. They must admit DNS and the other members. Empty means all.
+  egress: []
 
 podDisruptionBudget:
   enabled: true
@@ -142,3 +159,6 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+
+# For a subchart: the keys that only the parent needs, which this chart ignores. These are those of APISIX and Milvus.
+parentKeys: [auth.tls, containerSecurityContext, livenessProbe, name, pdb, prefix, readinessProbe, timeout]

@@ -26,7 +26,7 @@ const USAGE: &str = "usage: cargo xtask TASK
   conformance [...]   the official clients, tools and files of etcd against ours
   cases [...]         situations of etcd's users as scripts, with our server and with etcd
   manual [...]        the commands of the tutorials and runbooks in docs
-  chart [...]         the Helm chart: its objects, and its pods as processes
+  chart [...]         the Helm chart and the recipe for kubeadm, on a real Kubernetes
   peers               a member of ours in a cluster with etcd: streams, snapshots and leadership both ways
   suite [...]         etcd's own tests, with etcdctl, against clusters of ours and of ours and 3.6
   faults [...]        members as processes, against kills, pauses, cut and slow links, and failing disks

@@ -9,7 +9,7 @@
 {{ .Values.fullnameOverride | default (contains $name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $name)) }}
 {{- end }}
 
-{{/* Takes the root and a component: etcd for the members, or backup, restore, scale or users. */}}
+{{/* Takes the root and a component: etcd for the members, or backup, check, restore, scale or users. */}}
 {{- define "quorate.selector" -}}
 {{- $root := first . -}}
 app.kubernetes.io/name: {{ include "quorate.name" $root | quote }}
@@ -44,13 +44,13 @@ labels:
 {{- end }}
 
 {{- define "quorate.endpoints" -}}
-{{- range $ordinal := until (int .Values.replicas) -}}
+{{- range $ordinal := until (include "quorate.replicas" . | int) -}}
 {{ if $ordinal }},{{ end }}{{ include "quorate.clientUrl" (list $ (printf "%s-%d" (include "quorate.fullname" $) $ordinal)) }}
 {{- end }}
 {{- end }}
 
 {{- define "quorate.initialCluster" -}}
-{{- range $ordinal := until (int .Values.replicas) -}}
+{{- range $ordinal := until (include "quorate.replicas" . | int) -}}
 {{- $pod := printf "%s-%d" (include "quorate.fullname" $) $ordinal -}}
 {{ if $ordinal }},{{ end }}{{ $pod }}={{ include "quorate.peerUrl" (list $ $pod) }}
 {{- end }}
@@ -63,12 +63,4 @@ labels:
 {{/* The common name by which peers recognize each other; empty if they go by their addresses. */}}
 {{- define "quorate.peerName" -}}
 {{ if .Values.tls.peer.existingSecret }}{{ .Values.tls.peer.commonName }}{{ else }}{{ include "quorate.fullname" . }}-peer{{ end }}
-{{- end }}
-
-{{/* Not empty if this release is known to have had a ready member. `helm template` cannot know that. */}}
-{{- define "quorate.hasRun" -}}
-{{- $name := include "quorate.fullname" . -}}
-{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
-{{- $members := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-members" $name) -}}
-{{- if or (dig "status" "readyReplicas" 0 $set) (eq (dig "data" "initial-cluster-state" "" $members) "existing") }}true{{ end }}
 {{- end }}

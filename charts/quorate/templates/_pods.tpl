@@ -17,8 +17,7 @@ tolerations: {{ toJson . }}
 {{- end }}
 
 {{- define "quorate.container" -}}
-{{- $repository := required "Set image.repository to the image in a registry of yours; docs/install.md says how to build it." .Values.image.repository -}}
-image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+image: {{ include "quorate.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext: {{ toJson .Values.securityContext }}
 {{- end }}
@@ -49,7 +48,7 @@ securityContext: {{ toJson .Values.securityContext }}
 - {name: ETCDCTL_KEY, value: /etc/etcd/client/key.pem}
 {{- end }}
 {{- end }}
-{{- if .Values.auth.enabled }}
+{{- if include "quorate.hasAuth" . }}
 - {name: ETCDCTL_USER, value: root}
 - name: ETCDCTL_PASSWORD
   valueFrom:

@@ -1,5 +1,25 @@
 {{- /* Refuses the mistakes that the schema cannot explain. It renders nothing. */}}
-{{- $replicas := int .Values.replicas }}
+
+{{- /* The schema leaves these two levels open, because a parent chart keeps keys of its own there. */}}
+{{- $known := list "affinity" "auth" "autoCompactionMode" "autoCompactionRetention" "backup" "checkHook" "clusterDomain" "enabled" "extraEnv"
+  "extraEnvVars" "fullnameOverride" "global" "image" "imagePullSecrets" "initialClusterState" "nameOverride" "networkPolicy" "nodeSelector"
+  "parentKeys" "persistence" "podAnnotations" "podDisruptionBudget" "podLabels" "podSecurityContext" "priorityClassName" "replicaCount" "replicas"
+  "resources" "restore" "scaleHook" "securityContext" "service" "serviceMonitor" "settings" "tls" "tolerations" "topologySpreadConstraints"
+  "updateStrategy" "auth.enabled" "auth.existingSecret" "auth.existingSecretKey" "auth.jwtSecret" "auth.rbac" "auth.roles" "auth.token" "auth.users" }}
+{{- $advice := "values.yaml lists all, and docs/helm.md translates Bitnami's." }}
+{{- if contains "/charts/" .Template.BasePath }}
+{{- $known = concat $known (.Values.parentKeys | default list) }}
+{{- $advice = print $advice " If only the parent chart needs it, add it to parentKeys." }}
+{{- end }}
+{{- $given := keys .Values }}
+{{- range keys .Values.auth }}{{ $given = append $given (print "auth." .) }}{{ end }}
+{{- range sortAlpha $given }}
+{{- if not (has . $known) }}
+{{- fail (printf "The chart has no value %s. %s" . $advice) }}
+{{- end }}
+{{- end }}
+
+{{- $replicas := include "quorate.replicas" . | int }}
 {{- if eq (mod $replicas 2) 0 }}
 {{- fail (printf "replicas must be odd: %d members survive no more failures than %d." $replicas (sub $replicas 1)) }}
 {{- end }}
@@ -25,10 +45,10 @@
 {{- fail "tls.issuerRef needs tls.client.enabled or tls.peer.enabled." }}
 {{- end }}
 
-{{- if and (or .Values.auth.users .Values.auth.roles .Values.auth.existingSecret) (not .Values.auth.enabled) }}
+{{- if and (or .Values.auth.users .Values.auth.roles .Values.auth.existingSecret) (not (include "quorate.hasAuth" .)) }}
 {{- fail "auth.users, auth.roles and auth.existingSecret need auth.enabled." }}
 {{- end }}
-{{- if and .Values.auth.jwtSecret (ne .Values.auth.token "jwt") }}
+{{- if and .Values.auth.jwtSecret (ne (toString .Values.auth.token) "jwt") }}
 {{- fail "auth.jwtSecret needs auth.token=jwt." }}
 {{- end }}
 {{- if hasKey .Values.auth.users "root" }}
@@ -51,14 +71,5 @@
 {{- range $name, $_ := .Values.settings }}
 {{- if regexMatch "^(name|data-dir|config-file|self-heal.*|join.*|discovery.*|initial-cluster(-state)?|.*-urls)$" $name }}
 {{- fail (printf "settings.%s cannot be set: the chart decides how members are named, found and replaced." $name) }}
-{{- end }}
-{{- end }}
-
-{{- /* The cluster has stored the peer URLs, so members at other URLs would not be reached. */}}
-{{- with lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-members" (include "quorate.fullname" .)) }}
-{{- $old := get .data "initial-cluster" | splitList "," | first }}
-{{- $new := include "quorate.initialCluster" $ | splitList "," | first }}
-{{- if and (ne $old $new) (include "quorate.hasRun" $) }}
-{{- fail (printf "tls.peer.enabled and clusterDomain cannot change in a running cluster: %s would become %s. Restore a backup into a new release." $old $new) }}
 {{- end }}
 {{- end }}

@@ -9,4 +9,23 @@ metadata:
   {{- include "quorate.metadata" (list . "etcd" "-members") | nindent 2 }}
 data:
   initial-cluster: {{ include "quorate.initialCluster" . | quote }}
+  ETCD_INITIAL_CLUSTER_STATE: {{ $state }}
+  # Pods of earlier charts read this key during an upgrade.
   initial-cluster-state: {{ $state }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) }}
+---
+# Overrides the state above. It is a hook, so that a rollback to the first revision leaves it alone, and does not let empty pods
+# found a cluster again. It goes with the StatefulSet, or when an upgrade sets the state new.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "quorate.metadata" (list $ "etcd" "-founded") | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-weight: "-2"
+    helm.sh/hook-delete-policy: before-hook-creation{{ if eq $state "new" }},hook-succeeded{{ end }}
+  ownerReferences:
+    - {apiVersion: apps/v1, kind: StatefulSet, name: {{ .metadata.name }}, uid: {{ quote .metadata.uid }}}
+data:
+  initial-cluster-state: {{ $state }}
+{{- end }}

@@ -7,7 +7,10 @@ metadata:
 spec:
   podSelector:
     matchLabels: {{ toJson $members }}
-  policyTypes: [Ingress]
+  policyTypes: [Ingress{{ if .Values.networkPolicy.egress }}, Egress{{ end }}]
+  {{- with .Values.networkPolicy.egress }}
+  egress: {{ toJson . }}
+  {{- end }}
   ingress:
     - ports: [{port: 2379}]
       {{- with .Values.networkPolicy.clients }}
@@ -24,4 +27,7 @@ spec:
         - podSelector:
             matchLabels: {{ toJson $members }}
     - ports: [{port: 2381}]
+      {{- with .Values.networkPolicy.metrics }}
+      from: {{ toJson . }}
+      {{- end }}
 {{- end }}

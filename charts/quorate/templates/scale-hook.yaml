@@ -1,9 +1,9 @@
 {{- if .Values.scaleHook.enabled }}
-{{- /* The job needs a quorum. An upgrade that is known not to shrink skips it, so that upgrades can repair a cluster. */}}
+{{- /* An upgrade that is known not to shrink skips the job. A rollback renders nothing, so there the job finds that out itself. */}}
 {{- $name := include "quorate.fullname" . }}
 {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $named := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-members" $name) | dig "data" "initial-cluster" "" | splitList "," }}
-{{- $mayShrink := or (not $set) (gt (max (dig "spec" "replicas" 0 $set) (len $named)) (int64 .Values.replicas)) -}}
+{{- $mayShrink := or (not $set) (gt (max (dig "spec" "replicas" 0 $set) (len $named)) (include "quorate.replicas" . | int64)) -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -23,8 +23,13 @@ spec:
       containers:
         - name: scale
           {{- include "quorate.container" . | nindent 10 }}
-          command: [etcdctl, member, scale, {{ quote .Values.replicas }}, --wait={{ .Values.scaleHook.wait }}, --dial-timeout=10s]
+          command: [etcdctl, member, scale, {{ include "quorate.replicas" . | quote }}, --wait={{ .Values.scaleHook.wait }}, --dial-timeout=10s]
+          args: ["--pods=$(PODS)"]
           env:
+            # The hook runs before Helm changes this.
+            - name: PODS
+              valueFrom:
+                configMapKeyRef: {name: {{ $name }}-members, key: initial-cluster, optional: true}
             {{- include "quorate.toolEnv" . | nindent 12 }}
           resources:
             requests: {cpu: 10m, memory: 32Mi}

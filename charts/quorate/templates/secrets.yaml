@@ -1,6 +1,6 @@
 {{- $name := include "quorate.fullname" . }}
 {{- $auth := .Values.auth }}
-{{- if and $auth.enabled (not $auth.existingSecret) }}
+{{- if and (include "quorate.hasAuth" .) (not $auth.existingSecret) }}
 {{- $old := lookup "v1" "Secret" .Release.Namespace $name }}
 ---
 apiVersion: v1
@@ -11,9 +11,9 @@ metadata:
     # The volumes outlast the release, and so must their password.
     helm.sh/resource-policy: keep
 data:
-  {{ quote $auth.existingSecretKey }}: {{ dig "data" $auth.existingSecretKey (randAlphaNum 32 | b64enc) $old | quote }}
+  {{ quote $auth.existingSecretKey }}: {{ dig "data" $auth.existingSecretKey (($auth.rbac).rootPassword | default (randAlphaNum 32) | b64enc) $old | quote }}
 {{- end }}
-{{- if and $auth.enabled (eq $auth.token "jwt") (not $auth.jwtSecret) }}
+{{- if and (include "quorate.hasJwt" .) (not $auth.jwtSecret) }}
 {{- $key := lookup "v1" "Secret" .Release.Namespace (printf "%s-jwt-token" $name) | dig "data" "jwt-token.pem" "" }}
 ---
 apiVersion: v1

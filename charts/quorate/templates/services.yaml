@@ -6,6 +6,11 @@ metadata:
   annotations: {{ toJson . }}
   {{- end }}
 spec:
+  {{- range $field, $value := pick .Values.service "type" "externalTrafficPolicy" "loadBalancerClass" "loadBalancerIP" "loadBalancerSourceRanges" }}
+  {{- with $value }}
+  {{ $field }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
   selector:
     {{- include "quorate.selector" (list . "etcd") | nindent 4 }}
   ports:

@@ -1,4 +1,4 @@
-{{- if .Values.auth.enabled }}
+{{- if include "quorate.hasAuth" . }}
 {{- $auth := .Values.auth }}
 {{- $users := dict "root" (dict "passwordFile" "root") }}
 {{- $passwords := list (dict "name" (include "quorate.rootSecret" .) "key" $auth.existingSecretKey "path" "root") }}

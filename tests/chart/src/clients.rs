@@ -1,22 +1,25 @@
 //! The clients of a release: one that writes all the time, and others that check the members.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::{Client, Config, Tls};
 
-use crate::kube::Namespace;
+use crate::namespace::Namespace;
 use crate::{Result, ensure};
 
 /// The prefix of the writer's keys.
 const PREFIX: &str = "/app/";
-const WRITE_PAUSE: Duration = Duration::from_millis(40);
-const CALL_LIMIT: Duration = Duration::from_secs(30);
-/// The most members that a story has.
-const MEMBERS_MAX: usize = 5;
+const WRITE_PAUSE: Duration = Duration::from_millis(100);
+/// The name of a pod can lead to its old address for half a minute.
+const CALL_LIMIT: Duration = Duration::from_secs(120);
+/// After this time the writer sends a write again.
+const WRITE_LIMIT: Duration = Duration::from_secs(1);
+/// How long a write should wait at most while the chart changes a cluster of three or more members.
+const WAIT_GOAL: Duration = Duration::from_secs(3);
 
 /// How clients reach the members of a release.
 #[derive(Clone)]
@@ -30,22 +33,25 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    pub(crate) fn plain(name: &'static str, namespace: &Namespace<'_>) -> Self {
+    pub(crate) fn plain(name: &'static str, namespace: &Namespace) -> Self {
         Self { name, namespace: namespace.name, tls: None, login: None }
     }
 
-    pub(crate) fn host(&self, ordinal: usize) -> String {
-        let Self { name, namespace, .. } = self;
-        format!("{name}-{ordinal}.{name}-headless.{namespace}.svc.cluster.local")
+    pub(crate) fn pod(&self, ordinal: usize) -> String {
+        format!("{}-{ordinal}", self.name)
     }
 
     pub(crate) fn endpoint(&self, ordinal: usize) -> String {
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        format!("{scheme}://{}:2379", self.host(ordinal))
+        self.url(&format!("{}.{}-headless", self.pod(ordinal), self.name))
     }
 
-    fn config(&self, ordinals: impl IntoIterator<Item = usize>) -> Config {
-        let mut config = Config::new(ordinals.into_iter().map(|ordinal| self.endpoint(ordinal)))
+    fn url(&self, service: &str) -> String {
+        let scheme = if self.tls.is_some() { "https" } else { "http" };
+        format!("{scheme}://{service}.{}.svc.cluster.local:2379", self.namespace)
+    }
+
+    fn config(&self, endpoint: String) -> Config {
+        let mut config = Config::new([endpoint])
             .dial_timeout(CALL_LIMIT)
             .timeout(CALL_LIMIT)
             .reconnect_wait(Duration::from_millis(100), Duration::from_secs(1));
@@ -64,8 +70,9 @@ impl Access {
         ordinal: usize,
         calls: impl AsyncFnOnce(Client) -> client::Result<T>,
     ) -> Result<T> {
-        let answer =
-            block_on(async { calls(Client::connect(self.config([ordinal])).await?).await });
+        let answer = block_on(async {
+            calls(Client::connect(self.config(self.endpoint(ordinal))).await?).await
+        });
         Ok(answer.map_err(|error| format!("{}-{ordinal}: {error}", self.name))?)
     }
 
@@ -85,7 +92,7 @@ impl Access {
     /// Checks that the first `count` pods are the voters of one cluster, and have the same history.
     pub(crate) fn expect_cluster(&self, count: usize) -> Result {
         let names: Vec<_> = self.voters()?.into_keys().collect();
-        let pods: Vec<_> = (0..count).map(|ordinal| format!("{}-{ordinal}", self.name)).collect();
+        let pods: Vec<_> = (0..count).map(|ordinal| self.pod(ordinal)).collect();
         ensure(names == pods, &format!("the members are {names:?}"))?;
         let revision =
             self.ask(0, async |it| it.get(PREFIX).await)?.header.unwrap_or_default().revision;
@@ -99,55 +106,12 @@ impl Access {
         }
         ensure(hashes.len() == 1, &format!("the clusters and hashes differ: {hashes:?}"))
     }
-}
 
-fn block_on<T>(work: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(work)
-}
-
-/// Writes numbered keys through any member, and repeats each until it is acknowledged.
-pub(crate) struct Writer {
-    acknowledged: Arc<AtomicUsize>,
-    stops: Arc<AtomicBool>,
-    thread: Option<JoinHandle<client::Result<()>>>,
-}
-
-impl Writer {
-    pub(crate) fn start(access: &Access) -> Self {
-        let mut writer = Self { acknowledged: Arc::default(), stops: Arc::default(), thread: None };
-        let acknowledged = Arc::clone(&writer.acknowledged);
-        let stops = Arc::clone(&writer.stops);
-        let config = access.config(0..MEMBERS_MAX);
-        writer.thread = Some(thread::spawn(move || {
-            block_on(async {
-                let client = Client::connect(config).await?.with_timeout(Duration::from_secs(2));
-                while !stops.load(Ordering::SeqCst) {
-                    if client.put(key(acknowledged.load(Ordering::SeqCst)), "v").await.is_ok() {
-                        acknowledged.fetch_add(1, Ordering::SeqCst);
-                    }
-                    tokio::time::sleep(WRITE_PAUSE).await;
-                }
-                Ok(())
-            })
-        }));
-        writer
-    }
-
-    /// Waits for the rollout and for further writes. Then each of `count` members must have every acknowledged one.
-    pub(crate) fn expect_all_kept(
-        &self,
-        namespace: &mut Namespace<'_>,
-        access: &Access,
-        count: usize,
-    ) -> Result {
-        namespace.wait_for_rollout()?;
-        let written = self.acknowledged.load(Ordering::SeqCst) + 5;
-        namespace
-            .wait("further writes", |_| Ok(self.acknowledged.load(Ordering::SeqCst) >= written))?;
-        access.expect_cluster(count)?;
+    /// Checks that `count` members are one cluster, and that each has the writer's first `written` keys.
+    pub(crate) fn expect_writes(&self, count: usize, written: usize) -> Result {
+        self.expect_cluster(count)?;
         for ordinal in 0..count {
-            let keys = access.keys(ordinal)?;
+            let keys = self.keys(ordinal)?;
             let lost: Vec<_> =
                 (0..written).filter(|number| !keys.contains(&key(*number))).collect();
             ensure(lost.is_empty(), &format!("member {ordinal} lacks the writes {lost:?}"))?;
@@ -156,9 +120,88 @@ impl Writer {
     }
 }
 
+fn block_on<T>(work: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("a runtime").block_on(work)
+}
+
+/// Writes numbered keys through the client service, and repeats each until it is acknowledged.
+pub(crate) struct Writer {
+    access: Access,
+    progress: Arc<Progress>,
+    thread: Option<JoinHandle<client::Result<()>>>,
+}
+
+#[derive(Default)]
+struct Progress {
+    acknowledged: AtomicUsize,
+    longest_wait: Mutex<Duration>,
+    stops: AtomicBool,
+}
+
+impl Writer {
+    pub(crate) fn start(access: &Access) -> Self {
+        let progress = Arc::<Progress>::default();
+        let (config, shared) = (access.config(access.url(access.name)), Arc::clone(&progress));
+        let name = access.namespace;
+        let thread = thread::spawn(move || block_on(write(name, config, &shared)));
+        Self { access: access.clone(), progress, thread: Some(thread) }
+    }
+
+    pub(crate) fn acknowledged(&self) -> usize {
+        self.progress.acknowledged.load(Ordering::SeqCst)
+    }
+
+    /// Waits for the rollout and for further writes. Then each of `count` members must have every acknowledged one. Returns the
+    /// longest wait of a write since the last call.
+    pub(crate) fn expect_all_kept(&self, it: &Namespace, count: usize) -> Result<Duration> {
+        it.wait_for_rollout()?;
+        let written = self.acknowledged() + 5;
+        it.wait("further writes", || Ok(self.acknowledged() >= written))?;
+        self.access.expect_writes(count, written)?;
+        let wait = std::mem::take(&mut *self.progress.longest_wait.lock().expect("no panic"));
+        it.step(&format!("  {written} writes are kept; the longest wait was {wait:.1?}"));
+        Ok(wait)
+    }
+
+    /// Like [`Self::expect_all_kept`], after a change that clients should hardly notice. A busy machine can cause a long wait,
+    /// so that is only reported.
+    pub(crate) fn expect_no_outage(&self, it: &Namespace, count: usize) -> Result {
+        let wait = self.expect_all_kept(it, count)?;
+        if wait > WAIT_GOAL {
+            println!("!! In the story {}, a write has waited {wait:.1?}.", it.name);
+        }
+        Ok(())
+    }
+}
+
+async fn write(name: &str, config: Config, progress: &Progress) -> client::Result<()> {
+    let client = Client::connect(config).await?.with_timeout(WRITE_LIMIT);
+    let (mut begun, mut last_error) = (Instant::now(), String::new());
+    while !progress.stops.load(Ordering::SeqCst) {
+        let result = client.put(key(progress.acknowledged.load(Ordering::SeqCst)), "v").await;
+        if let Err(error) = result {
+            last_error = error.to_string();
+        } else {
+            if begun.elapsed() > WAIT_GOAL {
+                println!(
+                    "{name}: a write has waited {:.1?}; the last error was: {last_error}",
+                    begun.elapsed()
+                );
+            }
+            let mut longest = progress.longest_wait.lock().expect("no panic");
+            *longest = begun.elapsed().max(*longest);
+            progress.acknowledged.fetch_add(1, Ordering::SeqCst);
+            begun = Instant::now() + WRITE_PAUSE;
+        }
+        tokio::time::sleep(WRITE_PAUSE).await;
+    }
+    Ok(())
+}
+
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.stops.store(true, Ordering::SeqCst);
+        self.progress.stops.store(true, Ordering::SeqCst);
         if let Some(Ok(Err(error))) = self.thread.take().map(JoinHandle::join) {
             println!("the writer could not connect: {error}");
         }

@@ -6,16 +6,16 @@ use rcgen::{
 };
 use serde_json::{Value, json};
 
-use super::{items, text};
 use crate::Result;
+use crate::namespace::{items, text};
 
-pub(super) struct Issuer {
+pub(crate) struct Issuer {
     issuer: rcgen::Issuer<'static, KeyPair>,
     pem: String,
 }
 
 impl Issuer {
-    pub(super) fn new() -> Result<Self> {
+    pub(crate) fn new() -> Result<Self> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -24,7 +24,7 @@ impl Issuer {
     }
 
     /// The data of the secret for the `spec` of a Certificate.
-    pub(super) fn issue(&self, spec: &Value) -> Result<Value> {
+    pub(crate) fn issue(&self, spec: &Value) -> Result<Value> {
         let hosts = items(&spec["dnsNames"]).chain(items(&spec["ipAddresses"]));
         let mut params =
             CertificateParams::new(hosts.map(|it| text(it).to_owned()).collect::<Vec<_>>())?;

@@ -1,51 +1,58 @@
-//! `cargo xtask chart`: installs the Helm chart with `helm` in a real kube-apiserver, and runs its pods as processes.
+//! `cargo xtask chart`: tests the Helm chart and the recipe for kubeadm on a real Kubernetes of one node.
 //!
-//! [`kube`] stands in for the controllers, the kubelet and the network, and [`stories`] are what an operator does. The program
-//! runs in namespaces of its own, so it opens no port of the machine.
+//! [`node`] starts that node in namespaces of its own, and runs this program on it once for each of the [`stories`].
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
 mod clients;
-mod kube;
+mod issuer;
+mod namespace;
+mod node;
 mod stories;
+mod values;
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::fs;
+use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
-use std::{env, fs};
 
-use harness::page::Page;
-use harness::{Outcome, our_binary, our_tool, process};
+use harness::{Outcome, our_binary, our_tool, run_both, run_parallel, wait_for};
 use lexopt::prelude::{Long, ValueExt as _};
 
-use crate::kube::Kube;
+use crate::node::Node;
+use crate::stories::{kubeadm, reboot};
 
-const USAGE: &str =
-    "usage: cargo xtask chart [--ours PATH] [--predecessor PATH] [--only STORY | --manual]
-  --predecessor  the server whose volumes the story `takeover` takes over; the default is ours
-  --only         objects, scaling, secure, manual or takeover
-  --manual       only the stories that together run the commands of docs/helm.md";
-/// Set once the program runs in its namespaces.
-const IS_INSIDE: &str = "CHART_TEST_IN_NAMESPACES";
+const USAGE: &str = "usage: cargo xtask chart [--ours PATH] [--bitnami PATH] [--only STORY]...
+  --bitnami  Bitnami's chart, which the story `takeover` then installs instead of a small likeness
+  --only     objects, rollouts, scaling, mistakes, single, manual, secure, takeover, kubeadm or reboot";
 /// The time limit for each command, and for each condition that a story waits for.
-const PATIENCE: Duration = Duration::from_secs(180);
-const UNSHARE: [&str; 3] = ["--map-root-user", "--net", "--mount"];
+const PATIENCE: Duration = Duration::from_secs(600);
+/// How many stories run at a time. They mostly wait for names to leave the cache.
+const STORIES_AT_ONCE: usize = 4;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 #[derive(Default)]
 struct Options {
     ours: Option<PathBuf>,
-    predecessor: Option<PathBuf>,
-    only: Option<String>,
-    is_manual: bool,
+    bitnami: Option<PathBuf>,
+    only: Vec<String>,
+    /// The part to perform, in the process on the node.
+    inside: Option<String>,
+}
+
+impl Options {
+    fn has(&self, story: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|only| only == story)
+    }
 }
 
 fn main() -> ExitCode {
     harness::main(USAGE, parse, |options| {
-        let work = harness::target_dir().join("chart");
-        let is_inside = env::var_os(IS_INSIDE).is_some();
-        let result = if is_inside { tell_stories(options, &work) } else { enter(&options, &work) };
+        let result = match &options.inside {
+            Some(part) => stories::perform(part, &options).map(|()| true),
+            None => run(&options),
+        };
         result.map_err(|error| error.to_string())
     })
 }
@@ -55,69 +62,69 @@ fn parse(mut args: lexopt::Parser) -> std::result::Result<Options, lexopt::Error
     while let Some(arg) = args.next()? {
         match arg {
             Long("ours") => options.ours = Some(args.value()?.into()),
-            Long("predecessor") => options.predecessor = Some(args.value()?.into()),
-            Long("only") => options.only = Some(args.value()?.string()?),
-            Long("manual") => options.is_manual = true,
+            Long("bitnami") => options.bitnami = Some(args.value()?.into()),
+            Long("only") => options.only.push(args.value()?.string()?),
+            Long("inside") => options.inside = Some(args.value()?.string()?),
             _ => return Err(arg.unexpected()),
         }
     }
-    match &options.only {
-        Some(only) if !stories::ALL.iter().any(|(name, _)| name == only) => {
-            Err(format!("no story {only:?}").into())
-        }
-        _ => Ok(options),
+    match options.only.iter().find(|only| !stories::names().any(|name| name == *only)) {
+        Some(only) => Err(format!("no story {only:?}").into()),
+        None => Ok(options),
     }
 }
 
-/// Builds the programs while there is a network, and runs this one again in its namespaces.
-fn enter(options: &Options, work: &Path) -> Result<bool> {
+fn run(options: &Options) -> Result<bool> {
+    let begun = Instant::now();
     let mut outcome = Outcome::default();
-    for (program, args) in [
-        ("helm", &["version"][..]),
-        ("kubectl", &["version", "--client"]),
-        ("kube-apiserver", &["--version"]),
-        ("curl", &["--version"]),
-        ("unshare", &[&UNSHARE[..], &["ip", "link", "add", "type", "veth"]].concat()),
-    ] {
-        outcome.skipped.extend(process::succeed(Command::new(program).args(args), PATIENCE).err());
+    outcome.case("values", values::check().map_err(|error| error.to_string()));
+    match Node::check() {
+        Ok(()) => tell_stories(options, &mut outcome)?,
+        Err(why) => println!("!! THE CHART HAS NOT RUN ON KUBERNETES: {why}"),
     }
-    if !outcome.skipped.is_empty() {
-        outcome.print_skipped();
-        return Ok(outcome.success());
-    }
+    outcome.print_total("chart", begun);
+    Ok(outcome.success())
+}
+
+fn tell_stories(options: &Options, outcome: &mut Outcome) -> Result {
     let ours = our_binary(options.ours.clone())?;
     for tool in ["etcdctl", "etcdutl"] {
         our_tool(tool, &ours, options.ours.is_some())?;
     }
-    if work.exists() {
-        fs::remove_dir_all(work)?;
+    // The node has no network, so all that the stories need is built or installed first.
+    if options.has("secure") {
+        harness::seaweed::program()?;
     }
-    fs::create_dir_all(work)?;
-    let mut inside = Command::new("unshare");
-    inside.args(UNSHARE).arg(env::current_exe()?).args(env::args_os().skip(1));
-    Ok(inside.arg("--ours").arg(ours).env(IS_INSIDE, "1").status()?.success())
-}
+    let needs_etcd = options.has("kubeadm") || options.has("takeover");
+    let etcd = needs_etcd.then(|| harness::tools::folders()?.last_release()).transpose()?;
+    let node = Node::start(&ours, etcd.as_deref(), &kubeadm::first_etcd(options.has("kubeadm"))?)?;
+    let perform = |part| node.perform(part, options);
 
-fn tell_stories(options: Options, work: &Path) -> Result<bool> {
-    let begun = Instant::now();
-    let ours = our_binary(options.ours)?;
-    let predecessor = options.predecessor.map_or_else(|| Ok(ours.clone()), fs::canonicalize)?;
-    let kube = Kube::start(work, ours, predecessor)?;
-    let mut outcome = Outcome::default();
-    let mut page = Page::open("helm.md")?;
-    for (name, story) in stories::ALL {
-        let is_chosen = options.only.as_ref().is_none_or(|only| only == name);
-        if is_chosen && (!options.is_manual || stories::OF_THE_MANUAL.contains(&name)) {
-            let result = kube.namespace(name).and_then(|mut it| story(&mut it, &mut page));
-            let explain = |error| format!("{error}\nThe logs are in {}", work.join(name).display());
-            outcome.case(name, result.map_err(explain));
-        }
+    // The other stories then run on an API server that quorate serves.
+    if options.has("kubeadm") {
+        outcome.case(kubeadm::REPLACE, perform(kubeadm::REPLACE));
     }
-    if options.only.is_none() {
-        outcome.case("each shell block of helm.md has run", page.has_finished());
+    let chosen = stories::SIDE_BY_SIDE.iter().map(|(name, _)| *name).filter(|it| options.has(it));
+    for (name, result) in run_parallel(chosen, STORIES_AT_ONCE, |name| (name, perform(name))) {
+        outcome.case(name, result);
     }
-    outcome.print_total("chart", begun);
-    Ok(outcome.success())
+    if options.has("reboot") {
+        let count = node::folder(reboot::WRITE).join(reboot::COUNT);
+        let has_writes = || fs::exists(&count).is_ok_and(|exists| exists).then_some(());
+        // The reboot kills the writer, too.
+        let (_, rebooted) = run_both(
+            || perform(reboot::WRITE),
+            || {
+                wait_for(PATIENCE, Duration::from_millis(100), has_writes);
+                node.reboot()
+            },
+        );
+        outcome.case("reboot", rebooted.and_then(|()| perform(reboot::CHECK)));
+    }
+    if options.has("kubeadm") {
+        outcome.case(kubeadm::PUT_BACK, perform(kubeadm::PUT_BACK));
+    }
+    Ok(())
 }
 
 /// Fails a story unless `text` contains `part`.

@@ -19,15 +19,17 @@ backup:
   extraArgs: [--s3-endpoint, "https://s3.example.com", --flush-interval, 1s]
   recipients: [age1example]
   resources: {limits: {memory: 1Gi}}
-service: {annotations: {a: b}}
+service: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], annotations: {a: b}}
 networkPolicy:
   clients: [{namespaceSelector: {matchLabels: {a: b}}}]
+  metrics: [{namespaceSelector: {matchLabels: {a: b}}}]
+  egress: [{ports: [{port: 2380}]}]
 podLabels: {a: b}
 podAnnotations: {a: b}
 priorityClassName: system-cluster-critical
 affinity:
   podAntiAffinity:
     requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: zone, labelSelector: {matchLabels: {a: b}}}]
-topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule}]
+topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {a: b}}}]
 nodeSelector: {a: b}
 tolerations: [{key: a, operator: Exists}]

@@ -1,4 +1,4 @@
-# TLS from cert-manager, users, a backup and monitoring.
+# TLS from cert-manager, users, a backup in S3 and monitoring.
 replicas: 1
 tls:
   issuerRef: {name: test, kind: Issuer}
@@ -18,6 +18,8 @@ auth:
       - {access: read, key: version}
 backup:
   enabled: true
+  store: s3://bucket/demo
+  envSecret: s3
   extraArgs: [--flush-interval=200ms]
 serviceMonitor:
   enabled: true

@@ -6,7 +6,6 @@
 //! etcd on every directory.
 
 pub(super) mod s3;
-mod seaweed;
 mod workload;
 
 use std::fs::{self, File};

@@ -16,6 +16,7 @@ mod parallel;
 pub mod process;
 pub mod prometheus;
 mod repository;
+pub mod seaweed;
 pub mod server;
 pub mod tools;
 

@@ -80,6 +80,17 @@ impl Page {
         Ok(printed)
     }
 
+    /// Counts the commands below a heading as run, because another test runs them.
+    ///
+    /// # Errors
+    /// The page has no commands below this heading.
+    pub fn leave_out(&mut self, heading: &str) -> Result {
+        for index in self.below(heading, Kind::Commands)? {
+            self.blocks[index].has_run = true;
+        }
+        Ok(())
+    }
+
     /// The first block of YAML below a heading.
     ///
     /// # Errors

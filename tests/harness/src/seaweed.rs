@@ -1,38 +1,36 @@
-//! SeaweedFS as an S3 server on the loopback address.
+//! SeaweedFS as an S3 server.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use harness::process::{self, KillOnDrop};
-use harness::server::free_port;
-use harness::wait_for;
+use crate::process::{self, KillOnDrop};
+use crate::server::free_port;
+use crate::wait_for;
 
-use super::{LIMIT, Result};
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const KEY_ID: &str = "conformance";
 const SECRET: &str = "conformance-secret";
+const LIMIT: Duration = Duration::from_secs(180);
 const INSTALL_LIMIT: Duration = Duration::from_secs(900);
 
-pub(super) struct Seaweed {
+/// A server, which ends when this is dropped.
+#[derive(Debug)]
+pub struct Seaweed {
     url: String,
     _process: KillOnDrop,
 }
 
 impl Seaweed {
-    /// Starts a server with its files in `dir`, and waits until it stores objects.
-    pub(super) fn start(dir: &Path) -> Result<Self> {
+    /// Starts a server at `ip` with its files in `dir`, and waits until it stores objects.
+    pub fn start(ip: &str, dir: &Path) -> Result<Self> {
         fs::create_dir_all(dir)?;
-        let identity = serde_json::json!({
-            "name": KEY_ID,
-            "credentials": [{ "accessKey": KEY_ID, "secretKey": SECRET }],
-            "actions": ["Admin", "Read", "Write", "List"],
-        });
-        fs::write(
-            dir.join("s3.json"),
-            serde_json::json!({ "identities": [identity] }).to_string(),
-        )?;
+        let identity = format!(
+            r#"{{"name": "{KEY_ID}", "credentials": [{{"accessKey": "{KEY_ID}", "secretKey": "{SECRET}"}}], "actions": ["Admin", "Read", "Write", "List"]}}"#
+        );
+        fs::write(dir.join("s3.json"), format!(r#"{{"identities": [{identity}]}}"#))?;
         let mut command = Command::new(program()?);
         command.env_clear().current_dir(dir).args([
             "server",
@@ -40,12 +38,8 @@ impl Seaweed {
             "-s3",
             "-s3.config=s3.json",
         ]);
-        command.args([
-            "-ip=127.0.0.1",
-            "-ip.bind=127.0.0.1",
-            "-master.telemetry=false",
-            "-s3.port.iceberg=0",
-        ]);
+        command.args([format!("-ip={ip}"), format!("-ip.bind={ip}")]);
+        command.args(["-master.telemetry=false", "-s3.port.iceberg=0"]);
         command.args([
             "-master.raftHashicorp",
             "-master.electionTimeout=1s",
@@ -61,7 +55,7 @@ impl Seaweed {
         command.arg(format!("-s3.port={port}")).arg(format!("-s3.port.grpc={}", free_port()));
         let log = File::create(dir.join("log"))?;
         let child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
-        let server = Self { url: format!("http://127.0.0.1:{port}"), _process: KillOnDrop(child) };
+        let server = Self { url: format!("http://{ip}:{port}"), _process: KillOnDrop(child) };
         let stores = || {
             // The bucket may exist from the previous attempt.
             let _ = server.put("probe", &[], "");
@@ -74,7 +68,7 @@ impl Seaweed {
     }
 
     /// Sends a signed request that creates a bucket or an object, or changes a setting.
-    pub(super) fn put(&self, path: &str, headers: &[&str], body: &str) -> Result {
+    pub fn put(&self, path: &str, headers: &[&str], body: &str) -> Result {
         let mut curl = Command::new("curl");
         curl.args([
             "-q",
@@ -98,7 +92,7 @@ impl Seaweed {
     }
 
     /// The environment with which etcdutl uses this server.
-    pub(super) fn variables(&self) -> [(&str, &str); 3] {
+    pub fn variables(&self) -> [(&str, &str); 3] {
         [
             ("AWS_ENDPOINT_URL", &self.url),
             ("AWS_ACCESS_KEY_ID", KEY_ID),
@@ -108,15 +102,15 @@ impl Seaweed {
 }
 
 /// Finds `weed` on the path, or installs it below `target`.
-fn program() -> Result<PathBuf> {
-    let prefix = harness::root().join("target/conformance/seaweedfs");
+pub fn program() -> Result<PathBuf> {
+    let prefix = crate::root().join("target/conformance/seaweedfs");
     let installed = prefix.join("bin/weed");
     if let Some(program) = on_path("weed").or(installed.exists().then(|| installed.clone())) {
         return Ok(program);
     }
     let installer = on_path("micromamba")
         .ok_or("this part needs SeaweedFS. Put its program `weed` on PATH, or `micromamba`, which installs it")?;
-    eprintln!("conformance: installing SeaweedFS in {}", prefix.display());
+    eprintln!("installing SeaweedFS in {}", prefix.display());
     let mut install = Command::new(installer);
     install.args(["create", "-y", "-p"]).arg(&prefix).args(["-c", "conda-forge", "seaweedfs=4.18"]);
     process::succeed(&mut install, INSTALL_LIMIT)?;

@@ -54,6 +54,11 @@ impl<'a> Reader<'a> {
         page.follow(heading, changes, |commands| run(self.machines, commands))
     }
 
+    /// Counts the commands below a heading as run.
+    pub(crate) fn leave_out(&mut self, page: &'static str, heading: &str) -> Result {
+        self.pages.get_mut(page).ok_or(format!("{page} is not open"))?.leave_out(heading)
+    }
+
     /// The first block of YAML below a heading.
     pub(crate) fn yaml(&self, page: &str, heading: &str) -> Result<&str> {
         self.pages[page].yaml(heading)

@@ -3,7 +3,7 @@
 apiVersion: v1
 kind: Secret
 metadata: {name: demo-etcd}
-data: {etcd-root-password: {{ b64enc .Values.password }}}
+data: {etcd-root-password: {{ b64enc .Values.auth.rbac.rootPassword }}}
 ---
 apiVersion: v1
 kind: Secret
@@ -23,6 +23,26 @@ spec:
   selector: {{ $labels }}
   ports: [{name: client, port: 2379}, {name: peer, port: 2380}]
 ---
+apiVersion: v1
+kind: Service
+metadata: {name: demo-etcd}
+spec:
+  type: NodePort
+  selector: {{ $labels }}
+  ports: [{name: client, port: 2379}]
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: demo-etcd}
+spec:
+  podSelector: {matchLabels: {{ $labels }}}
+  policyTypes: [Ingress, Egress]
+  ingress:
+    - ports: [{port: 2379}, {port: 2380}]
+      from: [{podSelector: {matchLabels: {demo-etcd-client: "true"}}}, {podSelector: {matchLabels: {{ $labels }}}}]
+  egress:
+    - ports: [{port: 53, protocol: UDP}, {port: 2380}]
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: demo-etcd}
@@ -35,34 +55,38 @@ spec:
     metadata: {labels: {{ $labels }}}
     spec:
       serviceAccountName: demo-etcd
-      securityContext: {runAsNonRoot: true, runAsUser: 1001, seccompProfile: {type: RuntimeDefault}}
+      securityContext: {runAsNonRoot: true, runAsUser: 1001, fsGroup: 1001, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: etcd
-          image: registry.test/predecessor/etcd
+          image: {{ .Values.image.registry }}/{{ .Values.image.repository }}:{{ .Values.image.tag }}
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           command: [etcd]
           env:
             - {name: ETCD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: ETCD_DATA_DIR, value: /bitnami/etcd/data}
             - {name: ETCD_AUTH_TOKEN, value: "jwt,priv-key=/token/jwt-token.pem,sign-method=RS256,ttl=10m"}
-            - {name: ETCD_LISTEN_CLIENT_URLS, value: "http://0.0.0.0:2379"}
+            - {name: ETCD_LISTEN_CLIENT_URLS, value: "https://0.0.0.0:2379"}
             - {name: ETCD_LISTEN_PEER_URLS, value: "https://0.0.0.0:2380"}
-            - {name: ETCD_ADVERTISE_CLIENT_URLS, value: "http://$(ETCD_NAME).{{ $domain }}:2379"}
+            - {name: ETCD_ADVERTISE_CLIENT_URLS, value: "https://$(ETCD_NAME).{{ $domain }}:2379"}
             - {name: ETCD_INITIAL_ADVERTISE_PEER_URLS, value: "https://$(ETCD_NAME).{{ $domain }}:2380"}
             - {name: ETCD_INITIAL_CLUSTER_TOKEN, value: etcd-cluster-k8s}
             - name: ETCD_INITIAL_CLUSTER
               value: {{ range until 3 }}{{ if . }},{{ end }}demo-etcd-{{ . }}=https://demo-etcd-{{ . }}.{{ $domain }}:2380{{ end }}
-            - {name: ETCD_PEER_CERT_FILE, value: /peers/tls.crt}
-            - {name: ETCD_PEER_KEY_FILE, value: /peers/tls.key}
-            - {name: ETCD_PEER_TRUSTED_CA_FILE, value: /peers/ca.crt}
-          readinessProbe: {httpGet: {path: /health, port: 2379}}
+            - {name: ETCD_ROOT_PASSWORD_FILE, value: /root-password}
+            - {name: ETCD_CERT_FILE, value: /certificates/tls.crt}
+            - {name: ETCD_KEY_FILE, value: /certificates/tls.key}
+            - {name: ETCD_TRUSTED_CA_FILE, value: /certificates/ca.crt}
+            - {name: ETCD_PEER_CERT_FILE, value: /certificates/tls.crt}
+            - {name: ETCD_PEER_KEY_FILE, value: /certificates/tls.key}
+            - {name: ETCD_PEER_TRUSTED_CA_FILE, value: /certificates/ca.crt}
+          readinessProbe: {tcpSocket: {port: 2379}}
           volumeMounts:
             - {name: data, mountPath: /bitnami/etcd}
             - {name: token, mountPath: /token}
-            - {name: peers, mountPath: /peers}
+            - {name: certificates, mountPath: /certificates}
       volumes:
         - {name: token, secret: {secretName: demo-etcd-jwt-token}}
-        - {name: peers, secret: {secretName: peers}}
+        - {name: certificates, secret: {secretName: certificates}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 8Gi}}}

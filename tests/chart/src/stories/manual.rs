@@ -1,4 +1,4 @@
-//! An operator follows docs/helm.md: installs and scales a release, and restores it from its backup and from survivors.
+//! An operator follows docs/helm.md: installs, upgrades and scales a release, and restores it from its backup and from survivors.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,39 +6,50 @@ use std::path::PathBuf;
 
 use harness::page::Page;
 
-use super::{NAME, pod, restore, upgrade};
+use super::{BACKUP, NAME, REPAIR, TAKE_OVER, UNDO, pod, restore, upgrade};
 use crate::clients::{Access, Writer};
-use crate::kube::Namespace;
-use crate::{Result, ensure, expect_text};
+use crate::namespace::Namespace;
+use crate::{Options, Result, ensure, expect_text};
 
-pub(super) fn tell(it: &mut Namespace<'_>, page: &mut Page) -> Result {
+pub(super) fn tell(it: &Namespace, page: &mut Page, _: &Options) -> Result {
+    for heading in [UNDO, REPAIR, TAKE_OVER] {
+        page.leave_out(heading)?;
+    }
     let access = Access::plain(NAME, it);
     it.follow(page, "Install", &[])?;
     let greeting = access.ask(1, async |it| it.get("greeting").await)?;
     ensure(greeting.kvs.iter().any(|kv| kv.value == "hello"), "the greeting is missing")?;
     let writer = Writer::start(&access);
+    writer.expect_all_kept(it, 3)?;
+    it.follow(page, "Change the values", &[])?;
+    writer.expect_no_outage(it, 3)?;
     it.follow(page, "Scale", &[])?;
-    writer.expect_all_kept(it, &access, 5)?;
+    writer.expect_no_outage(it, 5)?;
     it.step("3 members, and a backup");
-    it.helm(&upgrade(&["--set=replicas=3,backup.enabled=true"]))?;
-    writer.expect_all_kept(it, &access, 3)?;
+    it.shell(&upgrade("--set=replicas=3,backup.enabled=true"))?;
+    writer.expect_no_outage(it, 3)?;
     drop(writer);
 
     it.step("a restore is no upgrade");
-    let refusal = it.refused_helm(&upgrade(&["--set=restore.at=latest"]))?;
+    let refusal = it.refused(&upgrade("--set=restore.at=latest"))?;
     expect_text(&refusal, "only for `helm template --is-upgrade`")?;
 
     it.step("two volumes are lost");
+    it.shell(&format!("kubectl rollout status deployment/{BACKUP}"))?;
+    let get = format!("etcdutl backup get {}/store", it.volume(BACKUP)?.display());
     let keys = access.keys(0)?;
-    restore::wait_for_backup(it, &keys, &[])?;
-    lose_volumes(it, [1, 2])?;
+    restore::wait_for_backup(it, &keys, &get)?;
+    it.lose_volumes(&[1, 2].map(pod))?;
     make_a_mistake(it, page)?;
     let cluster =
         restore::members(it, page, "restore.at=latest,restore.timeline=1", &access, &keys)?;
-    ensure(first_data_dir(it).join("set-aside-1/member/snap/db").exists(), "the old data is gone")?;
+    ensure(
+        first_data_dir(it)?.join("set-aside-1/member/snap/db").exists(),
+        "the old data is gone",
+    )?;
     restore::backup(it, page, cluster)?;
     access.ask(0, async |it| it.put("/app/restored", "").await)?;
-    restore::wait_for_backup(it, &access.keys(0)?, &[])?;
+    restore::wait_for_backup(it, &access.keys(0)?, &get)?;
     ensure(it.follow(page, restore::START_OTHERS, &[]).is_err(), "step 4 runs a second time")?;
 
     let mut clusters = BTreeSet::from([cluster]);
@@ -46,35 +57,31 @@ pub(super) fn tell(it: &mut Namespace<'_>, page: &mut Page) -> Result {
         it.step(&format!(
             "only pod {survivor} keeps its volume, with a write that the backup lacks"
         ));
-        it.shell("kubectl scale deployment/demo-quorate-backup --replicas=0")?;
+        it.shell(&format!("kubectl scale deployment/{BACKUP} --replicas=0"))?;
         access.ask(survivor, async |it| it.put(format!("/app/late-{survivor}"), "").await)?;
         let keys = access.keys(survivor)?;
-        lose_volumes(it, lost)?;
+        it.lose_volumes(&lost.map(pod))?;
         let values = format!("restore.survivor={}", pod(survivor));
         let cluster = restore::members(it, page, &values, &access, &keys)?;
         ensure(clusters.insert(cluster), "two restores have one id, so old members would join")?;
     }
-    Ok(())
+    Ok(page.has_finished()?)
 }
 
-fn lose_volumes(it: &mut Namespace<'_>, ordinals: [usize; 2]) -> Result {
-    ordinals.into_iter().try_for_each(|ordinal| it.lose_volume(&pod(ordinal)))
-}
-
-fn first_data_dir(it: &Namespace<'_>) -> PathBuf {
-    it.volume(&format!("data-{}", pod(0))).join("data")
+fn first_data_dir(it: &Namespace) -> Result<PathBuf> {
+    Ok(it.volume(&format!("data-{}", pod(0)))?.join("data"))
 }
 
 /// After a job that has failed, the survivor has its data, and the further steps refuse to run.
-fn make_a_mistake(it: &mut Namespace<'_>, page: &mut Page) -> Result {
+fn make_a_mistake(it: &Namespace, page: &mut Page) -> Result {
     it.follow(page, restore::STOP, &[])?;
-    let database = first_data_dir(it).join("member/snap/db");
+    let database = first_data_dir(it)?.join("member/snap/db");
     let before = fs::read(&database)?;
     it.follow(page, restore::RUN_JOB, &[("=latest", "=999999999"), ("=complete", "=failed")])?;
     for step in [restore::START_FIRST, restore::START_OTHERS] {
         ensure(it.follow(page, step, &[]).is_err(), "a step runs after a failed job")?;
     }
-    ensure(it.pods.is_empty(), "a pod has started")?;
-    it.objects.get("PersistentVolumeClaim", &format!("data-{}", pod(1)))?;
+    ensure(it.containers()?.is_empty(), "a pod has started")?;
+    it.get(&format!("pvc data-{}", pod(1)))?;
     ensure(fs::read(&database)? == before, "the survivor's database has changed")
 }

@@ -6,7 +6,7 @@ use harness::page::Page;
 
 use super::BACKUP;
 use crate::clients::Access;
-use crate::kube::Namespace;
+use crate::namespace::Namespace;
 use crate::{Result, ensure};
 
 /// What the page sets, and tells its reader to change.
@@ -16,23 +16,17 @@ pub(super) const RUN_JOB: &str = "2. Restore pod 0";
 pub(super) const START_FIRST: &str = "3. Start pod 0, and check the data";
 pub(super) const START_OTHERS: &str = "4. Start the other members";
 
-/// Waits until the backup has these keys. `flags` are those of etcdutl that reading it needs.
-pub(super) fn wait_for_backup(
-    it: &mut Namespace<'_>,
-    keys: &BTreeSet<String>,
-    flags: &[&str],
-) -> Result {
-    let store = it.volume(BACKUP).join("store").display().to_string();
-    let get = ["backup", "get", &store, "/app/", "--prefix", "--keys-only", "--at=latest"];
-    it.wait("the backup of all keys", |it| {
-        let stored = it.run("etcdutl", &[&get, flags].concat());
+/// Waits until a backup has these keys. `get` is the beginning of the command that reads it.
+pub(super) fn wait_for_backup(it: &Namespace, keys: &BTreeSet<String>, get: &str) -> Result {
+    it.wait("the backup of all keys", || {
+        let stored = it.shell(&format!("{get} /app/ --prefix --keys-only --at=latest"));
         Ok(stored.is_ok_and(|stored| keys.iter().all(|key| stored.contains(&format!("{key:?}")))))
     })
 }
 
 /// Restores three members with these values of `restore`, and checks that each has the keys. Returns the id of the new cluster.
 pub(super) fn members(
-    it: &mut Namespace<'_>,
+    it: &Namespace,
     page: &mut Page,
     values: &str,
     access: &Access,
@@ -50,8 +44,8 @@ pub(super) fn members(
 }
 
 /// Lets the backup accept the cluster that its log names, and waits until it runs.
-pub(super) fn backup(it: &mut Namespace<'_>, page: &mut Page, cluster: u64) -> Result {
-    it.wait_for_log(BACKUP, &format!("--accept-cluster-id {cluster:x}"))?;
+pub(super) fn backup(it: &Namespace, page: &mut Page, cluster: u64) -> Result {
+    it.wait_for_log(&format!("deployment/{BACKUP}"), &format!("--accept-cluster-id {cluster:x}"))?;
     it.follow(page, "5. Accept the new cluster", &[("=ID", &format!("={cluster:x}"))])?;
-    it.wait_for_rollout()
+    it.shell(&format!("kubectl rollout status deployment/{BACKUP}")).map(drop)
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use age::secrecy::ExposeSecret;
 use harness::process::{self, KillOnDrop};
+use harness::seaweed::Seaweed;
 use harness::server::{Member, Server};
 use harness::{Outcome, run_parallel, wait_for};
 
-use super::seaweed::Seaweed;
 use super::{LIMIT, Result, json};
 use crate::Setup;
 
@@ -22,7 +22,8 @@ const RETENTION: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</Ob
 
 pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
     let tool = &setup.our_tool("etcdutl")?;
-    let s3 = &Seaweed::start(&setup.work.join("seaweed")).map_err(|error| error.to_string())?;
+    let s3 = &Seaweed::start("127.0.0.1", &setup.work.join("seaweed"))
+        .map_err(|error| error.to_string())?;
     let results = run_parallel(vec!["plain", "versioned", "locked"], 3, |bucket| {
         let trial = Trial { setup, tool, s3, bucket, dir: setup.work.join(bucket) };
         (bucket, trial.run().map_err(|error| error.to_string()))

@@ -94,6 +94,8 @@ fn run_alone(machines: &Machines, flags: &str, client_flags: &str) -> Result {
 
 /// Does what Patroni does: it logs in at the gateway, and writes there.
 pub(super) fn patroni(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    // `cargo xtask chart` runs these on a real node.
+    reader.leave_out("recipes.md", "kubeadm")?;
     reader.follow("recipes.md", "Patroni")?;
     let put = |certificate: &str, key: &str| {
         format!(

@@ -1,0 +1,36 @@
+{{/* Values that also have a name in Bitnami's chart, by which parent charts set and read them. Ours counts if it is set. */}}
+
+{{- define "quorate.replicas" -}}
+{{ .Values.replicas | default .Values.replicaCount | default 3 }}
+{{- end }}
+
+{{/* Not empty if the cluster has users. */}}
+{{- define "quorate.hasAuth" -}}
+{{- $auth := .Values.auth -}}
+{{- if kindIs "bool" $auth.enabled | ternary $auth.enabled (or ($auth.rbac).create ($auth.rbac).enabled) }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if the members issue JWTs. */}}
+{{- define "quorate.hasJwt" -}}
+{{- if and (include "quorate.hasAuth" .) (eq (toString .Values.auth.token) "jwt") }}true{{ end }}
+{{- end }}
+
+{{- define "quorate.image" -}}
+{{- $image := .Values.image -}}
+{{- $repository := required "Set image.repository to the image in a registry of yours; docs/install.md says how to build it." $image.repository -}}
+{{- if and $image.registry (not (regexMatch "^([^/]*[.:][^/]*|localhost)/" $repository)) }}{{ $image.registry }}/{{ end -}}
+{{ $repository }}:{{ $image.tag | default .Chart.AppVersion }}
+{{- end }}
+
+{{/* The flags of `settings`, as items of a list. */}}
+{{- define "quorate.settings" -}}
+{{- $bitnami := dict "auto-compaction-mode" .Values.autoCompactionMode "auto-compaction-retention" .Values.autoCompactionRetention -}}
+{{- $settings := deepCopy (.Values.settings | default dict) -}}
+{{- range $flag, $value := $bitnami }}
+{{- if and $value (not (hasKey $settings $flag)) }}{{ $_ := set $settings $flag $value }}{{ end }}
+{{- end }}
+{{- range $flag, $value := $settings }}
+{{- /* As text, a large number would have an exponent. */}}
+- {{ printf "--%s=%s" $flag (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,50 @@
+{{- /* Tries the image, the secrets and the settings of an upgrade before any member gets them. */}}
+{{- $name := include "quorate.fullname" . }}
+{{- $runs := and (ne (toString (.Values.checkHook).enabled) "false") (include "quorate.changesPods" .) }}
+{{- /* The job would wait for a secret that only this upgrade brings. */}}
+{{- $own := list }}
+{{- range $side := list "client" "peer" }}
+{{- $tls := get $.Values.tls $side }}
+{{- if and $tls.enabled (not $tls.existingSecret) }}{{ $own = append $own (printf "%s-%s-tls" $name $side) }}{{ end }}
+{{- end }}
+{{- if and (include "quorate.hasJwt" .) (not .Values.auth.jwtSecret) }}{{ $own = append $own (printf "%s-jwt-token" $name) }}{{ end }}
+{{- range $own }}
+{{- $runs = and $runs (lookup "v1" "Secret" $.Release.Namespace .) }}
+{{- end }}
+{{- if $runs -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "quorate.metadata" (list . "check" "-check") | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 0
+  template:
+    metadata:
+      labels:
+        {{- include "quorate.selector" (list . "check") | nindent 8 }}
+    spec:
+      {{- include "quorate.pod" . | nindent 6 }}
+      restartPolicy: Never
+      containers:
+        - name: check
+          {{- include "quorate.container" . | nindent 10 }}
+          command: [etcd, check-config]
+          args:
+            {{- include "quorate.memberArgs" . | nindent 12 }}
+          env:
+            - {name: POD_NAME, value: {{ $name }}-0}
+            - {name: ETCD_INITIAL_CLUSTER, value: {{ include "quorate.initialCluster" . | quote }}}
+            {{- include "quorate.memberEnv" . | nindent 12 }}
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+          terminationMessagePolicy: FallbackToLogsOnError
+          volumeMounts:
+            {{- include "quorate.memberMounts" . | nindent 12 }}
+      volumes:
+        - {name: data, emptyDir: {}}
+        {{- include "quorate.memberVolumes" . | nindent 8 }}
+{{- end }}

@@ -1,0 +1,29 @@
+{{- /* Refuses an upgrade that would cost the running cluster its quorum. It renders nothing. */}}
+{{- $name := include "quorate.fullname" . }}
+
+{{- /* The cluster has stored the peer URLs, so members at other URLs would not be reached. */}}
+{{- with lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-members" $name) }}
+{{- $old := get .data "initial-cluster" | splitList "," | first }}
+{{- $new := include "quorate.initialCluster" $ | splitList "," | first }}
+{{- if and (ne $old $new) (include "quorate.hasRun" $) }}
+{{- fail (printf "tls.peer.enabled and clusterDomain cannot change in a running cluster: %s would become %s. Restore a backup into a new release." $old $new) }}
+{{- end }}
+{{- end }}
+
+{{- /* Kubernetes replaces the last pod first, even while others are down. A pod is ready only with a quorum. */}}
+{{- if and (include "quorate.changesPods" .) (ne (toString (.Values.updateStrategy).type) "OnDelete") }}
+{{- $count := min (lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec.replicas (include "quorate.replicas" .) | int }}
+{{- $down := list }}
+{{- range $ordinal := until $count }}
+{{- $pod := printf "%s-%d" $name $ordinal }}
+{{- $conditions := lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "conditions" list }}
+{{- $isReady := false }}
+{{- range $conditions }}{{ $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) }}{{ end }}
+{{- if not $isReady }}{{ $down = append $down $pod }}{{ end }}
+{{- end }}
+{{- $last := printf "%s-%d" $name (sub $count 1) }}
+{{- $others := without $down $last }}
+{{- if and $others (lt (len $down) $count) (le (sub $count (add1 (len $others))) (div $count 2)) }}
+{{- fail (printf "This upgrade would restart %s while %s is not ready, which costs the quorum. Nothing was changed. Repeat it when all pods are ready. If the upgrade is the repair, see \"Upgrade\" in docs/helm.md." $last (join " and " $others)) }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,227 @@
+//! A namespace, as an operator on the node sees it: through a shell with Helm and kubectl.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{env, fs};
+
+use harness::page::Page;
+use harness::{process, wait_for};
+use serde_json::{Value, json};
+
+use crate::issuer::Issuer;
+use crate::{PATIENCE, Result, node};
+
+/// The repository of the image with our programs, as the manual names it.
+pub(crate) const IMAGE: &str = "registry.example.com/quorate/etcd";
+/// The pause between two looks at the cluster.
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) struct Namespace {
+    pub(crate) name: &'static str,
+    /// The shell's working directory. It has the folder `charts`.
+    pub(crate) folder: PathBuf,
+    /// The folder of our programs.
+    programs: PathBuf,
+    issuer: Issuer,
+    begun: Instant,
+}
+
+impl Namespace {
+    /// Creates the namespace, unless it exists. Its pods must meet the standard "restricted".
+    pub(crate) fn open(name: &'static str, ours: &Path) -> Result<Self> {
+        let folder = node::folder(name);
+        let is_new = !folder.exists();
+        let programs = ours.parent().ok_or("the server has no folder")?.to_owned();
+        let it = Self { name, folder, programs, issuer: Issuer::new()?, begun: Instant::now() };
+        if is_new {
+            fs::create_dir_all(&it.folder)?;
+            symlink(harness::root().join("charts"), it.folder.join("charts"))?;
+            fs::copy("/etc/kubernetes/admin.conf", it.folder.join("kubeconfig"))?;
+            it.shell(&format!(
+                "kubectl create namespace {name}
+                 kubectl label namespace {name} pod-security.kubernetes.io/enforce=restricted
+                 kubectl config set-context --current --namespace {name}"
+            ))?;
+        }
+        Ok(it)
+    }
+
+    /// Prints what the story does next.
+    pub(crate) fn step(&self, what: &str) {
+        println!("{}: {:3} s: {what}", self.name, self.begun.elapsed().as_secs());
+    }
+
+    /// A shell that ends at the first command that fails. Our programs are on its path.
+    pub(crate) fn command(&self, commands: &str) -> Command {
+        let path = format!("{}:{}", self.programs.display(), env::var("PATH").unwrap_or_default());
+        let mut bash = Command::new("bash");
+        bash.args(["-eo", "pipefail", "-c", commands]).current_dir(&self.folder);
+        bash.env("PATH", path).env("KUBECONFIG", self.folder.join("kubeconfig"));
+        bash
+    }
+
+    /// Runs commands. Returns their output, or as an error all that they have printed.
+    fn attempt(&self, commands: &str) -> std::result::Result<String, String> {
+        let output = process::run(&mut self.command(commands), b"", PATIENCE)?;
+        let errors = String::from_utf8_lossy(&output.stderr);
+        match output.code {
+            0 => Ok(output.text()),
+            code => Err(format!("{commands}: exit {code}: {}{errors}", output.text())),
+        }
+    }
+
+    /// Runs commands, which must succeed.
+    pub(crate) fn shell(&self, commands: &str) -> Result<String> {
+        Ok(self.attempt(commands)?)
+    }
+
+    /// Runs commands, which must fail, and returns what they have printed.
+    pub(crate) fn refused(&self, commands: &str) -> Result<String> {
+        Ok(self.attempt(commands).err().ok_or(format!("{commands}: it has succeeded"))?)
+    }
+
+    /// Runs the commands below a heading of the manual, with these texts replaced.
+    pub(crate) fn follow(
+        &self,
+        page: &mut Page,
+        heading: &str,
+        changes: &[(&str, &str)],
+    ) -> Result {
+        self.step(&format!("the page: {heading}"));
+        Ok(page.follow(heading, changes, |commands| self.attempt(commands)).map(drop)?)
+    }
+
+    /// Waits until a condition holds.
+    pub(crate) fn wait(&self, what: &str, mut condition: impl FnMut() -> Result<bool>) -> Result {
+        let look = || condition().map(|holds| holds.then_some(())).transpose();
+        wait_for(PATIENCE, PAUSE, look).ok_or(format!("waited in vain for {what}"))?
+    }
+
+    /// Waits until the pods of the StatefulSet, and no others of its name, exist, have its newest template, and are ready.
+    pub(crate) fn wait_for_rollout(&self) -> Result {
+        self.wait("the rollout", || {
+            let all = self.get("statefulsets,pods --selector=app.kubernetes.io/component=etcd")?;
+            let (sets, pods): (Vec<_>, Vec<_>) =
+                items(&all["items"]).partition(|it| it["kind"] == "StatefulSet");
+            let [set] = sets[..] else { return Ok(false) };
+            let is_done = |pod: &&Value| {
+                let revision = &pod["metadata"]["labels"]["controller-revision-hash"];
+                is_ready(pod) && *revision == set["status"]["updateRevision"]
+            };
+            Ok(set["status"]["observedGeneration"] == set["metadata"]["generation"]
+                && set["spec"]["replicas"] == pods.len()
+                && pods.iter().all(is_done))
+        })
+    }
+
+    /// Waits for a text in the log of an object such as `pod/NAME`.
+    pub(crate) fn wait_for_log(&self, object: &str, part: &str) -> Result {
+        let log = || self.attempt(&format!("kubectl logs {object}")).unwrap_or_default();
+        self.wait(&format!("{part:?} in the log of {object}"), || Ok(log().contains(part)))
+    }
+
+    /// The JSON of `kubectl get`.
+    pub(crate) fn get(&self, what: &str) -> Result<Value> {
+        Ok(serde_json::from_str(&self.shell(&format!("kubectl get {what} --output=json"))?)?)
+    }
+
+    pub(crate) fn is_ready(&self, pod: &str) -> Result<bool> {
+        Ok(is_ready(&self.get(&format!("pod {pod}"))?))
+    }
+
+    /// Tells each member's container from any earlier or later one.
+    pub(crate) fn containers(&self) -> Result<BTreeMap<String, String>> {
+        let pods = self.get("pods --selector=app.kubernetes.io/component=etcd")?;
+        let entry = |pod: &Value| {
+            let id = &pod["status"]["containerStatuses"][0]["containerID"];
+            (text(&pod["metadata"]["name"]).to_owned(), text(id).to_owned())
+        };
+        Ok(items(&pods["items"]).map(entry).collect())
+    }
+
+    /// Stops a pod's member until the pod is replaced, by giving it an image that does not exist.
+    pub(crate) fn take_down(&self, pod: &str) -> Result {
+        self.shell(&format!("kubectl set image pod/{pod} etcd={IMAGE}:missing"))?;
+        self.wait("a pod that is down", || {
+            let pod = self.get(&format!("pod {pod}"))?;
+            Ok(!is_ready(&pod)
+                && pod["status"]["containerStatuses"][0]["state"]["running"].is_null())
+        })
+    }
+
+    /// The folder of a claim's volume.
+    pub(crate) fn volume(&self, claim: &str) -> Result<PathBuf> {
+        let claim = self.get(&format!("pvc {claim}"))?;
+        Ok(Path::new("/var/lib/volumes").join(text(&claim["spec"]["volumeName"])))
+    }
+
+    /// Deletes the claims and pods of members, and waits for their new pods.
+    pub(crate) fn lose_volumes(&self, pods: &[String]) -> Result {
+        let claims: Vec<_> = pods.iter().map(|pod| format!("data-{pod}")).collect();
+        let (claims, pods) = (claims.join(" "), pods.join(" "));
+        self.shell(&format!(
+            "kubectl delete pvc {claims} --wait=false; kubectl delete pod {pods}"
+        ))?;
+        let bound = format!("kubectl wait pod {pods} --for=condition=PodScheduled --timeout=0");
+        self.wait("new volumes", || Ok(self.attempt(&bound).is_ok()))
+    }
+
+    pub(crate) fn create(&self, object: &Value) -> Result {
+        fs::write(self.folder.join("object.json"), object.to_string())?;
+        self.shell("kubectl apply --filename object.json").map(drop)
+    }
+
+    pub(crate) fn create_secret(&self, name: &str, data: &Value) -> Result {
+        let metadata = json!({"name": name});
+        self.create(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": data}))
+    }
+
+    pub(crate) fn secret(&self, name: &str, key: &str) -> Result<String> {
+        let template = format!("{{{{index .data {key:?} | base64decode}}}}");
+        self.shell(&format!("kubectl get secret {name} --output=go-template='{template}'"))
+    }
+
+    /// Makes a secret like one of cert-manager, for the `spec` of a Certificate.
+    pub(crate) fn issue(&self, spec: &Value) -> Result {
+        self.create_secret(text(&spec["secretName"]), &self.issuer.issue(spec)?)
+    }
+
+    /// The files of a client whose certificate has this common name, or none.
+    pub(crate) fn certificate(&self, name: Option<&str>) -> Result<client::Tls> {
+        let files = self.issuer.issue(&json!({"commonName": name, "usages": ["client auth"]}))?;
+        let file = |key| self.folder.join(key);
+        for key in ["ca.crt", "tls.crt", "tls.key"] {
+            fs::write(file(key), text(&files[key]))?;
+        }
+        Ok(client::Tls::new()
+            .authorities(file("ca.crt"))
+            .certificate(file("tls.crt"), file("tls.key")))
+    }
+
+    /// Keeps the state of the objects and the logs of the pods, for a story that has failed.
+    pub(crate) fn describe(&self) -> String {
+        let commands = "kubectl get events >events.txt; kubectl describe pods >pods.txt
+            for pod in $(kubectl get pods --output=name); do kubectl logs $pod >${pod#pod/}.log || true; done
+            kubectl get pods";
+        self.attempt(commands).unwrap_or_else(|why| why)
+    }
+}
+
+fn is_ready(pod: &Value) -> bool {
+    pod["metadata"]["deletionTimestamp"].is_null()
+        && items(&pod["status"]["conditions"])
+            .any(|it| it["type"] == "Ready" && it["status"] == "True")
+}
+
+/// The elements of a list, which may be absent.
+pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// A string; empty if it is absent.
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}

@@ -1,0 +1,37 @@
+//! The commands of docs/recipes.md replace the etcd of the node's own API server by quorate, and put it back.
+
+use harness::page::Page;
+
+use crate::namespace::Namespace;
+use crate::{Options, Result, expect_text};
+
+pub(crate) const REPLACE: &str = "kubeadm: replace";
+pub(crate) const PUT_BACK: &str = "kubeadm: put back";
+const PAGE: &str = "recipes.md";
+
+/// The section `etcd` for `kubeadm init`: with etcd's image, or as the recipe has it for a new cluster.
+pub(crate) fn first_etcd(is_replaced_later: bool) -> Result<String> {
+    if is_replaced_later {
+        return Ok(format!("etcd: {{local: {{imageTag: {}-0}}}}", harness::tools::LAST_RELEASE));
+    }
+    let page = Page::open(PAGE)?;
+    let recipe = page.yaml("A new cluster")?;
+    Ok(recipe[recipe.find("etcd:").ok_or("the recipe has no section etcd")?..].to_owned())
+}
+
+pub(super) fn replace(it: &Namespace, _: &mut Page, _: &Options) -> Result {
+    it.shell("kubectl create configmap by-etcd")?;
+    it.follow(&mut Page::open(PAGE)?, "Replace a member", &[])?;
+    expect_text(&metrics(it)?, r#"server_go_version="rust"#)?;
+    it.shell("kubectl get configmap by-etcd && kubectl create configmap by-quorate").map(drop)
+}
+
+pub(super) fn put_back(it: &Namespace, _: &mut Page, _: &Options) -> Result {
+    it.follow(&mut Page::open(PAGE)?, "Put etcd back", &[])?;
+    expect_text(&metrics(it)?, r#"server_go_version="go"#)?;
+    it.shell("kubectl get configmap by-etcd by-quorate && kubectl create configmap last").map(drop)
+}
+
+fn metrics(it: &Namespace) -> Result<String> {
+    it.shell("curl -sSf http://127.0.0.1:2381/metrics | grep ^etcd_server_go_version")
+}
