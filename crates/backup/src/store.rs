@@ -315,7 +315,7 @@ fn without_details(text: &str) -> String {
     let Some(start) = ["<?xml", "<Error"].iter().filter_map(|it| text.find(it)).min() else {
         return text.to_owned();
     };
-    let element = |name| Some(text.split_once(&format!("<{name}>"))?.1.split('<').next()?);
+    let element = |name| text.split_once(&format!("<{name}>"))?.1.split('<').next();
     let kept: Vec<&str> = ["Code", "Message"].into_iter().filter_map(element).collect();
     format!("{}{}", &text[..start], kept.join(": "))
 }

@@ -89,6 +89,10 @@ fn read_launch(sources: &[Source<'_>], own: Environment) -> Result<Launch, Strin
     launch.variables.retain(|name, _| name.starts_with("ETCD_"));
     if let Some(directory) = &launch.directory {
         let failed = |error| format!("{}: {}", directory.display(), gotext::os_error(&error));
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "no thread has started, and the process only checks settings"
+        )]
         std::env::set_current_dir(directory).map_err(failed)?;
     }
     Ok(launch)

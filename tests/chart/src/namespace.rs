@@ -103,7 +103,9 @@ impl Namespace {
     /// Waits until the pods of the StatefulSet, and no others of its name, exist, have its newest template, and are ready.
     pub(crate) fn wait_for_rollout(&self) -> Result {
         self.wait("the rollout", || {
-            let all = self.get("statefulsets,pods --selector=app.kubernetes.io/component=etcd")?;
+            let all = self.get("statefulsets,pods --selector=app.kubernetes.io/component=etcd");
+            // A busy API server may not answer.
+            let Ok(all) = all else { return Ok(false) };
             let (sets, pods): (Vec<_>, Vec<_>) =
                 items(&all["items"]).partition(|it| it["kind"] == "StatefulSet");
             let [set] = sets[..] else { return Ok(false) };

@@ -20,6 +20,14 @@ pub(super) struct Launch {
     pub(super) warnings: Vec<String>,
 }
 
+/// What reads an environment file for the member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reader {
+    Systemd,
+    /// systemd or a shell, as the file's lines suggest.
+    Unknown,
+}
+
 /// An argument of `check-config` that names a source.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Source<'a> {
@@ -60,7 +68,7 @@ fn read_env_files(sources: &[Source<'_>]) -> Result<Launch, String> {
         let Source::EnvFile(path) = *source else {
             return Err("--unit, --pod and --pid each name all settings; give only one".to_owned());
         };
-        launch.add_env_file(path)?;
+        launch.add_env_file(path, Reader::Unknown)?;
         paths.push(path);
     }
     let in_files = |why: &str| format!("{}: {why}", paths.join(", "));
@@ -92,9 +100,19 @@ fn read_process(id: &str) -> Result<Launch, String> {
 }
 
 impl Launch {
-    pub(super) fn add_env_file(&mut self, path: &str) -> Result<(), String> {
+    pub(super) fn add_env_file(&mut self, path: &str, reader: Reader) -> Result<(), String> {
         let in_file = |why: String| format!("{path}: {why}");
-        let warnings = env_file::read(&read_bytes(path)?, &mut self.variables).map_err(in_file)?;
+        let mut bytes = read_bytes(path)?;
+        let is_exported = |line: &[u8]| line.trim_ascii_start().starts_with(b"export ");
+        let lines = || bytes.split(|byte| *byte == b'\n');
+        if reader == Reader::Systemd && lines().any(is_exported) {
+            self.warnings
+                .push(in_file("systemd ignores the lines that begin with export".to_owned()));
+            let kept: Vec<_> =
+                lines().map(|line| if is_exported(line) { &[] } else { line }).collect();
+            bytes = kept.join(&b'\n');
+        }
+        let warnings = env_file::read(&bytes, &mut self.variables).map_err(in_file)?;
         self.warnings.extend(warnings.into_iter().map(in_file));
         Ok(())
     }

@@ -130,3 +130,21 @@ fn a_pod_is_read_as_by_the_kubelet() {
     }
     assert!(shown(pod::parse("name: a")).starts_with("expected a pod"));
 }
+
+#[test]
+fn lines_that_systemd_ignores_are_named() {
+    let scratch = testkit::Scratch::new("unit");
+    let file = scratch.join("etcd.env");
+    std::fs::write(&file, "export ETCD_A=1\nETCD_B=2\n").expect("a file");
+    let unit = format!(
+        "[Service]\nEnvironmentFile={}\nExecStart=/etcd\n  --token secret\n",
+        file.display()
+    );
+    let launch =
+        unit::parse("etcd.service", "h", &[unit, "Environment=C=3".to_owned()]).expect("a unit");
+    assert_eq!(Vec::from_iter(launch.variables.keys()), ["ETCD_B"]);
+    let warnings = launch.warnings.join("\n");
+    for start in ["with --token;", "with Environment;", "with export"] {
+        assert!(warnings.contains(start), "{warnings}");
+    }
+}

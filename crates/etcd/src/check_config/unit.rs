@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::source::{Launch, Variables, flags_of, read_text};
+use super::source::{Launch, Reader, Variables, flags_of, read_text};
 
 /// Where systemd looks for units and their drop-ins. Of two files with one name, the earlier counts.
 const FOLDERS: [&str; 5] = [
@@ -50,14 +50,15 @@ pub(super) fn read(given: &str) -> Result<Launch, String> {
 
 /// `files` are the texts of the unit and of its drop-ins, in their order.
 pub(super) fn parse(name: &str, host: &str, files: &[String]) -> Result<Launch, String> {
-    let assignments: Vec<_> = files.iter().flat_map(|text| service_section(text)).collect();
+    let mut launch = Launch::default();
+    let assignments: Vec<_> =
+        files.iter().flat_map(|text| service_section(text, &mut launch.warnings)).collect();
     // An empty assignment clears the list.
     let list = |key: &str| -> Result<Vec<String>, String> {
         let values: Vec<_> = assignments.iter().filter(|it| it.0 == key).map(|it| &it.1).collect();
         let kept = values.rsplit(|value| value.is_empty()).next().unwrap_or_default();
         kept.iter().map(|value| replace_specifiers(value, name, host)).collect()
     };
-    let mut launch = Launch::default();
     for line in list("Environment")? {
         for word in words(&line)? {
             let (name, value) = word.split_once('=').ok_or("Environment= needs NAME=value")?;
@@ -67,11 +68,11 @@ pub(super) fn parse(name: &str, host: &str, files: &[String]) -> Result<Launch, 
     for file in list("EnvironmentFile")? {
         match file.strip_prefix('-') {
             Some(optional) if Path::new(optional).try_exists().is_ok_and(|exists| !exists) => {}
-            optional => launch.add_env_file(optional.unwrap_or(&file))?,
+            optional => launch.add_env_file(optional.unwrap_or(&file), Reader::Systemd)?,
         }
     }
     let [command] = &list("ExecStart")?[..] else {
-        return Err("expected one ExecStart= in the section [Service]".to_owned());
+        return Err("expected one ExecStart= in the section [Service]; a drop-in must clear the old one with an empty ExecStart=".to_owned());
     };
     let command = words(command.trim_start_matches(['-', '+', '!']))?;
     launch.flags = flags_of(replace_variables(&command, &launch.variables)?)?;
@@ -81,16 +82,22 @@ pub(super) fn parse(name: &str, host: &str, files: &[String]) -> Result<Launch, 
     Ok(launch)
 }
 
-/// The keys and values of the section `[Service]`.
-fn service_section(text: &str) -> Vec<(String, String)> {
+/// The keys and values of the section `[Service]`. A warning names only the start of a line, since the rest may be a password.
+fn service_section(text: &str, warnings: &mut Vec<String>) -> Vec<(String, String)> {
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
     let joined = lines.collect::<Vec<_>>().join("\n").replace("\\\n", " ");
-    let mut is_inside = false;
+    let mut section = None;
     let mut assignments = Vec::new();
-    for line in joined.lines() {
+    for line in joined.lines().filter(|line| !line.is_empty()) {
+        let (key, value) = line.split_once('=').unwrap_or((line, ""));
         if line.starts_with('[') {
-            is_inside = line == "[Service]";
-        } else if let Some((key, value)) = line.split_once('=').filter(|_| is_inside) {
+            section = Some(line);
+        } else if section.is_none() || line.starts_with('-') {
+            let start = key.split(' ').next().unwrap_or(key);
+            warnings.push(format!(
+                "systemd ignores the line that begins with {start}; a heading such as [Service] or a backslash is missing before it"
+            ));
+        } else if section == Some("[Service]") {
             assignments.push((key.trim().to_owned(), value.trim().to_owned()));
         }
     }

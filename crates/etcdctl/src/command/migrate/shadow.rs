@@ -141,7 +141,7 @@ async fn try_out(
         let trial = Trial { options, server, voters, login, without_hashes, silent };
         tokio::select! {
             result = trial.run(session.timeout(), report) => result.map(|()| End::Finished),
-            why = server.wait_for_end() => Err(failure(why)),
+            why = server.wait_for_end(options) => Err(failure(why)),
         }
     };
     let result = tokio::select! {

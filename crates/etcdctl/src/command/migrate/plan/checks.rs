@@ -58,7 +58,7 @@ pub(super) fn leader(nodes: &[Node], leader: Option<&Node>) -> Check {
 /// `None` if no member is known to have such keys. Only a member that serves that API can be asked.
 pub(super) async fn v2_keys(nodes: &[Node], may_be_lost: bool) -> Option<Check> {
     const NAME: &str = "no keys of the API v2 are lost";
-    const REMEDY: &str = "quorate does not keep keys of the API v2, and they do not return with etcd. Save them, and bring their clients to the API v3. Then delete them, or add --drop-v2-keys.";
+    const REMEDY: &str = "quorate does not keep keys of the API v2, and they do not return with etcd. Save them, and bring their clients to the API v3. Then delete them and their folders, or add --drop-v2-keys.";
     let mut found = Vec::new();
     for node in nodes {
         found.extend(node.v2_keys().await);

@@ -29,8 +29,11 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much of the end of the log is searched for the last complaint.
 const LOG_TAIL_BYTES: u64 = 64 << 10;
 const COMPLAINTS_MAX: usize = 5;
-/// Each server logs this with the default settings.
-const USUAL_WARNING: &str = "simple token is not cryptographically signed";
+/// Each server logs these with the default settings.
+const USUAL_WARNINGS: [&str; 2] = [
+    "simple token is not cryptographically signed",
+    "Running http and grpc server on single port. This is not recommended for production.",
+];
 
 /// A running server. It is killed when this is dropped; its data is not needed afterwards.
 pub(super) struct Server {
@@ -93,7 +96,7 @@ impl Server {
     }
 
     /// Waits until the server ends by itself, and says how.
-    pub(super) async fn wait_for_end(&self) -> String {
+    pub(super) async fn wait_for_end(&self, options: &Options) -> String {
         loop {
             let ended = self.child.borrow_mut().try_wait();
             match ended {
@@ -102,7 +105,17 @@ impl Server {
                     return "another program has removed the shadow from the cluster".to_owned();
                 }
                 Ok(Some(status)) => {
-                    return format!("the shadow's server has ended ({status}){}", self.complaint());
+                    // A member that refuses a certificate for its address or name only closes the connection.
+                    let advice = match options.peer_url.is_secure() {
+                        true => {
+                            ". If it has not reached the members, check that its certificate has this machine's address and a name that they allow"
+                        }
+                        false => "",
+                    };
+                    return format!(
+                        "the shadow's server has ended ({status}){}{advice}",
+                        self.complaint()
+                    );
                 }
                 Err(error) => return format!("cannot wait for the shadow's server: {error}"),
             }
@@ -195,7 +208,7 @@ fn last_complaints(log: &str) -> Vec<String> {
         // A mistake in the flags is reported in plain text, with the usage after it.
         complaints.extend(log.lines().next().map(str::to_owned));
     }
-    let mut seen = BTreeSet::from([USUAL_WARNING.to_owned()]);
+    let mut seen = BTreeSet::from(USUAL_WARNINGS.map(str::to_owned));
     let new = complaints.into_iter().rev().filter(|complaint| seen.insert(complaint.clone()));
     let mut last: Vec<String> = new.take(COMPLAINTS_MAX).collect();
     last.reverse();
@@ -220,7 +233,7 @@ mod tests {
 
     #[test]
     fn a_complaint_comes_with_the_one_that_has_led_to_it() {
-        let usual = format!("{{\"msg\":\"{USUAL_WARNING}\"}}\n");
+        let usual = format!("{{\"msg\":\"{}\"}}\n", USUAL_WARNINGS[0]);
         let cause = "{\"msg\":\"no response\",\"error\":\"bad certificate\"}\n";
         let log =
             format!("{cause}{cause}{usual}{{\"msg\":\"no members\"}}\n{{\"msg\":\"failed\"}}\n")
