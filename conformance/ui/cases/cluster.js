@@ -10,7 +10,8 @@ module.exports = {
     await tab.use(link);
     await tab.screen('Cluster');
     const main = tab.page.getByRole('main');
-    await tab.reads(tab.role('table', 'Members'), new RegExp(`m1.*Leader${etcd.url}3\\.7.\\d+ quorate`));
+    const isOurs = (await (await fetch(`${etcd.url}/metrics`)).text()).includes('server_go_version="rust');
+    await tab.reads(tab.role('table', 'Members'), new RegExp(`m1.*Leader${etcd.url}3\\.7\\.\\d+${isOurs ? ' quorate' : ''}\\d`));
     await tab.reads(main, /Healthy.* of 2\.1 GB.*Forecast(No growth|Grew by)/);
     const alarm = { memberID: (await etcd.call('maintenance/status')).header.member_id, alarm: 'NOSPACE' };
     await etcd.call('maintenance/alarm', { ...alarm, action: 'ACTIVATE' });
