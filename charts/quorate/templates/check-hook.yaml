@@ -22,6 +22,8 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0
+  # Helm leaves a job that has failed, and its pod would try a missing image forever.
+  activeDeadlineSeconds: 900
   template:
     metadata:
       labels:

@@ -65,7 +65,13 @@
 {{- end }}
 {{- end }}
 
-{{- if hasKey .Values.settings "force-new-cluster" }}
+{{- /* One member with such a quota would stop the writes of all. */}}
+{{- with get (.Values.settings | default dict) "quota-backend-bytes" | int64 }}
+{{- if and (gt . 0) (lt . 1048576) }}
+{{- fail (printf "settings.quota-backend-bytes is in bytes, and %d is less than a megabyte." .) }}
+{{- end }}
+{{- end }}
+{{- if hasKey (.Values.settings | default dict) "force-new-cluster" }}
 {{- fail "settings.force-new-cluster would make a cluster of each pod. See \"Restore\" in docs/helm.md." }}
 {{- end }}
 {{- range $name, $_ := .Values.settings }}

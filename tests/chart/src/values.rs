@@ -8,13 +8,14 @@ use crate::namespace::IMAGE;
 use crate::{PATIENCE, Result, ensure, expect_text};
 
 /// Wrong values, and what Helm says about them.
-const MISTAKES: [(&str, &str); 20] = [
+const MISTAKES: [(&str, &str); 21] = [
     ("replicas=2", "replicas must be odd: 2 members survive no more failures than 1"),
     ("replicas=0", "replicas"),
     ("replica=3", "has no value replica."),
     ("prefix=/a", "has no value prefix."),
     ("auth.client.enableAuthentication=true", "has no value auth.client."),
     ("networkPolicy.allowExternal=false", "allowExternal"),
+    ("settings.quota-backend-bytes=8", "less than a megabyte"),
     ("service.port=2479", "port"),
     ("image.repository=", "Set image.repository"),
     ("tls.peer.enabled=true", "needs tls.peer.existingSecret or tls.issuerRef.name"),

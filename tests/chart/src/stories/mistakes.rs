@@ -17,9 +17,10 @@ pub(super) fn tell(it: &Namespace, page: &mut Page, _: &Options) -> Result {
     it.step("a typo, an image that does not exist, and a missing secret");
     it.refused(&upgrade(TYPO))?;
     it.wait_for_log(&format!("job/{NAME}-check"), "auto-compaction-retenton")?;
-    for values in ["image.tag=missing", "tls.client.enabled=true,tls.client.existingSecret=missing"]
-    {
-        it.refused(&upgrade(&format!("--timeout=15s --set={values}")))?;
+    it.refused(&upgrade("--timeout=15s --set=image.tag=missing"))?;
+    for side in ["tls.client", "auth"] {
+        let values = format!("--set={side}.enabled=true,{side}.existingSecret=missing");
+        expect_text(&it.refused(&upgrade(&values))?, "There is no secret missing")?;
     }
     interrupt(it, page)?;
     writer.expect_no_outage(it, 3)?;

@@ -12,6 +12,8 @@ pub(super) fn tell(it: &Namespace, _: &mut Page, _: &Options) -> Result {
     let story = Story { it, access, writer };
     let first = it.containers()?.remove(&pod(0));
     story.resize(5)?;
+    let forgetful = upgrade("").replace("--reuse-values", "");
+    expect_text(&it.refused(&forgetful)?, "The release has 5 members")?;
     story.shrink_away_from_the_leader()?;
     story.resize(1)?;
     story.resize(3)?;
