@@ -45,7 +45,7 @@ spec:
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: demo-etcd}
+metadata: {name: demo-etcd, labels: {{ $labels }}}
 spec:
   replicas: 3
   serviceName: demo-etcd-headless

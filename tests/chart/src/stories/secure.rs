@@ -40,7 +40,8 @@ pub(super) fn tell(it: &Namespace, page: &mut Page, _: &Options) -> Result {
     expect_monitored(it)?;
     let plain_peers = it.refused(&upgrade("--set=tls.peer.enabled=false"))?;
     expect_text(&plain_peers, "cannot change in a running cluster")?;
-    let forgetful = upgrade("").replace("--reuse-values", "");
+    let forgetful = upgrade("--set=tls.peer.enabled=true,tls.issuerRef.name=test")
+        .replace("--reuse-values", "");
     expect_text(&it.refused(&forgetful)?, "The release has users")?;
     drop(writer);
 
