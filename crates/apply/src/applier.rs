@@ -282,9 +282,9 @@ impl Applier {
             self.compaction_batch_at.min(now + settings.compaction_sleep_interval);
     }
 
-    /// Does what is due: continues compactions, and commits a batch that is old enough. Call it at [`Applier::next_tick`],
-    /// and at least every 100 ms.
+    /// Does what is due: continues compactions, and commits a batch that is old enough. Call it at [`Applier::next_tick`].
     pub fn tick(&mut self, now: Duration, out: &mut Output) {
+        self.auto_defrag.tick(now);
         if self.installing.is_some() {
             return;
         }
@@ -306,12 +306,21 @@ impl Applier {
         self.settle(now, out);
     }
 
-    /// When the next small step of a compaction is due.
+    /// When [`Applier::tick`] has something to do. `None` if only an input can change that.
     #[must_use]
     pub fn next_tick(&self) -> Option<Duration> {
+        if self.installing.is_some() {
+            return None;
+        }
         let may_compact = self.is_busy() && !self.backend.is_behind_compaction();
-        (may_compact && self.installing.is_none())
-            .then(|| self.next_compaction_step().max(self.compaction_paused_until))
+        let times = [
+            may_compact.then(|| self.next_compaction_step().max(self.compaction_paused_until)),
+            self.backend.next_commit(),
+            self.next_publication(),
+            self.leads.and_then(|_| self.compactor.next_due()),
+            self.auto_defrag.pause_end(),
+        ];
+        times.into_iter().flatten().min()
     }
 
     fn next_compaction_step(&self) -> Duration {

@@ -63,24 +63,35 @@ pub struct DefragState {
 #[derive(Debug)]
 pub(crate) struct AutoDefrag {
     pub(crate) ratio: DefragRatio,
-    not_before: Duration,
+    /// The end of the pause after a defragmentation, until a tick has passed it.
+    pause_end: Option<Duration>,
 }
 
 impl AutoDefrag {
     pub(crate) fn new(ratio: DefragRatio) -> Self {
-        Self { ratio, not_before: Duration::ZERO }
+        Self { ratio, pause_end: None }
     }
 
     /// Whether a database of `size` bytes should be defragmented now.
     pub(crate) fn is_due(&self, now: Duration, size: u64, size_in_use: u64) -> bool {
         let free = size.saturating_sub(size_in_use);
         let wanted = u128::from(size) * u128::from(self.ratio.millionths) / 1_000_000;
-        wanted > 0 && now >= self.not_before && free >= FREE_BYTES_MIN && u128::from(free) >= wanted
+        let has_paused = self.pause_end.is_none_or(|end| now >= end);
+        wanted > 0 && has_paused && free >= FREE_BYTES_MIN && u128::from(free) >= wanted
     }
 
     /// Handles the end of any defragmentation, also of one that a client has requested.
     pub(crate) fn handle_finished(&mut self, now: Duration, has_succeeded: bool) {
-        self.not_before = now + if has_succeeded { PAUSE } else { PAUSE_AFTER_FAILURE };
+        self.pause_end = Some(now + if has_succeeded { PAUSE } else { PAUSE_AFTER_FAILURE });
+    }
+
+    /// When [`AutoDefrag::is_due`] can change although the database does not.
+    pub(crate) fn pause_end(&self) -> Option<Duration> {
+        self.pause_end
+    }
+
+    pub(crate) fn tick(&mut self, now: Duration) {
+        self.pause_end.take_if(|end| now >= *end);
     }
 }
 

@@ -54,6 +54,14 @@ impl Compactor {
             };
     }
 
+    /// When [`Compactor::due`] must be called next.
+    pub(crate) fn next_due(&self) -> Option<Duration> {
+        Some(match self.mode? {
+            AutoCompaction::Periodic(_) => self.sample_at.min(self.compact_at),
+            AutoCompaction::Revision(_) => self.compact_at,
+        })
+    }
+
     /// The revision to compact to, if a compaction is due.
     pub(crate) fn due(&mut self, now: Duration, revision: i64) -> Option<i64> {
         let target = match self.mode? {

@@ -234,6 +234,14 @@ impl Backend {
             || now.saturating_sub(since) >= self.options.batch_interval
     }
 
+    /// When [`Backend::wants_commit`] must be called at the latest, unless a row is written or a batch is committed before.
+    #[must_use]
+    pub fn next_commit(&self) -> Option<Duration> {
+        let due = |since: Duration| since.saturating_add(self.options.batch_interval);
+        (self.pending > 0 && self.in_flight.is_none())
+            .then(|| self.pending_since.map_or(Duration::ZERO, due))
+    }
+
     /// Closes the open batch and returns it for [`Committer::commit`]; its rows stay visible.
     /// `None` if there is nothing to write, or if another frozen batch is waiting for its commit.
     pub fn freeze(&mut self) -> Option<Batch> {

@@ -53,13 +53,19 @@ impl Applier {
         member.is_none_or(|member| member.name == own.name && member.client_urls == own.client_urls)
     }
 
-    /// Publishes this member's name and client URLs until the cluster shows them.
-    pub(super) fn publish_name(&mut self, now: Duration, out: &mut Output) {
-        if !self.has_leader || self.published_at.is_some_and(|at| now < at + PUBLISH_RETRY_INTERVAL)
-        {
-            return;
+    /// When this member must publish its name and client URLs: once, and then until the cluster shows them.
+    pub(super) fn next_publication(&self) -> Option<Duration> {
+        match self.published_at {
+            _ if !self.has_leader => None,
+            None => Some(Duration::ZERO),
+            Some(_) if self.is_name_known() => None,
+            Some(at) => Some(at + PUBLISH_RETRY_INTERVAL),
         }
-        if self.is_name_known() && self.published_at.is_some() {
+    }
+
+    /// Publishes this member's name and client URLs if that is due.
+    pub(super) fn publish_name(&mut self, now: Duration, out: &mut Output) {
+        if self.next_publication().is_none_or(|at| now < at) {
             return;
         }
         self.published_at = Some(now);

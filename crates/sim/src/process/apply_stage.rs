@@ -22,7 +22,9 @@ impl Process {
         observer: &mut Observer,
     ) -> Result<Duration, Death> {
         let mut output = apply::Output::default();
-        self.applier.tick(now, &mut output);
+        if self.applier.next_tick().is_some_and(|at| at <= now) {
+            self.applier.tick(now, &mut output);
+        }
         self.dispatch(output, out, observer)?;
         let busy = self.applier.is_busy() || !self.untold.is_empty();
         Ok(Duration::from_millis(if busy { 10 } else { 100 }))

@@ -1,0 +1,119 @@
+//! An applier that is ticked only at the times that it names leaves nothing undone, and names no time without work.
+
+use std::path::Path;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use api::internal::{InternalRequestRef, OpRef};
+use api::wire::Encode;
+use apply::{Applier, AutoCompaction, Input, Options, Output, Settings};
+use backend::{Backend, Committer};
+use bytes::Bytes;
+use cluster::Cluster;
+use platform::MemDisk;
+use prost::Message;
+use raft::{ConfState, Entry};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// A lone leader whose proposals are committed at once.
+struct Member {
+    applier: Applier,
+    committer: Committer<MemDisk>,
+    now: Duration,
+    /// When batches were committed.
+    commits: Vec<Duration>,
+}
+
+impl Member {
+    fn new(auto_compaction: Option<AutoCompaction>) -> Self {
+        let opened = Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default());
+        let (backend, committer) = opened.expect("a backend");
+        let settings = Settings { auto_compaction, ..Settings::default() };
+        let options = Options { settings, ..Options::default() };
+        let cluster = Cluster::from_members(1, []);
+        let voters = ConfState::from_voters(vec![1]);
+        let restored = Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO);
+        let (applier, _) = restored.expect("a state");
+        let mut member = Self { applier, committer, now: Duration::ZERO, commits: Vec::new() };
+        member.handle(Input::LeaderChanged { term: 1, leader: 1 });
+        member
+    }
+
+    fn handle(&mut self, input: Input) {
+        let mut out = Output::default();
+        self.applier.handle(input, self.now, &mut out);
+        self.perform(out);
+    }
+
+    fn perform(&mut self, out: Output) {
+        if let Some(batch) = out.commit {
+            self.commits.push(self.now);
+            let done = self.committer.commit(batch).expect("a commit");
+            self.handle(Input::Committed(done));
+        }
+        let of_leader = out.leader_proposals.into_iter().map(|(_, data)| data);
+        out.proposals.into_iter().chain(of_leader).for_each(|data| self.apply(data));
+    }
+
+    fn apply(&mut self, data: Bytes) {
+        let index = self.applier.applied_index() + 1;
+        self.handle(Input::Entries(vec![Entry { term: 1, index, data, ..Entry::default() }]));
+    }
+
+    fn put(&mut self) {
+        let put = pb::PutRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
+        let request = InternalRequestRef { op: Some(OpRef::Put(&put)), ..Default::default() };
+        self.apply(request.encode_to_vec().into());
+    }
+
+    /// Lets time pass. Returns the number of ticks that the applier has asked for.
+    fn wait(&mut self, time: Duration) -> usize {
+        let end = self.now + time;
+        let mut ticks = 0;
+        while let Some(at) = self.applier.next_tick().filter(|at| *at <= end) {
+            ticks += 1;
+            assert!(ticks < 10_000, "a tick does not do what was due");
+            self.now = self.now.max(at);
+            let mut out = Output::default();
+            self.applier.tick(self.now, &mut out);
+            self.perform(out);
+        }
+        self.now = end;
+        ticks
+    }
+}
+
+#[test]
+fn a_put_needs_one_tick_and_rest_needs_none() {
+    let mut member = Member::new(None);
+    member.wait(HOUR);
+    assert_eq!(member.applier.next_tick(), None);
+    member.commits.clear();
+    member.put();
+    assert_eq!(member.wait(HOUR), 1);
+    assert_eq!(member.commits, [HOUR + backend::Options::default().batch_interval]);
+    assert_eq!(member.applier.next_tick(), None);
+}
+
+#[test]
+fn automatic_compactions_come_without_requests() {
+    for (mode, expected) in [(AutoCompaction::Periodic(HOUR), 6), (AutoCompaction::Revision(2), 4)]
+    {
+        let mut member = Member::new(Some(mode));
+        (0..5).for_each(|_| member.put());
+        assert!(member.wait(3 * HOUR) < 100, "{mode:?}");
+        assert_eq!(member.applier.reader().compact_revision(), expected, "{mode:?}");
+        assert!(!member.applier.is_busy(), "{mode:?}");
+        assert_eq!(member.applier.backend().pending(), 0, "{mode:?}");
+    }
+}
+
+#[test]
+fn a_tick_marks_the_end_of_the_pause_after_a_defragmentation() {
+    let mut member = Member::new(None);
+    member.wait(HOUR);
+    member.handle(Input::Defragmented(Err("no space".to_owned())));
+    assert_eq!(member.wait(HOUR), 1);
+    assert_eq!(member.applier.next_tick(), None);
+}
