@@ -304,6 +304,13 @@ impl<C: Call> Admission<C> {
         !self.batch.is_empty()
     }
 
+    /// How many proposals the turn has.
+    #[inline]
+    #[must_use]
+    pub fn batch_len(&self) -> usize {
+        self.batch.len()
+    }
+
     /// Removes and returns the turn's proposals, which go to consensus as one [`Event::Propose`](crate::Event::Propose).
     #[inline]
     pub fn take_batch(&mut self) -> Vec<Proposal> {

@@ -124,6 +124,21 @@ impl Replica {
             || self.is_stopping
     }
 
+    /// Whether [`Event::Tick`] matters. It does not while the only member of a cluster leads and has nothing under way, so the
+    /// ticks may pause until the next other event.
+    #[must_use]
+    pub fn needs_ticks(&self) -> bool {
+        let mut members = 0;
+        self.node.with_progress(|_, _| members += 1);
+        members != 1
+            || self.leadership.leader != Some(self.options.id)
+            || self.applied < self.node.storage().last_index()
+            || self.awaits_applied()
+            || self.reads.are_waiting()
+            || !self.writes.is_idle()
+            || self.former_leader_ticks > 0
+    }
+
     /// The last index that apply has been given as an entry, or has reported.
     fn handed_over(&self) -> u64 {
         self.applying.last_index().unwrap_or(self.applied)

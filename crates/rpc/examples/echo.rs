@@ -46,6 +46,7 @@ fn main() {
     let (leader, _questions) = tokio::sync::mpsc::channel(QUEUE_MAX);
     let link = Link {
         consensus,
+        consensus_task: rpc::SharedTask::default(),
         apply,
         watch,
         leader,

@@ -69,7 +69,7 @@ impl Core {
             .enable_time()
             .max_blocking_threads(WORKERS_MAX)
             .build()?;
-        runtime.block_on(self.serve());
+        runtime.block_on(self.inbox.core.clone().run(self.serve()));
         // This ends pages and snapshots that are still under way.
         runtime.shutdown_background();
         Ok(())

@@ -10,4 +10,5 @@ pub(crate) mod peer_releases;
 pub(crate) mod pool;
 pub(crate) mod port;
 pub(crate) mod range_memory;
+pub(crate) mod shared_task;
 pub(crate) mod state;

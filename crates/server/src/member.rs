@@ -251,7 +251,7 @@ impl Member {
             // From here on, nothing can refuse the start.
             forced.write(&mut writer.log)?;
         }
-        let (to_watch, watch) = threads::watch::start(&shared, hub)?;
+        let (to_watch, watchers, watch) = threads::watch::start(&shared, hub)?;
         let (to_commit, commit) = threads::commit::start(
             &shared,
             &backend_disk,
@@ -268,11 +268,10 @@ impl Member {
         let outputs = Outputs {
             commit: to_commit,
             scans: to_scans,
-            watch: to_watch.clone(),
             peers: peers.clone(),
             monitor: monitor_queue(),
         };
-        let apply = threads::apply::start(&shared, inputs, applier, publisher, outputs)?;
+        let apply = threads::apply::start(&shared, inputs, applier, publisher, outputs, watchers)?;
         // A dry run holds no snapshot back.
         let snapshots = monitor_queue().filter(|_| config.self_heal);
         let consensus = threads::consensus::start(

@@ -11,13 +11,12 @@ pub(crate) mod queues;
 pub(crate) mod spawn;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 
 use metrics::Metrics;
 use platform::{OsClock, Resources};
 use replica::Event;
-use rpc::{Inbox, State};
+use rpc::{Inbox, SharedTask, State};
 use settings::ExtraSettings;
 
 use self::applied_index::AppliedIndex;
@@ -41,14 +40,14 @@ pub(crate) struct Shared<'a> {
     pub(crate) self_heal: Option<Arc<HealRecord>>,
     /// The queue of consensus.
     pub(crate) consensus: tokio::sync::mpsc::Sender<Event>,
+    /// Consensus itself, whose next turn a thread with an event may run.
+    pub(crate) consensus_task: SharedTask,
     /// The queue of the apply thread.
     pub(crate) apply: SyncSender<apply::Input>,
     /// The queues of the front-door threads.
     pub(crate) inboxes: Arc<[Arc<Inbox>]>,
     pub(crate) applied: Arc<AppliedIndex>,
-    /// Whether the watch hub has streams. Without them, apply does not wake the watch thread with events.
-    pub(crate) is_watched: Arc<AtomicBool>,
-    /// Whether the database needs an automatic defragmentation, as of apply's last tick.
+    /// Whether the database needs an automatic defragmentation.
     pub(crate) defrag_state: tokio::sync::watch::Sender<apply::DefragState>,
 }
 
@@ -77,10 +76,10 @@ impl<'a> Shared<'a> {
             notices,
             self_heal,
             consensus,
+            consensus_task: SharedTask::default(),
             apply,
             inboxes: cores.map(|_| Arc::new(Inbox::new())).collect(),
             applied: Arc::default(),
-            is_watched: Arc::default(),
             defrag_state: tokio::sync::watch::Sender::default(),
         };
         (shared, events, inputs)

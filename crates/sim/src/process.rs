@@ -281,9 +281,11 @@ impl Process {
         (!is_same).then(|| format!("{id:x} lists {listed:x?}, but votes {voters:x?} {learners:x?}"))
     }
 
-    /// Queues a tick for the consensus stage.
+    /// Queues a tick for the consensus stage, unless that needs none.
     pub fn tick(&mut self) {
-        self.events.push_back(Event::Tick);
+        if self.replica.needs_ticks() || !self.events.is_empty() {
+            self.events.push_back(Event::Tick);
+        }
     }
 
     /// Lets the hub of watchers handle its timers.

@@ -96,7 +96,10 @@ impl fmt::Display for Limits {
         )?;
         writeln!(f, "compiler {}", self.compiler)?;
         self.costs.iter().try_for_each(|cost| writeln!(f, "{cost}"))?;
-        writeln!(f, "# Counts per request through a follower, of all three members together.")?;
+        writeln!(
+            f,
+            "# Counts per request through a follower, of all three members together; and per second of one and of three idle members."
+        )?;
         self.counts.iter().try_for_each(|count| writeln!(f, "{count}"))
     }
 }

@@ -70,6 +70,7 @@ impl Member {
         };
         let link = Link {
             consensus,
+            consensus_task: rpc::SharedTask::default(),
             // Puts and ranges do not use these three queues.
             apply: sync_channel(1).0,
             watch: sync_channel(1).0,

@@ -1,4 +1,5 @@
-//! Counts what one request through a follower costs three real members: wake-ups, system calls and messages between them.
+//! Counts what one request through a follower costs three real members: wake-ups, system calls and messages between them. Also counts
+//! the wake-ups of idle members.
 //!
 //! Requests come one at a time with a pause, so none shares a wake-up with another. What the members do in the same time without
 //! requests is subtracted. That varies on a busy machine, so each count is the median of several rounds. The members do not sync,
@@ -21,6 +22,8 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 const ROUNDS: usize = 5;
 const REQUESTS: u32 = 200;
 const PAUSE: Duration = Duration::from_millis(5);
+/// An idle member is watched for this long, after as much time in which it finishes its start.
+const IDLE_TIME: Duration = Duration::from_secs(8);
 const LOADS: [(&str, Request); 2] = [
     ("replicated-put", Request::Put { value: &[b'v'; 256] }),
     ("replicated-range", Request::Range { serializable: false }),
@@ -45,7 +48,14 @@ pub(crate) fn measure(binary: &Path) -> Result<Vec<Count>> {
         let [wake_ups] = cluster.per_request(request, |servers| Ok([wake_ups(servers)?]))?;
         add(load, "wake-ups", wake_ups);
     }
+    add("idle-3", "wake-ups", idle_wake_ups(&cluster.servers)?);
     drop(cluster);
+
+    let member = Member::named("a", folder.path().join("alone"));
+    let list = format!("--initial-cluster={}", initial_cluster(std::slice::from_ref(&member)));
+    let mut alone = Server::launch(binary, &member, &[&list])?;
+    alone.wait_healthy(Duration::from_secs(60))?;
+    add("idle-1", "wake-ups", idle_wake_ups(&[alone])?);
 
     // Tracing stops a thread at each call, which would count as a wake-up.
     let mut cluster =
@@ -127,6 +137,14 @@ impl Cluster {
         };
         Ok(std::array::from_fn(|at| added(at) / f64::from(REQUESTS)))
     }
+}
+
+/// The wake-ups of members without requests, in a second.
+fn idle_wake_ups(servers: &[Server]) -> Result<f64> {
+    thread::sleep(IDLE_TIME);
+    let before = wake_ups(servers)?;
+    thread::sleep(IDLE_TIME);
+    Ok(wake_ups(servers)?.saturating_sub(before) as f64 / IDLE_TIME.as_secs_f64())
 }
 
 /// How often the threads of all members have gone to sleep so far.

@@ -5,6 +5,7 @@ mod forwarding;
 mod leases;
 mod messages;
 mod placement;
+mod ticks;
 
 use std::time::Duration;
 

@@ -23,6 +23,9 @@ use reads::Reads;
 pub(crate) use reads::{Downgrade, PendingRead, ReadBatch, ReadOp};
 use watches::Watches;
 
+/// With up to so many requests, a core runs the turn of consensus for them. A busier one leaves it to the thread `peers`.
+const VISIT_REQUESTS_MAX: usize = 4;
+
 /// A call that has stopped waiting with an error, and does not know it yet.
 #[derive(Debug)]
 pub(crate) struct Failure {
@@ -68,11 +71,15 @@ impl Pending {
         if self.proposals.has_waiting() {
             self.proposals.admit_waiting(link, now, observer, &mut self.failures);
         }
-        if self.proposals.has_batch() {
-            self.proposals.hand_over(link, observer, &mut self.failures);
-        }
-        if self.reads.has_batch() {
-            self.reads.hand_over(link, now, observer, &mut self.failures);
+        if self.proposals.has_batch() || self.reads.has_batch() {
+            let requests = self.proposals.batch_len() + self.reads.batch_len();
+            let _visit = (requests <= VISIT_REQUESTS_MAX).then(|| link.consensus_task.visit());
+            if self.proposals.has_batch() {
+                self.proposals.hand_over(link, observer, &mut self.failures);
+            }
+            if self.reads.has_batch() {
+                self.reads.hand_over(link, now, observer, &mut self.failures);
+            }
         }
         if self.commands.has_unsent() {
             self.commands.hand_over(link, &mut self.failures);

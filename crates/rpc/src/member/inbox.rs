@@ -5,6 +5,8 @@ use std::task::Waker;
 
 use parking_lot::Mutex;
 
+use crate::{SharedTask, Visit};
+
 /// A message to a core.
 #[derive(Debug)]
 pub enum CoreMessage {
@@ -89,6 +91,8 @@ pub enum Socket {
 #[derive(Debug, Default)]
 pub struct Inbox {
     queue: Mutex<Queue>,
+    /// The core, if [`crate::Core::run`] runs it.
+    pub(crate) core: SharedTask,
 }
 
 #[derive(Debug, Default)]
@@ -115,6 +119,12 @@ impl Inbox {
         if let Some(core) = core {
             core.wake();
         }
+    }
+
+    /// Takes the core if it waits. The caller's thread then handles the messages that it pushes, when the visit ends.
+    #[must_use]
+    pub fn visit(&self) -> Option<Visit> {
+        self.core.visit()
     }
 
     /// Makes the core take a turn.

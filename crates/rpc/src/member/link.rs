@@ -8,13 +8,15 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::{Activity, Limits, Metrics, SettingsRequest, State, Tracer};
+use crate::{Activity, Limits, Metrics, SettingsRequest, SharedTask, State, Tracer};
 
 /// The queues and the shared state that a core uses. Each core has its own clone.
 #[derive(Clone, Debug)]
 pub struct Link {
     /// To consensus. If this queue is full, requests are refused with "too many requests".
     pub consensus: tokio::sync::mpsc::Sender<replica::Event>,
+    /// The task behind that queue. A core with few requests runs its next turn.
+    pub consensus_task: SharedTask,
     /// To the apply thread. If this queue is full, a limited number of commands waits in the core.
     pub apply: SyncSender<apply::Input>,
     /// To the watch hub. If this queue is full, watch requests wait in the core.

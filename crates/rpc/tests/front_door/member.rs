@@ -122,6 +122,7 @@ impl Member {
         let leases = machine.lock().applier.leases();
         let link = Link {
             consensus,
+            consensus_task: rpc::SharedTask::default(),
             apply,
             watch,
             leader,

@@ -1,27 +1,27 @@
 //! The apply thread: applies committed entries to the state, and passes the results to the other threads.
 
 mod slow_entries;
-mod unsent_events;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, TrySendError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use apply::{Applier, Input, Output, UnfinishedReply};
+use mvcc::watch::Response;
 use platform::Clock;
 use replica::Event;
 use replica::lazy::Untold;
-use rpc::{CoreMessage, Inbox, PEER_CORE, RequestIds, SERVER_CORE, Token, WatchInput};
+use rpc::{CoreMessage, Inbox, PEER_CORE, RequestIds, SERVER_CORE, SharedTask, Token};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
 use self::slow_entries::Stopwatch;
-use self::unsent_events::UnsentEvents;
 use super::commit::CommitInput;
 use super::publisher::Publisher;
 use super::scans;
+use super::watch::{Notified, Watchers};
 use crate::StartError;
 use crate::heal::monitor::MonitorInput;
 use crate::peers::{Peers, members, snapshot};
@@ -39,8 +39,14 @@ use crate::shared::spawn::start_thread;
 /// removal is committed; if only one is left, that one can't find out otherwise.
 const REMOVAL_DELAY: Duration = Duration::from_secs(1);
 
-/// The longest time between two ticks of the applier.
-const TICK_IDLE: Duration = Duration::from_millis(50);
+/// How soon the thread offers news again for which a queue had no room.
+const RETRY: Duration = Duration::from_millis(1);
+
+/// How often the gauge of open read transactions is set while another thread has one.
+const READERS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// With up to so many replies and watch responses, apply runs a core's turn for them. With more it only wakes the cores.
+const VISIT_MESSAGES_MAX: usize = 4;
 
 /// Where the thread sends its results, besides consensus and the front door.
 pub(crate) struct Outputs {
@@ -48,8 +54,6 @@ pub(crate) struct Outputs {
     pub(crate) commit: Sender<CommitInput>,
     /// The queue of the thread `scans`.
     pub(crate) scans: SyncSender<UnfinishedReply>,
-    /// The queue of the watch thread.
-    pub(crate) watch: SyncSender<WatchInput>,
     pub(crate) peers: Peers,
     /// The queue of the thread `self-heal`, if it runs.
     pub(crate) monitor: Option<Sender<MonitorInput>>,
@@ -63,6 +67,7 @@ pub(crate) fn start(
     applier: Applier,
     publisher: Publisher,
     outputs: Outputs,
+    watchers: Watchers,
 ) -> Result<JoinHandle<()>, StartError> {
     let thread = ApplyThread {
         applier,
@@ -70,12 +75,12 @@ pub(crate) fn start(
         warning_duration: shared.config.warning_apply_duration,
         inputs,
         consensus: shared.consensus.clone(),
+        consensus_task: shared.consensus_task.clone(),
         applied: Arc::clone(&shared.applied),
         // Only the core in the id matters.
         untold: Untold::new(RequestIds::new(0, SERVER_CORE, Duration::ZERO).next_id()),
         outputs,
-        unsent_events: UnsentEvents::default(),
-        is_watched: Arc::clone(&shared.is_watched),
+        watchers,
         inboxes: Arc::clone(&shared.inboxes),
         notices: shared.notices.clone(),
         publisher,
@@ -92,11 +97,11 @@ struct ApplyThread<C> {
     warning_duration: Duration,
     inputs: Receiver<Input>,
     consensus: mpsc::Sender<Event>,
+    consensus_task: SharedTask,
     applied: Arc<AppliedIndex>,
     untold: Untold,
     outputs: Outputs,
-    unsent_events: UnsentEvents,
-    is_watched: Arc<AtomicBool>,
+    watchers: Watchers,
     inboxes: Arc<[Arc<Inbox>]>,
     notices: Notices,
     publisher: Publisher,
@@ -107,15 +112,9 @@ struct ApplyThread<C> {
 impl<C: Clock> ApplyThread<C> {
     fn run(mut self) {
         let mut out = Output::default();
-        let mut next_tick = self.clock.monotonic();
         let mut is_stopping = false;
         while !is_stopping {
-            next_tick = self.applier.next_tick().map_or(next_tick, |at| at.min(next_tick));
-            let mut wait = next_tick.saturating_sub(self.clock.monotonic());
-            if !self.untold.is_empty() || !self.unsent_events.is_empty() {
-                wait = wait.min(Duration::from_millis(1));
-            }
-            match self.inputs.recv_timeout(wait) {
+            match self.inputs.recv_timeout(self.idle_time()) {
                 Ok(input) => is_stopping |= self.handle(input, &mut out),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
@@ -130,17 +129,25 @@ impl<C: Clock> ApplyThread<C> {
             // Replies don't wait for the work of a tick.
             self.dispatch(&mut out);
             let now = self.clock.monotonic();
-            if now >= next_tick {
+            if self.applier.next_tick().is_some_and(|at| at <= now) {
                 let is_compacting = self.applier.is_busy();
                 self.applier.tick(now, &mut out);
                 let took = self.clock.monotonic() - now;
                 self.publisher.on_tick(&self.applier, is_compacting, now, took);
                 self.dispatch(&mut out);
-                next_tick = now + TICK_IDLE;
             }
         }
         close(&mut self.applier, &self.inputs, &self.outputs.commit, &self.clock, &mut out);
         info!("applied-index" = self.applier.applied_index(), "stopped applying");
+    }
+
+    /// How long the thread may wait for an input.
+    fn idle_time(&self) -> Duration {
+        let tick = self.applier.next_tick().map(|at| at.saturating_sub(self.clock.monotonic()));
+        let has_unsent = !self.untold.is_empty() || self.watchers.has_unsent();
+        let has_readers = self.publisher.metrics.mvcc_db_open_read_transactions.get() > 1;
+        let times = [tick, has_unsent.then_some(RETRY), has_readers.then_some(READERS_INTERVAL)];
+        times.into_iter().flatten().min().unwrap_or(Duration::MAX)
     }
 
     /// Applies one input. Returns whether it is the last one.
@@ -201,16 +208,17 @@ impl<C: Clock> ApplyThread<C> {
         for apply::Skipped { index, reason } in out.skipped.drain(..) {
             warn!(index, reason, "skipped a committed entry that this release can't read");
         }
-        self.publisher.publish(&self.applier);
+        let now = self.clock.monotonic();
+        self.publisher.publish(&self.applier, now);
         self.publish_unwritten();
-        self.publisher.publish_output(out, self.clock.monotonic(), self.clock.unix_time());
+        let have_users_changed = out.auth.is_some();
+        self.publisher.publish_output(out, now, self.clock.unix_time());
+        if have_users_changed {
+            self.watchers.on_users_changed();
+        }
         if let Some(reader) = out.restored.take() {
             self.replace_reader(&reader);
         }
-        // Events are sent before replies: a client that gets the reply to its write and then starts a watch must not
-        // see that write again.
-        self.unsent_events.append(&mut out.events);
-        self.send_events();
         self.tell_peers(out);
         let leader_proposals = out.leader_proposals.iter().map(|(_, request)| request);
         let lease_requests = out.lease_requests.iter().flat_map(|requests| {
@@ -224,6 +232,12 @@ impl<C: Clock> ApplyThread<C> {
             // at once, which raft refuses until it knows that the first one is applied.
             self.tell_consensus(out);
         }
+        // Events are sent before replies: a client that gets the reply to its write and then starts a watch must not
+        // see that write again.
+        let notified = self.watchers.notify(&mut out.events);
+        let responses = notified.as_ref().map_or(&[][..], Notified::responses);
+        let _visit = core_to_visit(&self.inboxes, out, responses).and_then(Inbox::visit);
+        drop(notified);
         self.hand_to_scans(out);
         self.deliver_replies(out);
         self.deliver_answers(out);
@@ -232,9 +246,12 @@ impl<C: Clock> ApplyThread<C> {
 
     fn tell_consensus(&mut self, out: &mut Output) {
         self.untold.add(out, self.applier.applied_index());
-        let send = |event| match self.consensus.try_send(event) {
-            Err(mpsc::error::TrySendError::Full(event)) => Some(event),
-            _ => None,
+        let send = |event| {
+            let _visit = self.consensus_task.visit();
+            match self.consensus.try_send(event) {
+                Err(mpsc::error::TrySendError::Full(event)) => Some(event),
+                _ => None,
+            }
         };
         self.untold.tell(|index| self.applied.publish(index), send);
     }
@@ -265,24 +282,14 @@ impl<C: Clock> ApplyThread<C> {
             inbox.push(CoreMessage::Restored(reader.clone()));
         }
         self.outputs.peers.requests.replace_reader(reader.clone());
-        let _ = self.outputs.watch.send(WatchInput::Restored(reader.clone()));
+        self.watchers.restore(reader.clone());
         self.publisher.publish_all(&self.applier);
+        self.watchers.on_users_changed();
         self.publisher.report_ready(&self.applier);
         members::replace(&self.outputs.peers.transport, self.applier.cluster());
         if let Some(monitor) = &self.outputs.monitor {
             let _ = monitor.send(MonitorInput::Installed);
         }
-    }
-
-    fn send_events(&mut self) {
-        if self.unsent_events.is_empty() {
-            return;
-        }
-        // The store has the revision of these events already, and a hub that gets its first stream starts from there.
-        if !self.is_watched.load(Ordering::SeqCst) {
-            return self.unsent_events.clear();
-        }
-        self.unsent_events.send(&self.outputs.watch);
     }
 
     /// Passes changes of the members and snapshots to the transport.
@@ -335,6 +342,21 @@ impl<C: Clock> ApplyThread<C> {
             }
         }
     }
+}
+
+/// The core whose turn apply runs itself: the first that gets a message, if there are few.
+fn core_to_visit<'a>(
+    inboxes: &'a [Arc<Inbox>],
+    out: &Output,
+    responses: &[Response],
+) -> Option<&'a Inbox> {
+    // Apply may have to read the ranges of unfinished replies, and the core must not wait for that.
+    if out.replies.len() + responses.len() > VISIT_MESSAGES_MAX || !out.unfinished.is_empty() {
+        return None;
+    }
+    let watching = responses.iter().map(|response| Token(response.stream).core());
+    let mut cores = out.replies.iter().map(|reply| rpc::core_of(reply.id)).chain(watching);
+    cores.find_map(|core| inboxes.get(usize::from(core))).map(Arc::as_ref)
 }
 
 /// Passes a frozen batch to the commit thread.

@@ -1,16 +1,17 @@
 //! Consensus: passes events to the replica, and the replica's effects to the other threads.
 //!
-//! In a cluster it is a task on the thread `peers`, so a message between it and a peer's socket wakes no thread. It must therefore never block.
+//! It is a task on the thread `peers`, so a peer's message wakes no other thread. The disk, apply, the timer and a core with few requests run its
+//! turn themselves when they have news for it ([`SharedTask`]). It must therefore never block.
 
 mod apply_outbox;
 mod heartbeats;
 mod log_reader;
 mod observer;
+mod timer;
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Sender};
@@ -24,14 +25,14 @@ use platform::Clock;
 use replica::heal::Loss;
 use replica::lazy::{self, Unwritten};
 use replica::{Effect, Event, LeaseAnswer, Opening, Promoter, Replica};
-use rpc::{CoreMessage, Inbox, LeaderAnswer, PEER_CORE, State, Token};
+use rpc::{CoreMessage, Inbox, LeaderAnswer, PEER_CORE, SharedTask, State, Token};
 use tokio::runtime::Handle;
-use tokio::time::Sleep;
 use tracing::{debug, error, info, warn};
 
 use self::apply_outbox::ApplyOutbox;
 use self::log_reader::LogReader;
 use self::observer::Observer;
+use self::timer::Timer;
 use super::disk::DiskInput;
 use crate::StartError;
 use crate::heal::DamageExit;
@@ -43,7 +44,6 @@ use crate::shared::failpoint::reach_in_task;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::inboxes::{deliver, deliver_all};
 use crate::shared::queues::CONSENSUS_BATCH_MAX;
-use crate::shared::spawn::start_thread;
 
 /// How long after the start connections to peers can bring the first election forward, as in etcd.
 const ADVANCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -86,6 +86,8 @@ pub(crate) fn start(
         clock: shared.clock,
         tick: Duration::from_millis(shared.config.heartbeat_ms),
         events,
+        timer: Timer::start(shared.consensus_task.clone(), shared.clock)?,
+        messages: Vec::new(),
         applied: Arc::clone(&shared.applied),
         disk,
         log_reader: LogReader { wal_dir, consensus: shared.consensus.clone() },
@@ -104,32 +106,11 @@ pub(crate) fn start(
     };
     let (is_running, running) = mpsc::channel();
     let runtime = peers.transport.handle().clone();
-    let task = async move {
+    runtime.spawn(SharedTask::run(shared.consensus_task.clone(), async move {
         consensus.run().await;
         drop(is_running);
-    };
-    let (state, peers_thread) = (Arc::clone(&shared.state), runtime.clone());
-    start_thread("consensus", move || run_alone_or_with_peers(task, &state, &peers_thread))?;
-    Ok(ConsensusHandle { runtime, events: shared.consensus.clone(), running: Mutex::new(running) })
-}
-
-/// Runs `task` on this thread while the cluster has one member, and then moves it to the thread `peers` for good. Waking a thread
-/// that also waits for sockets costs more, which pays only if there are peers.
-fn run_alone_or_with_peers(
-    task: impl Future<Output = ()> + Send + 'static,
-    state: &State,
-    peers_thread: &Handle,
-) {
-    let mut task = Box::pin(task);
-    let has_peers = peers_thread.block_on(poll_fn(|cx| {
-        if state.cluster().members().nth(1).is_some() {
-            return Poll::Ready(true);
-        }
-        task.as_mut().poll(cx).map(|()| false)
     }));
-    if has_peers {
-        peers_thread.spawn(task);
-    }
+    Ok(ConsensusHandle { runtime, events: shared.consensus.clone(), running: Mutex::new(running) })
 }
 
 struct Consensus<C> {
@@ -137,6 +118,9 @@ struct Consensus<C> {
     clock: C,
     tick: Duration,
     events: tokio::sync::mpsc::Receiver<Event>,
+    timer: Timer,
+    /// Messages that follow each other among the effects. They leave together, in one write for each stream.
+    messages: Vec<raft::Message>,
     applied: Arc<AppliedIndex>,
     disk: Sender<DiskInput>,
     log_reader: LogReader,
@@ -165,22 +149,17 @@ impl<C: Clock> Consensus<C> {
         let state = Arc::clone(&self.state);
         let metrics = Arc::clone(&self.metrics);
         let mut observer = Observer::new(self.tick, state, metrics);
-        let mut next_tick = self.clock.monotonic() + self.tick;
-        let advance_until = next_tick + ADVANCE_TIMEOUT;
+        let first_tick = self.clock.monotonic() + self.tick;
+        let advance_until = first_tick + ADVANCE_TIMEOUT;
+        let mut next_tick = Some(first_tick);
         let mut stop_at = None;
         self.replica.flush(&mut effects);
         self.dispatch(&mut effects, &mut observer).await;
         let mut batch = VecDeque::new();
-        let mut timer = Timer { sleep: Box::pin(tokio::time::sleep(self.tick)), due: next_tick };
         loop {
-            let due = self.replica.pace_due().map_or(next_tick, |due| due.min(next_tick));
-            let due = self.replica.leases_due().map_or(due, |leases| leases.min(due));
-            timer.set(due, &self.clock);
-            if !self.apply.is_empty() {
-                self.apply.retry();
-                timer.set(self.clock.monotonic() + APPLY_RETRY, &self.clock);
-            }
-            self.receive(&mut timer, &mut batch).await;
+            self.set_timer(next_tick);
+            self.receive(&mut batch).await;
+            let had_events = !batch.is_empty();
             for event in batch.drain(..) {
                 if matches!(event, Event::Stop) {
                     stop_at = Some(self.clock.monotonic() + self.tick * self.election_ticks);
@@ -193,10 +172,11 @@ impl<C: Clock> Consensus<C> {
                 self.replica.handle(event, &mut effects);
             }
             let now = self.clock.monotonic();
-            if now >= next_tick {
+            let tick_at = *next_tick.get_or_insert(now + self.tick);
+            if now >= tick_at {
                 // Ticks that were missed while the process was suspended are not made up for: the leader could not be
                 // heard in that time, so it must not count against the leader.
-                next_tick = (next_tick + self.tick).max(now);
+                next_tick = Some((tick_at + self.tick).max(now));
                 self.replica.handle(Event::Tick, &mut effects);
                 self.note_connections();
                 self.promote_learner();
@@ -208,26 +188,48 @@ impl<C: Clock> Consensus<C> {
             self.replica.flush(&mut effects);
             self.replica.keep_leases(now, &mut effects);
             self.dispatch(&mut effects, &mut observer).await;
+            // The ticks end only after one that has followed the last event, because it publishes the connections.
+            if now >= tick_at && !had_events && !self.replica.needs_ticks() {
+                next_tick = None;
+            }
             if stop_at.is_some_and(|at| now >= at || !self.replica.is_handing_over()) {
                 return self.write_unwritten();
             }
         }
     }
 
-    /// Waits for events and takes a batch of them, together with the applied index if that has come without an event.
-    async fn receive(&mut self, timer: &mut Timer, batch: &mut VecDeque<Event>) {
-        let known = self.replica.applied();
-        if self.applied.set_awaited(self.replica.awaits_applied(), known) || !self.events.is_empty()
-        {
-            // The sockets get their turn, however busy consensus is.
-            tokio::task::yield_now().await;
-        } else {
-            tokio::select! {
-                biased;
-                event = self.events.recv() => batch.extend(event),
-                () = &mut timer.sleep => {}
-            }
+    /// Sets the timer to the first thing that is due.
+    fn set_timer(&mut self, next_tick: Option<Duration>) {
+        self.apply.retry();
+        let retry = (!self.apply.is_empty()).then(|| self.clock.monotonic() + APPLY_RETRY);
+        let times = [next_tick, self.replica.pace_due(), self.replica.leases_due(), retry];
+        if let Some(due) = times.into_iter().flatten().min() {
+            self.timer.set(due);
         }
+    }
+
+    /// Ends the turn, waits for events and takes a batch of them, together with the applied index if that has come without an event.
+    async fn receive(&mut self, batch: &mut VecDeque<Event>) {
+        let known = self.replica.applied();
+        let mut has_news = self.applied.set_awaited(self.replica.awaits_applied(), known);
+        let mut is_turn_over = false;
+        poll_fn(|cx| {
+            if !has_news && let Poll::Ready(event) = self.events.poll_recv(cx) {
+                batch.extend(event);
+                has_news = true;
+            }
+            has_news |= self.timer.take_end(self.clock.monotonic());
+            // One poll is one turn, so a visitor is soon free again, and the sockets are served however busy consensus is.
+            let is_next_turn = std::mem::replace(&mut is_turn_over, true);
+            if has_news && is_next_turn {
+                return Poll::Ready(());
+            }
+            if has_news {
+                cx.waker().wake_by_ref();
+            }
+            Poll::Pending
+        })
+        .await;
         // Read before the queue is emptied, so that the batch has the changes of members up to this index.
         let index = self.applied.get();
         batch.extend(std::iter::from_fn(|| self.events.try_recv().ok()).take(CONSENSUS_BATCH_MAX));
@@ -298,8 +300,12 @@ impl<C: Clock> Consensus<C> {
         let now = self.clock.monotonic();
         for effect in effects.drain(..) {
             observer.on_effect(&effect, now);
+            if !matches!(effect, Effect::Send(_)) {
+                self.send_messages();
+            }
             self.perform(effect).await;
         }
+        self.send_messages();
         reach_in_task!(raftBeforeAdvance);
         let committed = self.replica.committed();
         self.state.committed.store(committed, Ordering::Relaxed);
@@ -339,7 +345,7 @@ impl<C: Clock> Consensus<C> {
                 drop(self.disk.send(DiskInput::SaveSnapshot { snapshot, keep_from }));
             }
             Effect::Apply(entries) => self.apply.send(apply::Input::Entries(entries)),
-            Effect::Send(message) => self.peers.transport.send([message]),
+            Effect::Send(message) => self.messages.push(message),
             Effect::SendSnapshot(message) => match &self.monitor {
                 Some(monitor) => drop(monitor.send(MonitorInput::SendSnapshot(message))),
                 None => self.apply.send(apply::Input::SendSnapshot(message)),
@@ -392,6 +398,12 @@ impl<C: Clock> Consensus<C> {
         }
     }
 
+    fn send_messages(&mut self) {
+        if !self.messages.is_empty() {
+            self.peers.transport.send(self.messages.drain(..));
+        }
+    }
+
     fn write_unwritten(&mut self) {
         self.unwritten.flush(|it| drop(self.disk.send(DiskInput::Persist(it))));
     }
@@ -418,24 +430,6 @@ impl<C: Clock> Consensus<C> {
         self.metrics.server_is_leader.set(i64::from(is_leader));
         if leader != 0 && leader != before {
             self.metrics.server_leader_changes_seen_total.inc();
-        }
-    }
-}
-
-/// Wakes consensus when no event comes.
-struct Timer {
-    sleep: Pin<Box<Sleep>>,
-    /// When it ends, on the clock of consensus.
-    due: Duration,
-}
-
-impl Timer {
-    /// Makes the timer end at `due` at the latest. Moving it can cost a system call, so one that ends earlier stays as it is.
-    fn set(&mut self, due: Duration, clock: &impl Clock) {
-        if due < self.due || self.sleep.is_elapsed() {
-            let wait = due.saturating_sub(clock.monotonic());
-            self.sleep.as_mut().reset(tokio::time::Instant::now() + wait);
-            self.due = due;
         }
     }
 }

@@ -9,6 +9,8 @@ use std::time::Duration;
 use metrics::Metrics;
 use platform::{Clock, Disk, Layered, OsClock};
 use replica::{Event, LogStep, LogWriter, Persist};
+use rpc::SharedTask;
+use tokio::sync::mpsc::error::TrySendError;
 use tracing::{info, warn};
 use wal::SnapshotRecord;
 
@@ -55,6 +57,7 @@ pub(crate) fn start<D: Disk>(
         clock: shared.clock,
         inputs,
         consensus: shared.consensus.clone(),
+        consensus_task: shared.consensus_task.clone(),
         metrics: Arc::clone(&shared.metrics),
     };
     Ok((queue, start_thread("disk", move || thread.run())?))
@@ -71,6 +74,7 @@ struct DiskThread<D: Disk, C> {
     clock: C,
     inputs: Receiver<DiskInput>,
     consensus: tokio::sync::mpsc::Sender<Event>,
+    consensus_task: SharedTask,
     metrics: Arc<Metrics>,
 }
 
@@ -138,8 +142,17 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
             self.measure(spent, must_sync, written);
         }
         if !responses.is_empty() {
-            // Consensus may have ended, and does not need this then.
-            let _ = self.consensus.blocking_send(Event::Persisted(responses));
+            self.tell_consensus(Event::Persisted(responses));
+        }
+    }
+
+    /// Runs the turn of consensus for `event` here, if that waits. Consensus may have ended, and does not need the event then.
+    fn tell_consensus(&self, event: Event) {
+        let visit = self.consensus_task.visit();
+        let sent = self.consensus.try_send(event);
+        drop(visit);
+        if let Err(TrySendError::Full(event)) = sent {
+            let _ = self.consensus.blocking_send(event);
         }
     }
 

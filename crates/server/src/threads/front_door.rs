@@ -29,6 +29,7 @@ pub(crate) fn start(
 ) -> Result<Vec<JoinHandle<()>>, StartError> {
     let link = Link {
         consensus: shared.consensus.clone(),
+        consensus_task: shared.consensus_task.clone(),
         apply: shared.apply.clone(),
         watch,
         leader,

@@ -59,8 +59,12 @@ impl Publisher {
     }
 
     /// Publishes what has changed.
-    pub(crate) fn publish(&mut self, applier: &Applier) {
+    pub(crate) fn publish(&mut self, applier: &Applier, now: Duration) {
         self.publish_numbers(applier);
+        let state = applier.defrag_state(now);
+        if *self.defrag_state.borrow() != state {
+            self.defrag_state.send_replace(state);
+        }
         let now = *applier.stats();
         let last = std::mem::replace(&mut self.last, now);
         if now == last {
@@ -130,8 +134,6 @@ impl Publisher {
         took: Duration,
     ) {
         self.compactions.on_tick(&self.metrics, applier.stats(), was_busy, now, took);
-        let state = applier.defrag_state(now);
-        self.defrag_state.send_if_modified(|last| std::mem::replace(last, state) != state);
     }
 
     /// Reports, once, that the member has a name and the cluster a version.

@@ -1,4 +1,9 @@
 //! The watch thread: passes events and requests to the hub, and the hub's responses to the cores.
+//!
+//! Apply notifies a few watchers of a few events itself ([`Watchers`]). All that reads the store or can take long is done here.
+
+mod unsent_events;
+mod watchers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,9 +13,11 @@ use std::time::Duration;
 
 use metrics::Metrics;
 use mvcc::watch::{Hub, Kind, Response};
-use platform::Clock;
+use parking_lot::Mutex;
+use platform::{Clock, OsClock};
 use rpc::{CoreMessage, Inbox, State, Token, WatchInput};
 
+pub(crate) use self::watchers::{Notified, Watchers};
 use crate::StartError;
 use crate::shared::Shared;
 #[cfg(feature = "failpoints")]
@@ -22,82 +29,104 @@ use crate::shared::spawn::start_thread;
 /// How many inputs the hub takes before its responses are passed on.
 const BATCH_MAX: usize = 64;
 
-/// Starts the thread. Returns its queue. The thread ends when all senders are gone.
+/// Starts the thread. Returns its queue for the cores, and apply's way to the hub. The thread ends when both are gone.
 pub(crate) fn start(
     shared: &Shared<'_>,
     hub: Hub,
-) -> Result<(SyncSender<WatchInput>, JoinHandle<()>), StartError> {
+) -> Result<(SyncSender<WatchInput>, Watchers, JoinHandle<()>), StartError> {
     let (queue, inputs) = mpsc::sync_channel(WATCH_INPUTS_MAX);
-    let thread = WatchThread {
+    let is_watched = Arc::new(AtomicBool::new(false));
+    let stage = Arc::new(Mutex::new(WatchStage {
         hub,
+        responses: Vec::new(),
+        taken: 0,
         clock: shared.clock,
-        inputs,
         state: Arc::clone(&shared.state),
-        is_watched: Arc::clone(&shared.is_watched),
+        is_watched: Arc::clone(&is_watched),
         inboxes: Arc::clone(&shared.inboxes),
         metrics: Arc::clone(&shared.metrics),
-    };
-    Ok((queue, start_thread("watch", move || thread.run())?))
+    }));
+    let watchers = Watchers::new(queue.clone(), Arc::clone(&stage), is_watched);
+    Ok((queue, watchers, start_thread("watch", move || run(&inputs, &stage))?))
 }
 
-struct WatchThread<C> {
+fn run(inputs: &Receiver<WatchInput>, stage: &Mutex<WatchStage>) {
+    stage.lock().pass_users();
+    let mut first = None;
+    loop {
+        let waiting = std::iter::from_fn(|| inputs.try_recv().ok());
+        let idle_time = stage.lock().run_turn(first.into_iter().chain(waiting).take(BATCH_MAX));
+        first = match inputs.recv_timeout(idle_time) {
+            Ok(input) => Some(input),
+            Err(RecvTimeoutError::Timeout) => None,
+            Err(RecvTimeoutError::Disconnected) => return,
+        };
+    }
+}
+
+/// The hub, and what connects it with the member. Responses are delivered under its lock, so they keep their order.
+struct WatchStage {
     hub: Hub,
-    clock: C,
-    inputs: Receiver<WatchInput>,
+    responses: Vec<Response>,
+    /// How many of apply's inputs the hub has taken from the queue.
+    taken: u64,
+    clock: OsClock,
     state: Arc<State>,
+    /// Whether the hub has streams. Without them, apply drops its events.
     is_watched: Arc<AtomicBool>,
     inboxes: Arc<[Arc<Inbox>]>,
     metrics: Arc<Metrics>,
 }
 
-impl<C: Clock> WatchThread<C> {
-    fn run(mut self) {
-        let mut responses = Vec::new();
-        self.pass_users(&mut responses);
-        loop {
-            match self.inputs.recv_timeout(self.hub.idle_time(self.clock.monotonic())) {
-                Ok(input) => self.handle(input, &mut responses),
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return,
-            }
-            for _ in 1..BATCH_MAX {
-                let Ok(input) = self.inputs.try_recv() else { break };
-                self.handle(input, &mut responses);
-            }
-            if self.hub.needs_users() {
-                self.pass_users(&mut responses);
-            }
-            let now = self.clock.monotonic();
-            #[cfg(feature = "failpoints")]
-            if self.hub.has_work() {
-                reach!(beforeSyncWatchers);
-            }
-            if let Err(err) = self.hub.sync(now, &mut responses) {
-                tracing::error!(error = %err, "failed to read the store for watchers");
-            }
-            if !responses.is_empty() {
-                let sent = Sent::count(&responses);
-                self.deliver(&mut responses);
-                self.measure(&sent, self.clock.monotonic() - now);
-            }
-            self.publish();
+impl WatchStage {
+    /// Handles inputs, and what is due. Returns how long the thread may wait for the next input.
+    fn run_turn(&mut self, inputs: impl Iterator<Item = WatchInput>) -> Duration {
+        for input in inputs {
+            let is_of_apply = matches!(input, WatchInput::Events(_) | WatchInput::Restored(_));
+            self.taken += u64::from(is_of_apply);
+            self.handle(input);
         }
+        self.refresh_users();
+        let now = self.clock.monotonic();
+        #[cfg(feature = "failpoints")]
+        if self.hub.has_work() {
+            reach!(beforeSyncWatchers);
+        }
+        if let Err(err) = self.hub.sync(now, &mut self.responses) {
+            tracing::error!(error = %err, "failed to read the store for watchers");
+        }
+        self.send_responses(now);
+        self.hub.idle_time(self.clock.monotonic())
     }
 
-    fn pass_users(&mut self, responses: &mut Vec<Response>) {
-        let users = self.state.auth.read().clone();
-        self.hub.set_users(&users, responses);
+    /// Passes the responses to the cores. The work on them has begun at `begun`.
+    fn send_responses(&mut self, begun: Duration) {
+        if !self.responses.is_empty() {
+            let sent = Sent::count(&self.responses);
+            self.deliver();
+            self.measure(&sent, self.clock.monotonic() - begun);
+        }
+        self.publish();
     }
 
-    fn handle(&mut self, input: WatchInput, responses: &mut Vec<Response>) {
-        // Apply publishes a change of users before it sends later events.
+    /// Gives the hub the users if they have changed. Apply publishes such a change before it sends later events.
+    fn refresh_users(&mut self) {
         if self.hub.needs_users() {
-            self.pass_users(responses);
+            self.pass_users();
         }
+    }
+
+    fn pass_users(&mut self) {
+        let users = self.state.auth.read().clone();
+        self.hub.set_users(&users, &mut self.responses);
+    }
+
+    fn handle(&mut self, input: WatchInput) {
+        self.refresh_users();
         match input {
             WatchInput::Events(batches) => {
                 for batch in batches {
-                    self.hub.notify(&batch, responses);
+                    self.hub.notify(&batch, &mut self.responses);
                 }
             }
             WatchInput::Restored(reader) => self.hub.handle_restore(reader),
@@ -113,7 +142,7 @@ impl<C: Clock> WatchThread<C> {
                 for command in commands {
                     #[cfg(feature = "failpoints")]
                     reach_command(&command);
-                    self.hub.command(command, responses);
+                    self.hub.command(command, &mut self.responses);
                 }
             }
         }
@@ -151,11 +180,11 @@ impl<C: Clock> WatchThread<C> {
         }
     }
 
-    fn deliver(&self, responses: &mut Vec<Response>) {
+    fn deliver(&mut self) {
         #[cfg(feature = "failpoints")]
-        reach_responses(responses);
+        reach_responses(&self.responses);
         let responses =
-            responses.drain(..).map(|response| (Token(response.stream).core(), response));
+            self.responses.drain(..).map(|response| (Token(response.stream).core(), response));
         deliver_all(&self.inboxes, responses, CoreMessage::Watch);
     }
 }

@@ -313,6 +313,10 @@ impl Proposals {
         self.admission.has_batch()
     }
 
+    pub(super) fn batch_len(&self) -> usize {
+        self.admission.batch_len()
+    }
+
     /// Sends the turn's proposals to consensus as one event. If its queue is full, their calls fail.
     pub(super) fn hand_over(
         &mut self,

@@ -184,6 +184,10 @@ impl Reads {
         !self.batch.waiters.is_empty() || !self.batch.pages.is_empty()
     }
 
+    pub(super) fn batch_len(&self) -> usize {
+        self.batch.waiters.len() + self.batch.pages.len()
+    }
+
     pub(super) fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }

@@ -33,11 +33,12 @@ impl UnsentEvents {
         self.bytes = 0;
     }
 
-    /// Sends all events, or keeps them if the queue is full.
-    pub(super) fn send(&mut self, watch: &SyncSender<WatchInput>) {
+    /// Sends all events, or keeps them if the queue is full. Returns whether they were sent.
+    pub(super) fn send(&mut self, watch: &SyncSender<WatchInput>) -> bool {
         let input = WatchInput::Events(std::mem::take(&mut self.batches));
         let Err(TrySendError::Full(WatchInput::Events(mut batches))) = watch.try_send(input) else {
-            return self.clear();
+            self.clear();
+            return true;
         };
         let new_events = batches[self.counted..].iter().flat_map(|batch| batch.events.iter());
         self.bytes += new_events.map(memory_of).sum::<usize>();
@@ -48,6 +49,7 @@ impl UnsentEvents {
         }
         self.counted = batches.len();
         self.batches = batches;
+        false
     }
 }
 

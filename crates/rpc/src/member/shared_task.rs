@@ -1,0 +1,178 @@
+//! A task whose next turn is run by the thread that has news for it, because waking a thread costs more than a short turn.
+//!
+//! The task has a home thread, which runs it whenever it is woken in the usual way. Another thread may *visit* it while it waits:
+//! the visitor takes the task, puts its news into the task's queue, and polls it once. No thread ever waits for the task.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+/// The place of a task that other threads may visit. Like a queue, it exists before the threads that use it.
+#[derive(Clone, Default)]
+pub struct SharedTask(Arc<Place>);
+
+#[derive(Default)]
+struct Place(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// The task, unless a thread has taken it, or it has not begun or has ended.
+    waiting: Option<Task>,
+    is_woken: bool,
+    has_ended: bool,
+    /// Wakes the home thread.
+    home: Option<Waker>,
+}
+
+struct Task {
+    future: Pin<Box<dyn Future<Output = ()> + Send>>,
+    waker: Waker,
+    /// The runtime of the home thread, which has the task's sockets, timers and children.
+    runtime: Handle,
+}
+
+/// The right to a task's next turn. If the task has been woken meanwhile, dropping this runs that turn.
+///
+/// The task cannot run until then, so its visitor must do nothing that can take long.
+pub struct Visit {
+    place: Arc<Place>,
+    task: Option<Task>,
+}
+
+impl SharedTask {
+    /// Runs `future` to its end, with the calling thread as its home.
+    ///
+    /// The future must not use tokio's `yield_now`, which would leave it with the runtime of a visitor.
+    pub async fn run(self, future: impl Future<Output = ()> + Send + 'static) {
+        let home = Home(&self.0);
+        let future = Box::pin(tokio::task::coop::unconstrained(future));
+        let waker = Waker::from(Arc::clone(&self.0));
+        let mut next = Some(Task { future, waker, runtime: Handle::current() });
+        while let Some(task) = next {
+            if self.0.run_turn(task) {
+                // The sockets get their turn, however busy the task is.
+                tokio::task::yield_now().await;
+            }
+            next = poll_fn(|cx| home.poll_woken(cx)).await;
+        }
+    }
+
+    /// Takes the task. `None` if it is running or is about to: news reaches it without a wake-up then.
+    #[must_use]
+    pub fn visit(&self) -> Option<Visit> {
+        let mut state = self.0.0.lock();
+        let task = if state.is_woken { None } else { state.waiting.take() }?;
+        Some(Visit { place: Arc::clone(&self.0), task: Some(task) })
+    }
+
+    /// Makes the task take a turn.
+    pub fn wake(&self) {
+        self.0.wake_by_ref();
+    }
+}
+
+impl Place {
+    /// Polls the task once, and puts it back. Returns whether it was woken meanwhile.
+    fn run_turn(&self, mut task: Task) -> bool {
+        self.0.lock().is_woken = false;
+        if task.future.as_mut().poll(&mut Context::from_waker(&task.waker)).is_pending() {
+            return self.put_back(task);
+        }
+        drop(task);
+        let mut state = self.0.lock();
+        state.has_ended = true;
+        let home = state.home.take();
+        drop(state);
+        home.inspect(Waker::wake_by_ref);
+        false
+    }
+
+    /// Lets the task wait, and wakes its home if it was woken meanwhile. Returns whether it was.
+    fn put_back(&self, task: Task) -> bool {
+        let mut state = self.0.lock();
+        if state.has_ended {
+            return false;
+        }
+        state.waiting = Some(task);
+        let is_woken = state.is_woken;
+        let home = state.home.take_if(|_| is_woken);
+        drop(state);
+        home.inspect(Waker::wake_by_ref);
+        is_woken
+    }
+}
+
+impl Wake for Place {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        let mut state = self.0.lock();
+        state.is_woken = true;
+        let is_waiting = state.waiting.is_some();
+        let home = state.home.take_if(|_| is_waiting);
+        drop(state);
+        home.inspect(Waker::wake_by_ref);
+    }
+}
+
+impl Drop for Visit {
+    fn drop(&mut self) {
+        let Some(task) = self.task.take() else { return };
+        if self.place.0.lock().is_woken {
+            let runtime = task.runtime.clone();
+            let _entered = runtime.enter();
+            self.place.run_turn(task);
+        } else {
+            self.place.put_back(task);
+        }
+    }
+}
+
+/// The home thread's hold on the task, which ends the task if its runtime stops first.
+struct Home<'a>(&'a Place);
+
+impl Home<'_> {
+    /// Takes the task once it is woken. `None` if it has ended.
+    fn poll_woken(&self, cx: &Context<'_>) -> Poll<Option<Task>> {
+        let mut state = self.0.0.lock();
+        if state.has_ended || (state.is_woken && state.waiting.is_some()) {
+            state.home = None;
+            return Poll::Ready(state.waiting.take());
+        }
+        state.home = Some(cx.waker().clone());
+        Poll::Pending
+    }
+}
+
+impl Drop for Home<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.0.lock();
+        state.has_ended = true;
+        let task = state.waiting.take();
+        // Dropping a task can wake it.
+        drop(state);
+        drop(task);
+    }
+}
+
+impl fmt::Debug for SharedTask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharedTask").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Visit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Visit").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,56 @@
+//! The thread `ticks`, which runs consensus when its time has come and no event has.
+//!
+//! A timer of tokio would wake its thread twice for each tick, and once more whenever a visitor of consensus sets it.
+
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::Duration;
+
+use platform::Clock;
+use rpc::SharedTask;
+
+use crate::StartError;
+use crate::shared::spawn::start_thread;
+
+/// Gives consensus a turn at a given time. The thread ends when this is dropped.
+pub(super) struct Timer {
+    thread: Sender<Duration>,
+    /// The time that the thread was last told.
+    due: Option<Duration>,
+}
+
+impl Timer {
+    pub(super) fn start(consensus: SharedTask, clock: impl Clock) -> Result<Self, StartError> {
+        let (thread, times) = mpsc::channel();
+        start_thread("ticks", move || run(&times, &consensus, &clock))?;
+        Ok(Self { thread, due: None })
+    }
+
+    /// Makes the timer end at `due` at the latest. Moving it wakes the thread, so one that ends earlier stays as it is.
+    pub(super) fn set(&mut self, due: Duration) {
+        if self.due.is_none_or(|set| due < set) {
+            self.due = Some(due);
+            let _ = self.thread.send(due);
+        }
+    }
+
+    /// Whether the timer has ended. It is not set afterwards.
+    pub(super) fn take_end(&mut self, now: Duration) -> bool {
+        self.due.take_if(|due| *due <= now).is_some()
+    }
+}
+
+fn run(times: &Receiver<Duration>, consensus: &SharedTask, clock: &impl Clock) {
+    let mut due = Duration::MAX;
+    loop {
+        match times.recv_timeout(due.saturating_sub(clock.monotonic())) {
+            Ok(time) => due = time,
+            Err(RecvTimeoutError::Timeout) if clock.monotonic() >= due => {
+                due = Duration::MAX;
+                let _visit = consensus.visit();
+                consensus.wake();
+            }
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+    }
+}

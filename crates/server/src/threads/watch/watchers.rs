@@ -1,0 +1,118 @@
+//! Apply's way to the watch hub, on which it never waits for the hub's work.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::SyncSender;
+use std::time::Duration;
+
+use mvcc::EventBatch;
+use mvcc::watch::Response;
+use parking_lot::{Mutex, MutexGuard};
+use platform::Clock;
+use rpc::WatchInput;
+
+use super::WatchStage;
+use super::unsent_events::UnsentEvents;
+
+/// Apply notifies the hub itself if the events times the watchers are no more than this. It bounds the responses.
+const NOTIFICATIONS_MAX: usize = 4096;
+
+/// Passes apply's events to the hub, in order: directly if that is short, and otherwise through the queue of its thread.
+pub(crate) struct Watchers {
+    queue: SyncSender<WatchInput>,
+    /// How many inputs apply has put into the queue.
+    queued: u64,
+    unsent: UnsentEvents,
+    stage: Arc<Mutex<WatchStage>>,
+    is_watched: Arc<AtomicBool>,
+}
+
+/// The hub's responses to events. Dropping this delivers them, and lets the hub's thread go on.
+pub(crate) struct Notified<'a> {
+    stage: MutexGuard<'a, WatchStage>,
+    begun: Duration,
+}
+
+impl Watchers {
+    pub(super) fn new(
+        queue: SyncSender<WatchInput>,
+        stage: Arc<Mutex<WatchStage>>,
+        is_watched: Arc<AtomicBool>,
+    ) -> Self {
+        Self { queue, queued: 0, unsent: UnsentEvents::default(), stage, is_watched }
+    }
+
+    /// Whether events wait for room in the queue. [`Watchers::notify`] offers them again.
+    pub(crate) fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
+    /// Takes new events. Returns the responses to them, unless they are left to the hub's thread.
+    pub(crate) fn notify(&mut self, events: &mut Vec<Arc<EventBatch>>) -> Option<Notified<'_>> {
+        // The store has the revision of these events already, and a hub that gets its first stream starts from there.
+        if !self.is_watched.load(Ordering::SeqCst) {
+            events.clear();
+            self.unsent.clear();
+            return None;
+        }
+        if self.unsent.is_empty() {
+            if events.is_empty() {
+                return None;
+            }
+            if let Some(mut stage) = self.stage.try_lock()
+                && stage.taken == self.queued
+                && is_short(&stage, events)
+            {
+                let begun = stage.clock.monotonic();
+                stage.handle(WatchInput::Events(std::mem::take(events)));
+                if stage.hub.has_work() {
+                    // A watcher has fallen behind.
+                    wake(&self.queue, &mut self.queued);
+                }
+                return Some(Notified { stage, begun });
+            }
+        }
+        self.unsent.append(events);
+        self.queued += u64::from(self.unsent.send(&self.queue));
+        None
+    }
+
+    /// Has the hub look at the users and roles that apply has published.
+    pub(crate) fn on_users_changed(&mut self) {
+        wake(&self.queue, &mut self.queued);
+    }
+
+    /// Gives the hub the reader of a snapshot that has replaced the state.
+    pub(crate) fn restore(&mut self, reader: mvcc::Reader) {
+        self.queued += u64::from(self.queue.send(WatchInput::Restored(reader)).is_ok());
+    }
+}
+
+/// Makes the hub's thread take a turn. With a full queue it does anyway.
+fn wake(queue: &SyncSender<WatchInput>, queued: &mut u64) {
+    *queued += u64::from(queue.try_send(WatchInput::Events(Vec::new())).is_ok());
+}
+
+fn is_short(stage: &WatchStage, batches: &[Arc<EventBatch>]) -> bool {
+    #[cfg(feature = "failpoints")]
+    if failpoints::points::beforeSendWatchResponse.is_set() {
+        return false;
+    }
+    let events: usize = batches.iter().map(|batch| batch.events.len()).sum();
+    events.saturating_mul(stage.hub.stats().watchers.max(1)) <= NOTIFICATIONS_MAX
+}
+
+impl Notified<'_> {
+    pub(crate) fn responses(&self) -> &[Response] {
+        &self.stage.responses
+    }
+}
+
+impl Drop for Notified<'_> {
+    fn drop(&mut self) {
+        self.stage.send_responses(self.begun);
+    }
+}
+
+#[cfg(test)]
+mod tests;
