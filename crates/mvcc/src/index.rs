@@ -3,7 +3,7 @@
 //! The index takes most of a member's memory, so a key has no allocation of its own. Up to 128 neighbouring keys share a
 //! leaf, which stores their common prefix once and their revisions as varints, and a B-tree finds the leaf. No operation
 //! moves more than a leaf or two, however many keys there are. The tree also counts the keys, because each page of a list
-//! says how many remain.
+//! says how many remain, and so that a walk can skip deleted keys.
 
 mod builder;
 mod history;
@@ -12,14 +12,14 @@ mod packed;
 mod tree;
 pub(crate) mod varint;
 
-use std::ops::{ControlFlow, Range};
+use std::ops::{Bound, ControlFlow, Range};
 
 pub(crate) use builder::Builder;
 pub(crate) use history::{Change, Found, History, Mark, Origin};
 use leaf::Leaf;
 pub(crate) use leaf::shared_len;
 use packed::Histories;
-use tree::{Part, Tally, Tree};
+use tree::{Part, Route, Tally, Tree, in_direction};
 
 use crate::Rev;
 
@@ -62,15 +62,6 @@ impl<'a> Span<'a> {
     pub(crate) fn single(&self) -> Option<&'a [u8]> {
         (self.end == End::Single).then_some(self.from)
     }
-
-    /// How many keys of `leaf` lie before the end of the span.
-    fn end_in(&self, leaf: &Leaf) -> usize {
-        match self.end {
-            End::Single => leaf.search(self.from).map_or_else(|at| at, |at| at + 1),
-            End::Before(end) => leaf.keys_before(end),
-            End::Unbounded => leaf.len(),
-        }
-    }
 }
 
 /// Position of a walk over the index. A walk goes in chunks, so that the lock is never held for
@@ -79,46 +70,77 @@ impl<'a> Span<'a> {
 pub(crate) struct Cursor {
     /// The first key that was not visited; `None` before the first chunk.
     next: Option<Vec<u8>>,
+    is_backward: bool,
     done: bool,
 }
 
 impl Cursor {
+    /// The start of a walk in descending order. The default is ascending.
+    pub(crate) fn backward() -> Self {
+        Self { is_backward: true, ..Self::default() }
+    }
+
     pub(crate) fn is_done(&self) -> bool {
         self.done
     }
 
+    /// Gives `visit` the rest of `span`, in [parts](Tree::parts). `visit` ends the chunk by returning the first key that it
+    /// has left out.
+    fn resume<'t>(
+        &mut self,
+        tree: &'t Tree,
+        span: &Span<'_>,
+        suffices: impl Fn(Tally) -> bool,
+        mut visit: impl FnMut(Part<'t>) -> Option<Vec<u8>>,
+    ) {
+        if self.done {
+            return;
+        }
+        let end = match span.end {
+            End::Single => Bound::Included(span.from),
+            End::Before(end) => Bound::Excluded(end),
+            End::Unbounded => Bound::Unbounded,
+        };
+        let mut route = Route { from: Some(span.from), end, is_backward: self.is_backward };
+        let resumed = self.next.take();
+        match &resumed {
+            Some(next) if self.is_backward => route.end = Bound::Included(next),
+            Some(next) => route.from = Some(next),
+            None => {}
+        }
+        tree.parts(route, suffices, |part| {
+            self.next = visit(part);
+            if self.next.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        self.done = self.next.is_none();
+    }
+
     /// Moves past the next `keys_max` keys of `span`. Calls `visit` for each leaf that has some of them, with their positions.
+    /// The keys of a node do not count if the node's tally says that it `is_skipped`.
     fn advance<'t>(
         &mut self,
         tree: &'t Tree,
         span: &Span<'_>,
         mut keys_max: usize,
+        is_skipped: impl Fn(Tally) -> bool,
         mut visit: impl FnMut(&'t Leaf, Range<usize>),
     ) {
-        if self.done {
-            return;
-        }
-        let resumed = self.next.take();
-        let from = resumed.as_deref().unwrap_or(span.from);
-        let mut first = Some(from);
-        let _ = tree.leaves_from(from, |leaf| {
-            let start = first.take().map_or(0, |from| leaf.keys_before(from));
-            let end = span.end_in(leaf);
-            let count = (end - start).min(keys_max);
+        let is_backward = self.is_backward;
+        self.resume(tree, span, &is_skipped, |part| {
+            let Part::Leaf(leaf, range, tally) = part else { return None };
+            if is_skipped(tally) {
+                return None;
+            }
+            let count = range.len().min(keys_max);
+            keys_max -= count;
             if count > 0 {
+                let start = if is_backward { range.end - count } else { range.start };
                 visit(leaf, start..start + count);
             }
-            keys_max -= count;
-            if start + count < end {
-                self.next = Some(leaf.key(start + count));
-            }
-            if start + count < leaf.len() {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
+            (count < range.len()).then(|| {
+                leaf.key(if is_backward { range.end - count - 1 } else { range.start + count })
+            })
         });
-        self.done = self.next.is_none();
     }
 
     /// Like [`Cursor::advance`], for callers that change the leaves: returns a key of each, and the positions.
@@ -127,9 +149,10 @@ impl Cursor {
         tree: &Tree,
         span: &Span<'_>,
         keys_max: usize,
+        is_skipped: impl Fn(Tally) -> bool,
     ) -> Vec<(Vec<u8>, Range<usize>)> {
         let mut parts = Vec::new();
-        self.advance(tree, span, keys_max, |leaf, range| {
+        self.advance(tree, span, keys_max, is_skipped, |leaf, range| {
             parts.push((leaf.key(range.start), range))
         });
         parts
@@ -185,8 +208,8 @@ impl Index {
         replaced
     }
 
-    /// Calls `visit` for the keys of `span` that exist at revision `at`, in ascending order,
-    /// starting at `cursor`. Looks at no more than `keys_max` keys.
+    /// Calls `visit` for the keys of `span` that exist at revision `at`, starting at `cursor` and in its direction.
+    /// Looks at no more than `keys_max` keys, and not into nodes whose keys were all deleted up to `at`.
     pub(crate) fn walk(
         &self,
         span: &Span<'_>,
@@ -196,10 +219,14 @@ impl Index {
         mut visit: impl FnMut(&[u8], Found),
     ) {
         let mut key = Vec::new();
-        cursor.advance(&self.tree, span, keys_max, |leaf, range| {
+        let is_backward = cursor.is_backward;
+        let is_empty = |tally: Tally| tally.is_empty_at(at);
+        cursor.advance(&self.tree, span, keys_max, is_empty, |leaf, range| {
             leaf.prefix().clone_into(&mut key);
             let shared = key.len();
-            for (suffix, history) in range.map(|position| leaf.record(position)) {
+            for (suffix, history) in
+                in_direction(range, is_backward).map(|position| leaf.record(position))
+            {
                 if let Some(found) = self.histories.get(history, at) {
                     key.truncate(shared);
                     key.extend_from_slice(suffix);
@@ -218,37 +245,27 @@ impl Index {
         at: i64,
         keys_max: usize,
     ) -> usize {
-        if std::mem::replace(&mut cursor.done, true) {
-            return 0;
-        }
-        let end = match span.end {
-            End::Single => return usize::from(self.get(span.from, at).is_some()),
-            End::Before(end) => Some(end),
-            End::Unbounded => None,
-        };
-        let resumed = cursor.next.take();
-        let from = resumed.as_deref().unwrap_or(span.from);
+        let is_backward = cursor.is_backward;
+        let is_current = |tally: Tally| tally.since <= at;
         let mut count = 0;
         let mut looked_at = 0;
-        let _ = self.tree.parts(from, end, at, |part| {
+        cursor.resume(&self.tree, span, is_current, |part| {
             match part {
                 Part::Counted(keys) => count += keys,
-                Part::Leaf(leaf, tally) => {
-                    let range = leaf.keys_before(from)..span.end_in(leaf);
-                    if tally.since <= at && tally.live == leaf.len() {
-                        count += range.len();
-                    } else if looked_at < keys_max {
-                        looked_at += range.len();
-                        count += count_in(leaf, range, &self.histories, at);
-                    } else if !range.is_empty() {
-                        cursor.next = Some(leaf.key(range.start));
-                        return ControlFlow::Break(());
-                    }
+                Part::Leaf(_, _, tally) if tally.is_empty_at(at) => {}
+                Part::Leaf(leaf, range, tally) if is_current(tally) && tally.live == leaf.len() => {
+                    count += range.len();
+                }
+                Part::Leaf(leaf, range, _) if looked_at < keys_max => {
+                    looked_at += range.len();
+                    count += count_in(leaf, range, &self.histories, at);
+                }
+                Part::Leaf(leaf, range, _) => {
+                    return Some(leaf.key(if is_backward { range.end - 1 } else { range.start }));
                 }
             }
-            ControlFlow::Continue(())
+            None
         });
-        cursor.done = cursor.next.is_none();
         count
     }
 
@@ -263,7 +280,7 @@ impl Index {
         mut deleted: impl FnMut(&[u8], Found, Rev),
     ) {
         let mut key = Vec::new();
-        for (first, range) in cursor.take(&self.tree, span, keys_max) {
+        for (first, range) in cursor.take(&self.tree, span, keys_max, |tally| tally.live == 0) {
             self.tree.change(&first, |leaf, tally| {
                 leaf.prefix().clone_into(&mut key);
                 let shared = key.len();
@@ -295,7 +312,7 @@ impl Index {
     ) -> usize {
         let all = Span { from: b"", end: End::Unbounded };
         let mut kept = 0;
-        for (key, range) in cursor.take(&self.tree, &all, keys_max) {
+        for (key, range) in cursor.take(&self.tree, &all, keys_max, |_| false) {
             // The tally stays true: only deleted keys leave.
             self.tree.change(&key, |leaf, _| {
                 // Backwards, so that a removal does not move the keys that are still to be visited.

@@ -12,6 +12,8 @@ mod event;
 mod hash;
 mod hole;
 mod index;
+#[cfg(test)]
+mod meter;
 mod range;
 mod reader;
 mod restore;

@@ -74,18 +74,18 @@ impl View<'_> {
     ) -> Result<RangeResult, Error> {
         let mut result = RangeResult { revision: self.current, count: 0, more: false };
         let (at, Some(span)) = self.resolve(args)? else { return Ok(result) };
-        if args.count_only {
-            result.count = self.count(&span, Cursor::default(), at);
-        } else if let Some(key) = span.single() {
+        if let Some(key) = span.single() {
             // The lock on the index ends here: apply must not wait while the row is read and sent.
             let found = self.shared.index.read().get(key, at);
             if let Some(found) = found {
                 result.count = 1;
-                if args.passes(&found) {
+                if !args.count_only && args.passes(&found) {
                     self.send_one(args, key, &found, sink)?;
                 }
             }
-        } else if args.in_key_order() {
+        } else if args.count_only {
+            result.count = self.count(&span, Cursor::default(), at);
+        } else if args.sort_target == SortTarget::Key {
             self.range_in_key_order(args, &span, at, &mut result, sink)?;
         } else {
             self.range_sorted(args, &span, at, &mut result, sink)?;
@@ -157,7 +157,7 @@ impl View<'_> {
         i64::try_from(count).expect("there are fewer than 2^63 keys")
     }
 
-    /// Sends the rows while it walks the index, so that memory does not grow with the range.
+    /// Sends the rows while it walks the index, forwards or backwards, so that memory does not grow with the range.
     fn range_in_key_order(
         &self,
         args: &RangeArgs<'_>,
@@ -166,7 +166,7 @@ impl View<'_> {
         result: &mut RangeResult,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<(), Error> {
-        let mut cursor = Cursor::default();
+        let mut cursor = if args.in_key_order() { Cursor::default() } else { Cursor::backward() };
         let mut rows = Rows::default();
         let mut left = args.limit();
         while !cursor.is_done() && !result.more && !self.is_over() {
@@ -382,11 +382,13 @@ fn sort(items: &mut [Item], args: &RangeArgs<'_>) {
 
 fn by_value(a: &Item, b: &Item) -> Ordering {
     // Rows that cannot be decoded are refused when the store is restored.
-    let value = |row| KeyValueRef::decode(row).map_or(b"".as_slice(), |kv| kv.value);
+    let value = |row| decode(row).map_or(b"".as_slice(), |kv| kv.value);
     value(&a.row).cmp(value(&b.row))
 }
 
 pub(crate) fn decode(row: &[u8]) -> Result<KeyValueRef<'_>, Error> {
+    #[cfg(test)]
+    crate::meter::count(|cost| cost.decoded += 1);
     KeyValueRef::decode(row)
         .map_err(|_| Error::Damaged { bucket: "key", what: "a value is not a KeyValue" })
 }

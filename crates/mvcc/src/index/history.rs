@@ -95,6 +95,8 @@ impl Change {
     }
 
     pub(super) fn is_tombstone(self) -> bool {
+        #[cfg(test)]
+        crate::meter::step();
         self.mark == Mark::Tombstone
     }
 

@@ -48,6 +48,8 @@ impl Leaf {
     /// The key at position `at` without the prefix, and its history.
     #[inline]
     pub(super) fn record(&self, at: usize) -> (&[u8], &[u8]) {
+        #[cfg(test)]
+        crate::meter::step();
         let record = &self.bytes[self.start(at)..self.start(at + 1)];
         let (history, suffix) = record[1..].split_at(usize::from(record[0]));
         (suffix, history)
@@ -193,6 +195,8 @@ impl Leaf {
                 self.bytes.reserve_exact(after.next_multiple_of(GROWTH_BYTES) - before);
             }
             self.bytes.resize(before.max(after), 0);
+            #[cfg(test)]
+            crate::meter::count(|cost| cost.moved_bytes += before - place.end);
             self.bytes.copy_within(place.end..before, place.start + len);
             self.bytes.truncate(after);
             let distance = offset(after).wrapping_sub(offset(before));

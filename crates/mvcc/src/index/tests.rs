@@ -64,19 +64,25 @@ impl Both {
     }
 
     fn check(&self, span: &Span<'_>, at: i64) {
-        let (mut cursor, mut seen) = (Cursor::default(), Vec::new());
-        while !cursor.is_done() {
-            self.index
-                .walk(span, &mut cursor, at, 50, |key, found| seen.push((key.to_vec(), found)));
+        let mut expected = self.expected(span, at);
+        assert!(expected.iter().all(|(key, found)| self.index.get(key, at) == Some(*found)));
+        for start in [Cursor::default(), Cursor::backward()] {
+            let (mut cursor, mut seen) = (start.clone(), Vec::new());
+            while !cursor.is_done() {
+                let before = seen.len();
+                self.index
+                    .walk(span, &mut cursor, at, 50, |key, found| seen.push((key.to_vec(), found)));
+                assert!(seen.len() - before <= 50);
+            }
+            assert_eq!(seen, expected);
+            assert_eq!(count(&self.index, span, start.clone(), at, 50).0, seen.len());
+            // A page: a walk over the first keys, and a count of the others.
+            let mut cursor = start;
+            let mut first = 0;
+            self.index.walk(span, &mut cursor, at, 70, |_, _| first += 1);
+            assert_eq!(first + count(&self.index, span, cursor, at, 1).0, seen.len());
+            expected.reverse();
         }
-        assert_eq!(seen, self.expected(span, at));
-        assert!(seen.iter().all(|(key, found)| self.index.get(key, at) == Some(*found)));
-        assert_eq!(count(&self.index, span, Cursor::default(), at, 50).0, seen.len());
-        // A page: a walk over the first keys, and a count of the others.
-        let mut cursor = Cursor::default();
-        let mut first = 0;
-        self.index.walk(span, &mut cursor, at, 70, |_, _| first += 1);
-        assert_eq!(first + count(&self.index, span, cursor, at, 1).0, seen.len());
     }
 
     fn delete(&mut self, span: &Span<'_>, rev: Rev) {
@@ -123,7 +129,11 @@ fn the_index_agrees_with_a_plain_map() {
         let span = Span::new(&key, &end).unwrap_or(ALL);
         match seed % 4000 {
             0 => both.rebuild(),
-            1 | 2 => both.delete(&span, rev),
+            1 | 2 => {
+                both.delete(&span, rev);
+                both.check(&ALL, main - 1);
+                both.check(&ALL, main);
+            }
             3..8 => both.compact(main - 100),
             8..20 => both.check(&span, main - 50),
             20..26 => both.check(&span, main - (scramble(seed) % 100) as i64),
@@ -135,6 +145,32 @@ fn the_index_agrees_with_a_plain_map() {
     both.delete(&ALL, Rev::first_of(40_000));
     both.compact(40_001);
     assert_eq!((both.index.tree.leaves(), both.index.histories.long()), (1, 0));
+}
+
+#[test]
+fn a_walk_skips_deleted_keys_only_at_revisions_after_their_deletion() {
+    let key = |number: i64| format!("{number:08}").into_bytes();
+    let mut both = Both::default();
+    for number in 0..3000 {
+        both.put(key(number), Rev { main: 2, sub: number });
+    }
+    both.delete(&Span { from: &key(10), end: End::Before(&key(2000)) }, Rev::first_of(3));
+    both.put(key(1000), Rev::first_of(4));
+    both.delete(&ALL, Rev::first_of(5));
+    let inner = Span { from: &key(500), end: End::Before(&key(2500)) };
+    for _restart in 0..2 {
+        for at in 1..=5 {
+            both.check(&ALL, at);
+            both.check(&inner, at);
+        }
+        // Keys that cannot be skipped count against the limit of a chunk, although they do not exist.
+        for mut cursor in [Cursor::default(), Cursor::backward()] {
+            let cost =
+                crate::meter::measure(|| both.index.walk(&ALL, &mut cursor, 1, 50, |_, _| ()));
+            assert!(cost.steps < 70 && !cursor.is_done(), "{cost:?}");
+        }
+        both.rebuild();
+    }
 }
 
 #[test]
@@ -174,7 +210,9 @@ fn a_count_looks_only_into_the_leaves_that_have_gained_or_lost_a_key_since_its_r
         assert_eq!(count(&both.index, &span, Cursor::default(), 3 * KEYS, 1), (14_998, 1));
         both.check(&span, KEYS / 2);
         let mut parts = 0;
-        let _ = both.index.tree.parts(&from, None, 3 * KEYS, |_| {
+        let route = Route { from: Some(&from), end: Bound::Unbounded, is_backward: false };
+        let is_current = |tally: Tally| tally.since <= 3 * KEYS;
+        both.index.tree.parts(route, is_current, |_| {
             parts += 1;
             ControlFlow::Continue(())
         });

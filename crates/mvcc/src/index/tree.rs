@@ -1,6 +1,7 @@
-//! The B-tree above the leaves. Each node knows how many keys exist below it, so a count skips whole nodes.
+//! The B-tree above the leaves. Each node knows how many keys exist below it, so a count skips whole nodes, and a walk
+//! skips those whose keys are all deleted.
 
-use std::ops::ControlFlow;
+use std::ops::{Bound, ControlFlow, Range};
 
 use super::leaf::{Leaf, shared_len};
 
@@ -38,18 +39,43 @@ enum Below {
     Branch(Vec<Node>),
 }
 
+/// A range of keys, and the direction in which it is visited.
+#[derive(Clone, Copy)]
+pub(super) struct Route<'a> {
+    /// The least key; `None` if there is no bound.
+    pub(super) from: Option<&'a [u8]>,
+    pub(super) end: Bound<&'a [u8]>,
+    pub(super) is_backward: bool,
+}
+
 /// A part of a range of keys, as [`Tree::parts`] finds it.
 pub(super) enum Part<'a> {
     /// So many keys, which were not looked at.
     Counted(usize),
-    /// A leaf that the range covers only partly, or whose tally is too new.
-    Leaf(&'a Leaf, Tally),
+    /// The keys at these positions of a leaf, of which there are some. The tally is that of the whole leaf.
+    Leaf(&'a Leaf, Range<usize>, Tally),
 }
 
 impl Tally {
     /// The tally of the keys of both.
     pub(super) fn plus(self, other: Self) -> Self {
         Self { live: self.live + other.live, since: self.since.max(other.since) }
+    }
+
+    /// Whether the tally proves that no key exists at revision `at`.
+    pub(super) fn is_empty_at(self, at: i64) -> bool {
+        self.live == 0 && self.since <= at
+    }
+}
+
+impl Route<'_> {
+    fn positions_in(&self, leaf: &Leaf) -> Range<usize> {
+        let end = match self.end {
+            Bound::Included(last) => leaf.search(last).map_or_else(|at| at, |at| at + 1),
+            Bound::Excluded(end) => leaf.keys_before(end),
+            Bound::Unbounded => leaf.len(),
+        };
+        self.from.map_or(0, |from| leaf.keys_before(from))..end
     }
 }
 
@@ -79,24 +105,14 @@ impl Tree {
         }
     }
 
-    /// Visits the leaf in which `from` belongs, and those after it.
-    pub(super) fn leaves_from<'a>(
-        &'a self,
-        from: &[u8],
-        mut visit: impl FnMut(&'a Leaf) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
-        self.root.leaves_from(Some(from), &mut visit)
-    }
-
-    /// Visits the keys from `from` on and before `end` in ascending order, in as few parts as the tallies allow at revision `at`.
+    /// Visits the keys of `route` in parts. A node that lies within the route is only counted if its tally `suffices`.
     pub(super) fn parts<'a>(
         &'a self,
-        from: &[u8],
-        end: Option<&[u8]>,
-        at: i64,
+        route: Route<'_>,
+        suffices: impl Fn(Tally) -> bool,
         mut visit: impl FnMut(Part<'a>) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
-        self.root.parts(Some(from), end, at, &mut visit)
+    ) {
+        let _ = self.root.parts(route, &suffices, &mut visit);
     }
 
     /// Calls `edit` with the leaf in which `key` belongs. `edit` keeps the tally true, and may return a leaf that is to follow.
@@ -135,41 +151,38 @@ impl Node {
         Self { from, tally: sum(&children), below: Below::Branch(children) }
     }
 
-    fn leaves_from<'a>(
-        &'a self,
-        mut from: Option<&[u8]>,
-        visit: &mut impl FnMut(&'a Leaf) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
-        match &self.below {
-            Below::Leaf(leaf) => visit(leaf),
-            Below::Branch(children) => {
-                let first = from.map_or(0, |from| position(children, from));
-                children[first..].iter().try_for_each(|child| child.leaves_from(from.take(), visit))
-            }
-        }
-    }
-
-    /// A bound is `None` if it lies outside this node.
+    /// `route` has only the bounds that lie in this node.
     fn parts<'a>(
         &'a self,
-        from: Option<&[u8]>,
-        end: Option<&[u8]>,
-        at: i64,
+        route: Route<'_>,
+        suffices: &impl Fn(Tally) -> bool,
         visit: &mut impl FnMut(Part<'a>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        if from.is_none() && end.is_none() && self.tally.since <= at {
+        #[cfg(test)]
+        crate::meter::step();
+        let Route { from, end, is_backward } = route;
+        if from.is_none() && end == Bound::Unbounded && suffices(self.tally) {
             return visit(Part::Counted(self.tally.live));
         }
         let children = match &self.below {
-            Below::Leaf(leaf) => return visit(Part::Leaf(leaf, self.tally)),
+            Below::Leaf(leaf) => {
+                let range = route.positions_in(leaf);
+                if range.is_empty() {
+                    return ControlFlow::Continue(());
+                }
+                return visit(Part::Leaf(leaf, range, self.tally));
+            }
             Below::Branch(children) => children,
         };
         let first = from.map_or(0, |from| position(children, from));
-        let last = end.map_or(children.len() - 1, |end| position(children, end));
-        (first..=last).try_for_each(|number| {
+        let last = match end {
+            Bound::Included(end) | Bound::Excluded(end) => position(children, end),
+            Bound::Unbounded => children.len() - 1,
+        };
+        in_direction(first..last + 1, is_backward).try_for_each(|number| {
             let from = from.filter(|_| number == first);
-            let end = end.filter(|_| number == last);
-            children[number].parts(from, end, at, visit)
+            let end = if number == last { end } else { Bound::Unbounded };
+            children[number].parts(Route { from, end, is_backward }, suffices, visit)
         })
     }
 
@@ -240,6 +253,14 @@ impl Node {
         self.tally = self.tally.plus(next.tally);
         true
     }
+}
+
+/// The numbers of `range`, ascending or descending.
+pub(super) fn in_direction(
+    mut range: Range<usize>,
+    is_backward: bool,
+) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || if is_backward { range.next_back() } else { range.next() })
 }
 
 /// The position of the child in which `key` belongs.

@@ -6,6 +6,7 @@ mod harness;
 mod large;
 mod model;
 mod script;
+mod sorted;
 mod store;
 mod until;
 mod watch;

@@ -1,0 +1,110 @@
+//! Ranges in all orders over enough keys for several chunks of a walk, with many ties and long runs of deleted keys.
+
+use api::key_value::KeyValueRef;
+use mvcc::{EventKind, RangeArgs, Rev, SortOrder, SortTarget, WriteTxn};
+use platform::MemDisk;
+
+use crate::harness::Member;
+use crate::model::{Model, Row};
+
+const KEYS: usize = 1200;
+
+fn key(number: usize) -> Vec<u8> {
+    format!("k{number:04}").into_bytes()
+}
+
+/// Values that are empty, that differ only in their length, in their first bit, or only after many bytes.
+fn value(seed: usize) -> Vec<u8> {
+    let start: [&[u8]; 5] = [b"", b"\0", b"\xff", b"a", b"a long start"];
+    [start[seed % 5], &vec![(seed % 7) as u8; seed % 3]].concat()
+}
+
+/// Runs a transaction, and gives its rows to the model.
+fn write(member: &mut Member, model: &mut Model, change: impl FnOnce(&mut WriteTxn<'_>)) {
+    let mut txn = member.store.begin(&mut member.backend, false);
+    change(&mut txn);
+    let batch = txn.finish().expect("changes");
+    model.current = batch.revision;
+    for (sub, event) in (0..).zip(batch.events.iter()) {
+        let kv = KeyValueRef::decode(&event.kv).expect("a message");
+        model.rows.push(Row {
+            rev: Rev { main: batch.revision, sub },
+            tombstone: event.kind == EventKind::Delete,
+            key: kv.key.to_vec(),
+            value: kv.value.to_vec(),
+            created: kv.create_revision,
+            version: kv.version,
+            lease: kv.lease,
+        });
+    }
+}
+
+#[test]
+fn long_ranges_match_the_model_in_all_orders() {
+    let (mut member, mut model) = (Member::open(MemDisk::new()), Model::new());
+    for round in 0..16 {
+        write(&mut member, &mut model, |txn| {
+            for seed in round * 100..(round + 1) * 100 {
+                txn.put(&key(seed * 523 % KEYS), &value(seed), 3, false).expect("a put");
+            }
+        });
+        if round == 10 {
+            member.commit();
+        }
+    }
+    let before_deletions = model.current;
+    for (from, to) in [(0, 150), (500, 800), (1050, KEYS)] {
+        write(&mut member, &mut model, |txn| {
+            txn.delete_range(&key(from), &key(to), false).expect("a deletion");
+        });
+    }
+
+    let all = RangeArgs { key: b"k", range_end: b"\0", ..RangeArgs::default() };
+    let ranges = [
+        all,
+        RangeArgs { revision: before_deletions + 1, keys_only: true, ..all },
+        RangeArgs { key: b"k0100", range_end: b"k1100", min_mod_revision: 8, ..all },
+        RangeArgs { revision: before_deletions, max_create_revision: 9, ..all },
+    ];
+    let targets = [
+        SortTarget::Key,
+        SortTarget::Version,
+        SortTarget::Create,
+        SortTarget::Mod,
+        SortTarget::Value,
+    ];
+    for range in ranges {
+        for sort_target in targets {
+            for sort_order in [SortOrder::None, SortOrder::Ascend, SortOrder::Descend] {
+                // 600 keys exist at the end.
+                for limit in [0, 1, 100, 256, 600] {
+                    let args = RangeArgs { sort_target, sort_order, limit, ..range };
+                    let (result, rows) = member.range(&args).expect("a range");
+                    let answer = Some((result.count, result.more, rows));
+                    assert!(answer == model.range(&args), "{args:?}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_chunk_is_sorted_within_itself() {
+    let (mut member, mut model) = (Member::open(MemDisk::new()), Model::new());
+    write(&mut member, &mut model, |txn| {
+        for number in 0..400 {
+            txn.put(&key(number), &value(number), 0, false).expect("a put");
+        }
+    });
+    for sort_target in [SortTarget::Key, SortTarget::Mod, SortTarget::Value] {
+        for sort_order in [SortOrder::None, SortOrder::Descend] {
+            let args = RangeArgs { key: b"k", sort_target, sort_order, ..RangeArgs::default() };
+            let mut rows = Vec::new();
+            let first = RangeArgs { range_end: b"l", limit: 300, ..args };
+            let chunk = member.store.reader().range_chunk(&first, |row| rows.push(row.to_vec()));
+            assert_eq!(chunk.expect("a chunk").next, Some(key(300)));
+            let expected = model.range(&RangeArgs { range_end: &key(300), ..args });
+            assert!(expected == Some((300, false, rows)), "{args:?}");
+        }
+    }
+}
