@@ -19,6 +19,7 @@ mod reader;
 mod restore;
 mod rev;
 mod shared;
+mod sort;
 mod store;
 mod txn;
 mod view;

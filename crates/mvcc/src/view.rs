@@ -1,6 +1,5 @@
 //! Executes range requests: finds the revisions in the key index, then reads their rows from the backend.
 
-use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
 use api::key_value::KeyValueRef;
@@ -9,9 +8,10 @@ use backend::{Bucket, Row};
 use bytes::Bytes;
 
 use crate::index::{Cursor, Found, Span};
-use crate::range::{RangeArgs, RangeChunk, RangeResult, SortOrder, SortTarget};
+use crate::range::{RangeArgs, RangeChunk, RangeResult, SortTarget};
 use crate::rev::REV_KEY_BYTES;
 use crate::shared::{Shared, WALK_KEYS};
+use crate::sort::Sorter;
 use crate::{Error, Rev};
 
 /// The most keys that a short range visits in the index.
@@ -30,20 +30,6 @@ pub(crate) struct View<'a> {
     pub(crate) compact: i64,
     /// Tells whether the rest of a range is no longer wanted. It is never called while a lock is held.
     pub(crate) is_over: Option<&'a dyn Fn() -> bool>,
-}
-
-/// A row that is to be sorted.
-struct Item {
-    found: Found,
-    /// The row, or the part of it to send if it is built from the index; empty until it is read.
-    row: Bytes,
-}
-
-impl Item {
-    fn new(args: &RangeArgs<'_>, key: &[u8], found: Found) -> Self {
-        let row = if args.is_from_index() { index_row(key, &found) } else { Bytes::new() };
-        Self { found, row }
-    }
 }
 
 impl View<'_> {
@@ -104,7 +90,7 @@ impl View<'_> {
         let Some(span) = span else { return Ok(chunk) };
         let mut cursor = Cursor::default();
         let mut rows = Rows::default();
-        let mut items = Vec::new();
+        let mut sorter = Sorter::new(args);
         let limit = args.limit();
         while !cursor.is_done() && chunk.next.is_none() {
             let keys_max = WALK_KEYS.min((limit - chunk.rows).saturating_add(1));
@@ -115,7 +101,7 @@ impl View<'_> {
                     if args.in_key_order() {
                         rows.push(args, key, &found);
                     } else {
-                        items.push(Item::new(args, key, found));
+                        sorter.push(key, &found);
                     }
                 } else if chunk.next.is_none() {
                     chunk.next = Some(key.to_vec());
@@ -123,9 +109,9 @@ impl View<'_> {
             });
             drop(index);
             rows.send(args, self.backend, sink)?;
+            sorter.settle(self.backend)?;
         }
-        self.sort(args, &mut items)?;
-        self.send_items(args, &items, sink)?;
+        self.send_sorted(args, sorter, sink)?;
         Ok(chunk)
     }
 
@@ -190,7 +176,7 @@ impl View<'_> {
         Ok(())
     }
 
-    /// Collects the keys first, because rows can be sent only after the sort.
+    /// Sorts by another field than the key. Rows can be sent only after the walk.
     fn range_sorted(
         &self,
         args: &RangeArgs<'_>,
@@ -199,68 +185,42 @@ impl View<'_> {
         result: &mut RangeResult,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<(), Error> {
-        let mut items = Vec::new();
+        let mut sorter = Sorter::new(args);
         let fetch_limit = args.fetch_limit();
         let mut cursor = Cursor::default();
-        while !cursor.is_done() && items.len() < fetch_limit && !self.is_over() {
+        while !cursor.is_done() && sorter.pushed() < fetch_limit && !self.is_over() {
             self.shared.index.read().walk(span, &mut cursor, at, WALK_KEYS, |key, found| {
                 result.count += 1;
-                if items.len() < fetch_limit && args.passes(&found) {
-                    items.push(Item::new(args, key, found));
+                if sorter.pushed() < fetch_limit && args.passes(&found) {
+                    sorter.push(key, &found);
                 }
             });
+            sorter.settle(self.backend)?;
         }
         result.count += self.count(span, cursor, at);
-        self.sort(args, &mut items)?;
-        if items.len() > args.limit() {
-            items.truncate(args.limit());
-            result.more = true;
-        }
-        self.send_items(args, &items, sink)
+        result.more = sorter.pushed() > args.limit();
+        self.send_sorted(args, sorter, sink)
     }
 
-    fn sort(&self, args: &RangeArgs<'_>, items: &mut [Item]) -> Result<(), Error> {
-        if args.sort_target == SortTarget::Value {
-            self.fetch(items)?;
-        }
-        sort(items, args);
-        Ok(())
-    }
-
-    fn send_items(
+    fn send_sorted(
         &self,
         args: &RangeArgs<'_>,
-        items: &[Item],
+        sorter: Sorter<'_>,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<(), Error> {
-        if args.is_from_index() {
-            items.iter().for_each(|item| sink(Row::Made(&item.row)));
-        } else if args.sort_target == SortTarget::Value {
-            for item in items {
-                // The row may be lent by the file, so a receiver that keeps it must copy it.
-                send_row(args, Row::Made(&item.row), sink)?;
+        let mut rows = Rows::default();
+        for chunk in sorter.finish().chunks(WALK_KEYS).take_while(|_| !self.is_over()) {
+            for item in chunk {
+                if args.is_from_index() {
+                    sink(Row::Made(&item.row));
+                } else if args.sort_target == SortTarget::Value {
+                    // The row may be lent by the file, so a receiver that keeps it must copy it.
+                    send_row(args, Row::Made(&item.row), sink)?;
+                } else {
+                    rows.keys.push((Bucket::Key, item.modified.to_key()));
+                }
             }
-        } else {
-            let mut rows = Rows::default();
-            for chunk in items.chunks(WALK_KEYS).take_while(|_| !self.is_over()) {
-                chunk.iter().for_each(|item| rows.push(args, b"", &item.found));
-                rows.send(args, self.backend, sink)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads the rows without a copy: all values of a range may be far more than the memory.
-    fn fetch(&self, items: &mut [Item]) -> Result<(), Error> {
-        for chunk in items.chunks_mut(WALK_KEYS).take_while(|_| !self.is_over()) {
-            let keys: Vec<_> =
-                chunk.iter().map(|item| (Bucket::Key, item.found.modified.to_key())).collect();
-            self.backend.get_many(&keys, |position, row| {
-                let item = &mut chunk[position];
-                let row = row.unwrap_or_else(|| missing(item.found.modified));
-                item.row = row.lend();
-                ControlFlow::Continue(())
-            })?;
+            rows.send(args, self.backend, sink)?;
         }
         Ok(())
     }
@@ -358,32 +318,8 @@ fn index_kv<'a>(key: &'a [u8], found: &Found) -> KeyValueRef<'a> {
     }
 }
 
-fn index_row(key: &[u8], found: &Found) -> Bytes {
+pub(crate) fn index_row(key: &[u8], found: &Found) -> Bytes {
     index_kv(key, found).encode_to_vec().into()
-}
-
-/// Sorts items that are in key order. Items that compare equal stay in key order, whatever the direction: etcd does not
-/// define their order, but its sort does the same with short results.
-fn sort(items: &mut [Item], args: &RangeArgs<'_>) {
-    let compare: fn(&Item, &Item) -> Ordering = match args.sort_target {
-        SortTarget::Key if args.sort_order == SortOrder::Descend => return items.reverse(),
-        SortTarget::Key => return,
-        SortTarget::Version => |a, b| a.found.version.cmp(&b.found.version),
-        SortTarget::Create => |a, b| a.found.created.cmp(&b.found.created),
-        SortTarget::Mod => |a, b| a.found.modified.main.cmp(&b.found.modified.main),
-        SortTarget::Value => by_value,
-    };
-    if args.sort_order == SortOrder::Descend {
-        items.sort_by(|a, b| compare(b, a));
-    } else {
-        items.sort_by(compare);
-    }
-}
-
-fn by_value(a: &Item, b: &Item) -> Ordering {
-    // Rows that cannot be decoded are refused when the store is restored.
-    let value = |row| decode(row).map_or(b"".as_slice(), |kv| kv.value);
-    value(&a.row).cmp(value(&b.row))
 }
 
 pub(crate) fn decode(row: &[u8]) -> Result<KeyValueRef<'_>, Error> {
@@ -393,12 +329,12 @@ pub(crate) fn decode(row: &[u8]) -> Result<KeyValueRef<'_>, Error> {
         .map_err(|_| Error::Damaged { bucket: "key", what: "a value is not a KeyValue" })
 }
 
-fn rev_of(key: &[u8; REV_KEY_BYTES]) -> Rev {
+pub(crate) fn rev_of(key: &[u8; REV_KEY_BYTES]) -> Rev {
     Rev::from_key(key).expect("the key was made from a revision").0
 }
 
 /// Panics because the index has a revision that the backend lacks: going on would give wrong
 /// answers.
-fn missing<T>(rev: Rev) -> T {
+pub(crate) fn missing<T>(rev: Rev) -> T {
     panic!("range failed to find revision {}/{} in bucket key", rev.main, rev.sub)
 }

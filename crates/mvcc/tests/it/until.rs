@@ -69,15 +69,7 @@ fn a_cancelled_range_stops_reading() {
                 },
             );
             assert_eq!(result.expect("well"), None, "{args:?}");
-            let is_sorted =
-                args.sort_target != SortTarget::Key || args.sort_order == SortOrder::Descend;
-            // Rows that are sorted by value, or built from the index and then sorted, are complete before the first one is
-            // sent.
-            let is_there = is_sorted && (args.keys_only || args.sort_target == SortTarget::Value);
-            let most = match after {
-                1.. if is_there => KEYS,
-                after => after.next_multiple_of(AT_ONCE),
-            };
+            let most = after.next_multiple_of(AT_ONCE);
             assert!(rows <= most, "{rows} of {args:?} after {after}");
         }
     }
