@@ -62,8 +62,8 @@ pub(crate) struct History {
     changes: Vec<Change>,
     /// The origin of the first change, if earlier changes of its generation may have been compacted.
     origin: Option<Origin>,
-    /// Where the current generation starts in `changes`; `changes.len()` if the key is deleted.
-    live_start: usize,
+    /// The position in `changes` after each tombstone, where the next generation starts. Invariant: ascending.
+    starts: Vec<usize>,
 }
 
 const _: () = assert!(size_of::<Change>() == 16);
@@ -130,7 +130,8 @@ impl History {
     /// Replaces the history by `changes`. `origin` is that of the first one; `None` if it creates the key.
     pub(crate) fn refill(&mut self, origin: Option<Origin>, changes: impl Iterator<Item = Change>) {
         self.changes.clear();
-        (self.origin, self.live_start) = (origin, 0);
+        self.starts.clear();
+        self.origin = origin;
         changes.for_each(|change| self.append(change));
     }
 
@@ -144,15 +145,20 @@ impl History {
         self.origin.filter(|origin| !first.is_tombstone() && *origin != Origin::of(first))
     }
 
+    /// Where the current generation starts in `changes`; `changes.len()` if the key is deleted.
+    fn live_start(&self) -> usize {
+        self.starts.last().copied().unwrap_or(0)
+    }
+
     /// Whether the key exists at the current revision.
     pub(super) fn is_live(&self) -> bool {
-        self.live_start < self.changes.len()
+        self.live_start() < self.changes.len()
     }
 
     /// The main revision since which the key has existed, or not existed. If the put that created the key is compacted, this is
     /// the oldest one that remains.
     pub(super) fn created_or_deleted(&self) -> i64 {
-        self.changes.get(self.live_start).or(self.changes.last()).map_or(0, |change| change.main)
+        self.changes.get(self.live_start()).or(self.changes.last()).map_or(0, |change| change.main)
     }
 
     /// Adds the latest change; returns the state of the key that it replaces.
@@ -170,7 +176,7 @@ impl History {
         );
         self.changes.push(change);
         if change.is_tombstone() {
-            self.live_start = self.changes.len();
+            self.starts.push(self.changes.len());
         }
     }
 
@@ -190,12 +196,8 @@ impl History {
 
     /// The origin of the put at `position`.
     fn origin_at(&self, position: usize) -> Origin {
-        let start = if position >= self.live_start {
-            self.live_start
-        } else {
-            let before = &self.changes[..position];
-            before.iter().rposition(|change| change.is_tombstone()).map_or(0, |at| at + 1)
-        };
+        let earlier = self.starts.partition_point(|start| *start <= position);
+        let start = self.starts[..earlier].last().copied().unwrap_or(0);
         let puts = i64::try_from(position - start).expect("a vector is shorter than 2^63");
         let first = self.origin.filter(|_| start == 0).unwrap_or(Origin::of(self.changes[start]));
         Origin { version: first.version.saturating_add(puts), ..first }
@@ -215,9 +217,13 @@ impl History {
         for change in self.changes.drain(..first) {
             removed(change.rev());
         }
-        self.live_start = self.live_start.saturating_sub(first);
+        self.starts.retain_mut(|start| {
+            *start = start.saturating_sub(first);
+            *start > 0
+        });
         if self.changes.capacity() / 4 > self.changes.len().max(4) {
             self.changes.shrink_to_fit();
+            self.starts.shrink_to_fit();
         }
         Compacted { kept, empty: self.changes.is_empty() }
     }

@@ -173,6 +173,29 @@ fn a_walk_skips_deleted_keys_only_at_revisions_after_their_deletion() {
     }
 }
 
+/// The plain map shares [`History`] with the index, so this test has expectations of its own.
+#[test]
+fn a_long_history_knows_the_generation_of_each_put() {
+    let (mut history, mut expected) = (History::default(), Vec::new());
+    let mut state = None;
+    for main in 0..300 {
+        let is_deleted = state.is_some() && scramble(main as u64).is_multiple_of(5);
+        let mark = if is_deleted { Mark::Tombstone } else { Mark::Put };
+        history.push(Change::new(Rev::first_of(main), mark));
+        let (created, version) = state.unwrap_or((main, 0));
+        state = (!is_deleted).then_some((created, version + 1));
+        expected.push(state);
+    }
+    for compact in 0..300 {
+        history.compact(compact, &mut |_| ());
+        assert_eq!(history.is_live(), state.is_some());
+        for at in compact..300 {
+            let found = history.get(at).map(|found| (found.created, found.version));
+            assert_eq!(found, expected[at as usize], "at {at}, compacted to {compact}");
+        }
+    }
+}
+
 #[test]
 fn a_key_of_32_bytes_takes_less_than_50_in_any_order() {
     const KEYS: u64 = 20_000;
