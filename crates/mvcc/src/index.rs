@@ -30,6 +30,9 @@ pub(crate) struct Index {
     histories: Histories,
     /// A history on its way into a leaf. It is a field so that its memory is reused.
     packed: Vec<u8>,
+    /// The records that a deletion puts into a leaf, and the key that it is at. Their memory is reused, too.
+    records: Leaf,
+    key: Vec<u8>,
 }
 
 /// The keys of a request: one, or a range.
@@ -269,7 +272,7 @@ impl Index {
         count
     }
 
-    /// Deletes the existing keys of `span`, in chunks like [`Index::walk`], at `rev` and the sub revisions after it. `deleted`
+    /// Deletes the existing keys of `span`, in ascending chunks like [`Index::walk`], at `rev` and the sub revisions after it. `deleted`
     /// gets each key, its last state, and the revision of its deletion.
     pub(crate) fn delete(
         &mut self,
@@ -279,25 +282,35 @@ impl Index {
         keys_max: usize,
         mut deleted: impl FnMut(&[u8], Found, Rev),
     ) {
-        let mut key = Vec::new();
-        for (first, range) in cursor.take(&self.tree, span, keys_max, |tally| tally.live == 0) {
-            self.tree.change(&first, |leaf, tally| {
-                leaf.prefix().clone_into(&mut key);
-                let shared = key.len();
-                for at in range {
-                    let (suffix, history) = leaf.record(at);
-                    let Some(found) = self.histories.delete(history, rev, &mut self.packed) else {
-                        continue;
-                    };
-                    key.truncate(shared);
-                    key.extend_from_slice(suffix);
-                    deleted(&key, found, rev);
-                    rev.sub += 1;
-                    leaf.set_history(at, &self.packed);
-                    *tally = Tally { live: tally.live - 1, since: rev.main };
-                }
-                None
+        let Self { tree, histories, packed, records, key } = self;
+        let mut delete_in = |leaf: &mut Leaf, tally: &mut Tally, range: Range<usize>| {
+            records.clear();
+            leaf.prefix().clone_into(key);
+            let shared = key.len();
+            for (suffix, history) in range.clone().map(|at| leaf.record(at)) {
+                let Some(found) = histories.delete(history, rev, packed) else {
+                    records.push([suffix, b""], history);
+                    continue;
+                };
+                records.push([suffix, b""], packed);
+                key.truncate(shared);
+                key.extend_from_slice(suffix);
+                deleted(key, found, rev);
+                rev.sub += 1;
+                *tally = Tally { live: tally.live - 1, since: rev.main };
+            }
+            leaf.replace(range.start, records);
+            None
+        };
+        if let Some(single) = span.single() {
+            cursor.done = true;
+            return tree.change(single, |leaf, tally| {
+                let at = leaf.search(single).ok()?;
+                delete_in(leaf, tally, at..at + 1)
             });
+        }
+        for (first, range) in cursor.take(tree, span, keys_max, |tally| tally.live == 0) {
+            tree.change(&first, |leaf, tally| delete_in(leaf, tally, range));
         }
     }
 

@@ -22,6 +22,8 @@ pub struct WriteTxn<'a> {
     /// The revision before this transaction.
     before: i64,
     events: Vec<Event>,
+    /// The `KeyValue`s of the keys that are being deleted. It is a field so that its memory is reused.
+    encoded: Vec<u8>,
 }
 
 /// The state of a key before a put.
@@ -69,7 +71,7 @@ pub struct KeyMeta {
 impl<'a> WriteTxn<'a> {
     pub(crate) fn new(reader: &'a Reader, backend: &'a mut Backend, want_prev: bool) -> Self {
         let before = reader.current_revision();
-        Self { reader, backend, want_prev, before, events: Vec::new() }
+        Self { reader, backend, want_prev, before, events: Vec::new(), encoded: Vec::new() }
     }
 
     /// The revision that reads in this transaction see: its own if it has changes, else the current
@@ -132,12 +134,12 @@ impl<'a> WriteTxn<'a> {
         let mut cursor = Cursor::default();
         let mut changes = Vec::new();
         while !cursor.is_done() {
-            // The events and the rows of a chunk share one buffer.
-            let mut encoded = Vec::new();
+            self.encoded.clear();
+            let (first, encoded) = (self.next_rev(), &mut self.encoded);
             let mut index = self.reader.shared.index.write();
-            index.delete(&span, &mut cursor, self.next_rev(), WALK_KEYS, |key, found, rev| {
+            index.delete(&span, &mut cursor, first, WALK_KEYS, |key, found, rev| {
                 let start = encoded.len();
-                KeyValueRef::deleted(key, rev.main).encode(&mut encoded);
+                KeyValueRef::deleted(key, rev.main).encode(encoded);
                 let row_end = start + KeyValueRef::tombstone(key).encoded_len();
                 let (key, kv) = (row_end - key.len()..row_end, start..encoded.len());
                 changes.push(Deletion { rev, found, key, kv, prev_kv: None });
@@ -147,7 +149,7 @@ impl<'a> WriteTxn<'a> {
                 self.reserve(changes.len(), &span, cursor.clone());
             }
             self.fetch_prev(&mut changes, prev_kv)?;
-            self.write_deletes(&mut changes, &encoded.into(), prev_kv, &mut deleted)?;
+            self.write_deletes(&mut changes, prev_kv, &mut deleted)?;
         }
         Ok(deleted)
     }
@@ -247,10 +249,11 @@ impl<'a> WriteTxn<'a> {
     fn write_deletes(
         &mut self,
         changes: &mut Vec<Deletion>,
-        encoded: &Bytes,
         wants_prev_kvs: bool,
         deleted: &mut DeleteRange,
     ) -> Result<(), Error> {
+        // The events and the rows of a chunk share one buffer, which has no spare capacity.
+        let encoded = Bytes::copy_from_slice(&self.encoded);
         let mut writer = self.backend.write();
         deleted.count += changes.len();
         for Deletion { rev, found, key, kv, prev_kv } in changes.drain(..) {

@@ -113,6 +113,17 @@ impl Leaf {
         self.resize(place, history.len(), at + 1).copy_from_slice(history);
     }
 
+    /// Replaces the records from position `at` on by those of `records`, which has the same keys without this leaf's prefix.
+    /// Unlike [`Leaf::set_history`] for each of them, this moves the later records only once.
+    pub(super) fn replace(&mut self, at: usize, records: &Self) {
+        let (start, end) = (self.start(at), at + records.len());
+        self.resize(start..self.start(end), records.bytes.len(), end)
+            .copy_from_slice(&records.bytes);
+        for (old, new) in self.starts[at..end].iter_mut().zip(&records.starts) {
+            *old = offset(start) + new;
+        }
+    }
+
     pub(super) fn remove(&mut self, at: usize) {
         self.resize(self.start(at)..self.start(at + 1), 0, at + 1);
         self.starts.remove(at);
