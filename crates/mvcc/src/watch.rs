@@ -5,9 +5,9 @@
 //! behind, and never waits.
 //!
 //! A watcher is *synced*, *behind* or *stalled*. Synced watchers are looked up by key for each
-//! event. Watchers that are behind catch up from the store, some at a time. Stalled watchers are
-//! behind too, but wait because their stream has too many unacknowledged responses. No event is
-//! kept in memory for a watcher that is not synced.
+//! event. Watchers that are behind catch up from the store, and share the reading of its rows.
+//! Stalled watchers are behind too, but wait because their stream has too many unacknowledged
+//! responses. No event is kept in memory for a watcher that is not synced.
 //!
 //! Each stream has an *allowance* of unacknowledged responses. Beyond it, the stream borrows from a
 //! *reserve* that all streams share, and its watchers stall only when it can borrow no more. The
@@ -23,11 +23,15 @@ mod group;
 mod hub;
 mod interval;
 mod outbox;
+mod pass;
 mod permissions;
 mod progress;
 mod reserve;
 mod stream;
+mod sweep;
 mod sync_state;
+#[cfg(test)]
+mod tests;
 mod watcher;
 
 use std::collections::VecDeque;

@@ -77,11 +77,11 @@ impl Hub {
         }
         let dropped = events.iter().filter(|event| watcher.drops(event.kind)).count();
         if dropped < events.len() {
-            let is_full = self.streams[watcher.stream].is_full(&self.options, &self.reserve, 0);
+            let is_full = self.streams[watcher.stream].is_full(&self.options, &self.reserve);
             if is_full || (watcher.prev_kv && !batch.with_prev) {
                 watcher.min_revision = batch.revision + i64::from(known_bug!("17529"));
-                self.leave_synced(key);
-                self.fall_behind(key);
+                self.leave(key);
+                self.enqueue(key);
                 return;
             }
             let events = if dropped == 0 {
@@ -125,12 +125,12 @@ impl Hub {
         let mut response =
             Response { stream: stream.id, watch_id, revision, kind, is_ack_urgent: false };
         self.pending_events += stream.count(&response, &self.options, &mut self.reserve);
-        response.is_ack_urgent = !stream.has_allowance(&self.options, &self.reserve, 0);
+        response.is_ack_urgent = !stream.has_allowance(&self.options, &self.reserve);
         out.push(response);
     }
 
-    /// Whether a stream gets no more events, assuming `more` responses in addition to the unacknowledged ones.
-    pub(super) fn is_full(&self, stream: StreamKey, more: usize) -> bool {
-        self.streams[stream].is_full(&self.options, &self.reserve, more)
+    /// Whether a stream gets no more events.
+    pub(super) fn is_full(&self, stream: StreamKey) -> bool {
+        self.streams[stream].is_full(&self.options, &self.reserve)
     }
 }

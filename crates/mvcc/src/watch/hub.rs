@@ -10,6 +10,7 @@ use super::interval::End;
 use super::progress::Progress;
 use super::reserve::Reserve;
 use super::stream::{Stream, StreamKey};
+use super::sweep::Lanes;
 use super::watcher::{ProgressNotice, SyncState, Watcher, WatcherKey};
 use super::{Command, Create, Kind, NO_WATCHER, Options, Refusal};
 use super::{Response, Stats, StreamId, WantPrev};
@@ -30,10 +31,18 @@ pub struct Hub {
     pub(super) stream_keys: BTreeMap<StreamId, StreamKey>,
     /// The synced watchers.
     pub(super) synced: Group,
-    /// The watchers that are behind and not stalled, ordered by the first revision that they lack.
-    pub(super) behind: BTreeSet<(i64, WatcherKey)>,
-    /// The last watcher of `behind` that the current sweep has served.
-    pub(super) sweep: Option<(i64, WatcherKey)>,
+    /// The sweeps, with the watchers that catch up in them.
+    pub(super) lanes: Lanes,
+    /// The other watchers that are behind and not stalled, ordered by the first revision that they lack.
+    pub(super) queue: BTreeSet<(i64, WatcherKey)>,
+    /// The place in `queue` up to which the present round has served it, and the revision at which that round ends.
+    pub(super) cursor: (i64, WatcherKey),
+    pub(super) round_end: i64,
+    /// The lane or the part of the queue that has had the last pass.
+    pub(super) turn: usize,
+    /// The streams that have drained and still have stalled watchers, and the last one whose watchers have resumed.
+    pub(super) resuming: BTreeSet<StreamKey>,
+    pub(super) last_resumed: StreamKey,
     /// The number of stalled watchers.
     pub(super) stalled: usize,
     /// The number of events in unacknowledged responses.
@@ -43,6 +52,8 @@ pub struct Hub {
     /// the number of an event.
     pub(super) found: Vec<WatcherKey>,
     pub(super) hits: Vec<(WatcherKey, usize)>,
+    #[cfg(test)]
+    pub(super) steps: super::tests::Steps,
 }
 
 impl Hub {
@@ -61,13 +72,20 @@ impl Hub {
             streams: Slab::new(),
             stream_keys: BTreeMap::new(),
             synced: Group::default(),
-            behind: BTreeSet::new(),
-            sweep: None,
+            lanes: Lanes::default(),
+            queue: BTreeSet::new(),
+            cursor: (0, 0),
+            round_end: 0,
+            turn: 0,
+            resuming: BTreeSet::new(),
+            last_resumed: 0,
             stalled: 0,
             pending_events: 0,
             progress: Progress::default(),
             found: Vec::new(),
             hits: Vec::new(),
+            #[cfg(test)]
+            steps: super::tests::Steps::default(),
         }
     }
 
@@ -83,7 +101,7 @@ impl Hub {
         Stats {
             streams: self.streams.len(),
             watchers: self.watchers.len(),
-            slow_watchers: self.behind.len() + self.stalled,
+            slow_watchers: self.lanes.watchers() + self.queue.len() + self.stalled,
             pending_events: self.pending_events,
         }
     }
@@ -194,7 +212,7 @@ impl Hub {
                 true => ProgressNotice::Due,
                 false => ProgressNotice::Never,
             },
-            state: SyncState::Behind,
+            state: SyncState::Queued,
         });
         self.streams[stream].watchers.insert(watch_id, watcher);
         if create.prev_kv {
@@ -203,7 +221,7 @@ impl Hub {
         if min_revision > self.revision {
             self.join_synced(watcher);
         } else {
-            self.fall_behind(watcher);
+            self.join_sweep(watcher, true);
         }
         watcher
     }
@@ -233,40 +251,31 @@ impl Hub {
         for watcher in std::mem::take(&mut self.streams[key].watchers).into_values() {
             self.remove_watcher(watcher);
         }
+        self.resuming.remove(&key);
         let mut stream = self.streams.remove(key);
         self.pending_events -= stream.acknowledge(u32::MAX, &mut self.reserve);
         self.progress.remove_stream(key, stream.progress_deadline);
     }
 
     pub(super) fn remove_watcher(&mut self, key: WatcherKey) {
-        let watcher = &self.watchers[key];
-        match watcher.state {
-            SyncState::Synced(_) => self.leave_synced(key),
-            SyncState::Behind => drop(self.behind.remove(&(watcher.min_revision, key))),
-            SyncState::Stalled => {
-                self.streams[watcher.stream].stalled.remove(&key);
-                self.stalled -= 1;
-            }
-            SyncState::Compacted => {}
-        }
+        self.leave(key);
         if self.watchers.remove(key).prev_kv {
             self.want_prev.remove();
         }
     }
 
     fn acknowledge(&mut self, stream: StreamId, responses: u32, out: &mut Vec<Response>) {
-        let Some(stream) = self.stream_keys.get(&stream).copied() else {
+        let Some(key) = self.stream_keys.get(&stream).copied() else {
             return;
         };
-        let stream = &mut self.streams[stream];
+        let stream = &mut self.streams[key];
         self.pending_events -= stream.acknowledge(responses, &mut self.reserve);
         // The watchers resume only when the stream has drained, not after each acknowledgement. Otherwise the watchers of a
         // slow stream would switch between stalled and behind all the time.
-        if stream.is_drained(&self.options, &self.reserve) && !known_bug!("17566") {
-            for watcher in std::mem::take(&mut stream.stalled) {
-                self.stalled -= 1;
-                self.fall_behind(watcher);
-            }
+        let may_resume =
+            !stream.stalled.is_empty() && stream.is_drained(&self.options, &self.reserve);
+        if may_resume && !known_bug!("17566") && self.resuming.insert(key) {
+            self.resume(key);
         }
         self.answer_progress(out);
     }

@@ -61,6 +61,7 @@ impl Progress {
 impl Hub {
     /// Sends the progress notices that are due. [`Hub::sync`] does this, too.
     pub fn tick(&mut self, now: Duration, out: &mut Vec<Response>) {
+        self.lanes.end_pauses(now);
         for stream in std::mem::take(&mut self.progress.new_streams) {
             self.set_deadline(stream, now + self.streams[stream].progress_interval);
         }
@@ -90,8 +91,9 @@ impl Hub {
         if !self.progress.new_streams.is_empty() {
             return WAIT_MIN;
         }
-        let next = self.progress.deadlines.first();
-        next.map_or(WAIT_MAX, |(due, _)| due.saturating_sub(now).clamp(WAIT_MIN, WAIT_MAX))
+        let notices = self.progress.deadlines.first().map(|(due, _)| *due);
+        let next = notices.into_iter().chain(self.lanes.next_pause_end()).min();
+        next.map_or(WAIT_MAX, |due| due.saturating_sub(now).clamp(WAIT_MIN, WAIT_MAX))
     }
 
     /// Sends the notices of a stream that are due at a tick.
@@ -106,7 +108,7 @@ impl Hub {
                     let watch_id = watcher.watch_id;
                     let starts_later = watcher.start_revision > self.revision;
                     let is_up_to_date = watcher.is_up_to_date(self.revision);
-                    if !starts_later && is_up_to_date && !self.is_full(stream, 0) {
+                    if !starts_later && is_up_to_date && !self.is_full(stream) {
                         self.respond(stream, watch_id, self.revision, Kind::Progress, out);
                     }
                 }
@@ -167,7 +169,7 @@ impl Hub {
             return false;
         }
         while self.streams[stream].progress_requests > 0 {
-            if self.is_full(stream, 0) {
+            if self.is_full(stream) {
                 return false;
             }
             self.streams[stream].progress_requests -= 1;

@@ -17,7 +17,10 @@ pub(super) struct Stream {
     pub(super) watchers: BTreeMap<i64, WatcherKey>,
     next_watch_id: i64,
     unacknowledged: Unacknowledged,
-    pub(super) stalled: BTreeSet<WatcherKey>,
+    /// The stalled watchers, ordered by the first revision that they lack.
+    pub(super) stalled: BTreeSet<(i64, WatcherKey)>,
+    /// The place in `stalled` of the last watcher that has resumed.
+    pub(super) resumed: (i64, WatcherKey),
     /// The number of unanswered progress requests.
     pub(super) progress_requests: u32,
     /// The lowest revision that may answer the pending progress requests.
@@ -47,6 +50,7 @@ impl Stream {
             next_watch_id: 0,
             unacknowledged: Unacknowledged::default(),
             stalled: BTreeSet::new(),
+            resumed: (0, 0),
             progress_requests: 0,
             progress_revision: 0,
             progress_interval,
@@ -68,15 +72,15 @@ impl Stream {
         options.outstanding_max.max(options.outstanding_per_watcher * self.watchers.len())
     }
 
-    /// Whether the stream gets events without borrowing, assuming `more` responses in addition to the unacknowledged ones.
-    pub(super) fn has_allowance(&self, options: &Options, reserve: &Reserve, more: usize) -> bool {
-        self.unacknowledged.sizes.len() + more < self.responses_max(options)
+    /// Whether the stream gets events without borrowing.
+    pub(super) fn has_allowance(&self, options: &Options, reserve: &Reserve) -> bool {
+        self.unacknowledged.sizes.len() < self.responses_max(options)
             && self.unacknowledged.bytes < reserve.allowance(options)
     }
 
-    /// Whether the stream gets no more events, assuming `more` responses in addition to the unacknowledged ones.
-    pub(super) fn is_full(&self, options: &Options, reserve: &Reserve, more: usize) -> bool {
-        !self.has_allowance(options, reserve, more)
+    /// Whether the stream gets no more events.
+    pub(super) fn is_full(&self, options: &Options, reserve: &Reserve) -> bool {
+        !self.has_allowance(options, reserve)
             && !reserve.has_room(&self.unacknowledged.loans, self.watchers.len(), 1)
     }
 
@@ -98,7 +102,7 @@ impl Stream {
             if let Kind::Events { events, .. } = &response.kind { events.len() } else { 0 };
         // Other responses are sent even to a full stream, so they could take all of the reserve.
         let borrows = matches!(response.kind, Kind::Events { .. } | Kind::Progress)
-            && !self.has_allowance(options, reserve, 0);
+            && !self.has_allowance(options, reserve);
         let Unacknowledged { sizes, bytes, first, loans } = &mut self.unacknowledged;
         if borrows {
             reserve.lend(loans, *first + sizes.len() as u64, response);

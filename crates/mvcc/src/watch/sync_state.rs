@@ -1,10 +1,16 @@
 //! How watchers move between the states *synced*, *behind* and *stalled*.
 
+use std::ops::Bound;
+
 use known_bugs::known_bug;
 
+use super::stream::StreamKey;
 use super::watcher::{ProgressNotice, SyncState, WatcherKey};
 use super::{Hub, Kind, Response};
 use crate::Reader;
+
+/// The number of stalled watchers of a stream that resume at a time. If all did, most of them would only stall again.
+const RESUMED_MAX: usize = 128;
 
 impl Hub {
     /// Handles a gap up to the store's current revision.
@@ -28,13 +34,13 @@ impl Hub {
             .map(|(key, _)| key)
             .collect();
         for key in late {
-            self.leave_synced(key);
+            self.leave(key);
             let watcher = &mut self.watchers[key];
             watcher.min_revision = match known_bug!("15271") {
                 true => watcher.start_revision.max(1),
                 false => watcher.min_revision.max(old_revision + 1),
             };
-            self.fall_behind(key);
+            self.go_on(key);
         }
     }
 
@@ -52,7 +58,9 @@ impl Hub {
     /// Whether there are watchers that are behind and could catch up now.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        !self.behind.is_empty() && !self.reader.is_retired() && !self.needs_users()
+        let is_due =
+            !self.queue.is_empty() || !self.resuming.is_empty() || self.lanes.is_any_ready();
+        is_due && !self.reader.is_retired() && !self.needs_users()
     }
 
     pub(super) fn join_synced(&mut self, key: WatcherKey) {
@@ -61,31 +69,78 @@ impl Hub {
         watcher.state = SyncState::Synced(self.synced.add(&watcher.keys, key));
     }
 
-    /// Removes a watcher from the group. The caller must set its new state.
-    pub(super) fn leave_synced(&mut self, key: WatcherKey) {
+    /// Takes a watcher from where its state says that it is. The caller must give it a new state, or remove it.
+    pub(super) fn leave(&mut self, key: WatcherKey) {
+        #[cfg(test)]
+        {
+            self.steps.watchers += 1;
+        }
         let watcher = &self.watchers[key];
-        let SyncState::Synced(position) = watcher.state else {
-            unreachable!("the watcher is synced");
-        };
-        if let Some(moved) = self.synced.remove(&watcher.keys, position) {
-            self.watchers[moved].state = SyncState::Synced(position);
+        let place = (watcher.min_revision, key);
+        match watcher.state {
+            SyncState::Synced(position) => {
+                if let Some(moved) = self.synced.remove(&watcher.keys, position) {
+                    self.watchers[moved].state = SyncState::Synced(position);
+                }
+            }
+            SyncState::Swept(sweep, position) => self.leave_sweep(key, sweep, position),
+            SyncState::Queued => drop(self.queue.remove(&place)),
+            SyncState::Stalled => {
+                self.streams[watcher.stream].stalled.remove(&place);
+                self.stalled -= 1;
+            }
+            SyncState::Compacted => {}
         }
     }
 
-    /// Puts a watcher among those that are to catch up from the store.
-    pub(super) fn fall_behind(&mut self, key: WatcherKey) {
-        let watcher = &mut self.watchers[key];
-        watcher.state = SyncState::Behind;
-        self.behind.insert((watcher.min_revision, key));
+    /// Puts a watcher that is not new into a sweep, or among the synced ones if it lacks nothing.
+    pub(super) fn go_on(&mut self, key: WatcherKey) {
+        if self.watchers[key].min_revision > self.revision {
+            self.join_synced(key);
+        } else {
+            self.join_sweep(key, false);
+        }
     }
 
-    /// Stalls a watcher that is behind until its stream has room.
+    /// Puts a watcher that is behind into the queue.
+    pub(super) fn enqueue(&mut self, key: WatcherKey) {
+        let watcher = &mut self.watchers[key];
+        watcher.state = SyncState::Queued;
+        self.queue.insert((watcher.min_revision, key));
+    }
+
+    /// Stalls a watcher whose stream is full, until the stream has drained.
     pub(super) fn stall(&mut self, key: WatcherKey) {
         let watcher = &mut self.watchers[key];
-        self.behind.remove(&(watcher.min_revision, key));
         watcher.state = SyncState::Stalled;
-        self.streams[watcher.stream].stalled.insert(key);
+        self.streams[watcher.stream].stalled.insert((watcher.min_revision, key));
+        self.resuming.remove(&watcher.stream);
         self.stalled += 1;
+    }
+
+    /// Lets more stalled watchers of one stream resume. The streams that have drained take turns.
+    pub(super) fn resume_next_stream(&mut self) {
+        let next = self.resuming.range(self.last_resumed + 1..).next();
+        if let Some(&stream) = next.or(self.resuming.first()) {
+            self.last_resumed = stream;
+            self.resume(stream);
+        }
+    }
+
+    /// Moves some stalled watchers of a stream into the queue, beginning after those that were moved last.
+    pub(super) fn resume(&mut self, key: StreamKey) {
+        let stream = &mut self.streams[key];
+        let later = stream.stalled.range((Bound::Excluded(stream.resumed), Bound::Unbounded));
+        let earlier = stream.stalled.range(..=stream.resumed);
+        let places: Vec<_> = later.chain(earlier).take(RESUMED_MAX).copied().collect();
+        if places.len() == stream.stalled.len() {
+            self.resuming.remove(&key);
+        }
+        for place @ (_, watcher) in places {
+            self.streams[key].resumed = place;
+            self.leave(watcher);
+            self.enqueue(watcher);
+        }
     }
 
     /// Cancels a watcher that waits for a compacted revision.
@@ -96,7 +151,6 @@ impl Hub {
         out: &mut Vec<Response>,
     ) {
         let watcher = &mut self.watchers[key];
-        self.behind.remove(&(watcher.min_revision, key));
         watcher.state = SyncState::Compacted;
         watcher.progress_notice = ProgressNotice::Never;
         let (stream, watch_id) = (watcher.stream, watcher.watch_id);

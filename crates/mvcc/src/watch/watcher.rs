@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::group::Keys;
 use super::stream::StreamKey;
+use super::sweep::SweepKey;
 use crate::EventKind;
 
 /// The key of a watcher in [`Hub::watchers`](super::Hub). It is used again after the watcher was removed.
@@ -17,7 +18,7 @@ pub(super) struct Watcher {
     pub(super) keys: Keys,
     pub(super) user: Option<Arc<str>>,
     pub(super) start_revision: i64,
-    /// The first revision that was not sent to it.
+    /// The first revision that was not sent to it. In a sweep, the sweep's position counts if that is higher.
     pub(super) min_revision: i64,
     pub(super) no_put: bool,
     pub(super) no_delete: bool,
@@ -41,7 +42,10 @@ pub(super) enum ProgressNotice {
 pub(super) enum SyncState {
     /// In the group of synced watchers, at this position.
     Synced(usize),
-    Behind,
+    /// Behind, in this sweep, and at this position of its group.
+    Swept(SweepKey, usize),
+    /// Behind, in the queue.
+    Queued,
     Stalled,
     /// Canceled by a compaction. Its id stays in use, as in etcd.
     Compacted,

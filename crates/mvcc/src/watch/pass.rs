@@ -1,0 +1,203 @@
+//! One pass over the rows of some revisions, which collects the events of a group of watchers.
+
+use std::ops::ControlFlow;
+
+use api::key_value::KeyValueRef;
+use api::wire::Encode;
+use backend::Bucket;
+use bytes::Bytes;
+use known_bugs::known_bug;
+use rustc_hash::FxHashMap;
+
+use super::Hub;
+use super::group::Group;
+use super::watcher::WatcherKey;
+use crate::hash::parse;
+use crate::view::{View, decode};
+use crate::{Error, Event, EventKind, Rev};
+
+/// The number of watchers served in one pass. A revision that was begun is finished unless one row has more watchers.
+pub(super) const WATCHERS_MAX: usize = 512;
+/// The number of revisions in one response.
+const REVISIONS_MAX: usize = 1000;
+/// The number of rows read in one pass. A revision that was begun is always finished.
+pub(super) const ROWS_MAX: usize = 4096;
+/// The number of bytes of events collected in one pass if all of its watchers allow fragments.
+const FRAGMENTED_BYTES_MAX: usize = 16 << 20;
+/// The most bytes that the encoding of an event adds to its rows.
+const EVENT_BYTES: usize = 20;
+
+/// What a pass has found.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// The first revision that was not read, which is the one after the hub's revision unless a limit was reached.
+    pub(super) end: i64,
+    pub(super) rows: usize,
+    /// The events of all watchers.
+    pub(super) events: Vec<Event>,
+    /// One for each watcher that has events.
+    pub(super) shares: Vec<Share>,
+    /// The watchers of a row of revision `end`, if they are too many for one pass.
+    pub(super) crowd: Vec<WatcherKey>,
+}
+
+/// The events of one watcher.
+pub(super) struct Share {
+    pub(super) watcher: WatcherKey,
+    /// The revision of the first one.
+    pub(super) first: i64,
+    /// Their positions in [`Findings::events`].
+    pub(super) numbers: Vec<usize>,
+}
+
+pub(super) struct Pass<'a> {
+    hub: &'a Hub,
+    view: View<'a>,
+    compact: i64,
+    group: &'a Group,
+    /// The watchers of the row being read.
+    found: Vec<WatcherKey>,
+    findings: Findings,
+    /// The position of each watcher in [`Findings::shares`].
+    places: FxHashMap<WatcherKey, usize>,
+    /// The revision being read.
+    main: i64,
+    revisions: usize,
+    /// The encoded size of the events, and its limit. Only a single revision may exceed that.
+    bytes: usize,
+    bytes_max: usize,
+    /// The number of events before `main`.
+    earlier_events: usize,
+}
+
+impl<'a> Pass<'a> {
+    /// Prepares a pass for the watchers of `group`. `fragment` says whether all of them allow fragments.
+    pub(super) fn new(hub: &'a Hub, compact: i64, group: &'a Group, fragment: bool) -> Self {
+        // DIFF(etcd): etcd puts up to 1,000 revisions of any size into a response, which clients with
+        // gRPC's default limit cannot receive.
+        let wanted_bytes =
+            if fragment { FRAGMENTED_BYTES_MAX } else { hub.options.response_bytes_max };
+        Self {
+            hub,
+            view: hub.reader.view(),
+            compact,
+            group,
+            found: Vec::new(),
+            findings: Findings::default(),
+            places: FxHashMap::default(),
+            main: 0,
+            revisions: 0,
+            bytes: 0,
+            bytes_max: hub.reserve.affordable(wanted_bytes, &hub.options),
+            earlier_events: 0,
+        }
+    }
+
+    /// Reads the rows from revision `first` on.
+    pub(super) fn walk(mut self, first: i64) -> Result<Findings, Error> {
+        // A scan begins by copying all uncommitted rows of its range, so the range is no longer than a pass can read.
+        let mut end = (self.hub.revision + 1).min(first.saturating_add(ROWS_MAX as i64));
+        let (from, to) = (Rev::first_of(first).to_key(), Rev::first_of(end).to_key());
+        let mut looked = Ok(());
+        self.view.backend.scan(Bucket::Key, &from, &to, 0, |key, value| {
+            match self.look(key, value) {
+                Ok(None) => return ControlFlow::Continue(()),
+                Ok(Some(enough)) => end = enough,
+                Err(error) => looked = Err(error),
+            }
+            ControlFlow::Break(())
+        })?;
+        looked.map(|()| Findings { end, ..self.findings })
+    }
+
+    /// Handles a row. If a limit was reached, the row's revision is left out and returned.
+    fn look(&mut self, key: &[u8], value: &[u8]) -> Result<Option<i64>, Error> {
+        let (rev, tombstone) = parse(key)?;
+        if rev.main != self.main {
+            self.revisions += usize::from(self.findings.events.len() > self.earlier_events);
+            // Stop early if one more revision of the average size would have to be read twice.
+            let expected = self.bytes + self.bytes / self.revisions.max(1);
+            let full = self.findings.rows >= ROWS_MAX
+                || expected > self.bytes_max
+                || self.revisions >= REVISIONS_MAX
+                || self.findings.shares.len() > WATCHERS_MAX;
+            if full {
+                return Ok(Some(rev.main));
+            }
+            self.main = rev.main;
+            self.earlier_events = self.findings.events.len();
+        }
+        self.findings.rows += 1;
+        if tombstone && rev.main == self.compact && known_bug!("19179") {
+            return Ok(None);
+        }
+        let kv = decode(value)?;
+        let kind = if tombstone { EventKind::Delete } else { EventKind::Put };
+        self.group.find(kv.key, &mut self.found);
+        if self.found.len() > WATCHERS_MAX {
+            self.findings.crowd = std::mem::take(&mut self.found);
+            self.drop_last_revision();
+            return Ok(Some(rev.main));
+        }
+        if let Some(wants_prev) = self.share_next_event(kind) {
+            let event = self.event(rev, kind, &kv, value, wants_prev)?;
+            let prev_bytes = event.prev_kv.as_ref().map_or(0, Bytes::len);
+            self.bytes += EVENT_BYTES + event.kv.len() + prev_bytes;
+            self.findings.events.push(event);
+            if self.bytes > self.bytes_max && self.earlier_events > 0 {
+                self.drop_last_revision();
+                return Ok(Some(rev.main));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Adds the next event to the shares of those in `found` that want it. Returns whether one of them wants the previous
+    /// row, or `None` if none wants the event.
+    fn share_next_event(&mut self, kind: EventKind) -> Option<bool> {
+        let Findings { events, shares, .. } = &mut self.findings;
+        let mut wants_prev = None;
+        for key in self.found.drain(..) {
+            let watcher = &self.hub.watchers[key];
+            if self.main < watcher.min_revision || watcher.drops(kind) {
+                continue;
+            }
+            let place = *self.places.entry(key).or_insert_with(|| {
+                shares.push(Share { watcher: key, first: self.main, numbers: Vec::new() });
+                shares.len() - 1
+            });
+            shares[place].numbers.push(events.len());
+            *wants_prev.get_or_insert(false) |= watcher.prev_kv;
+        }
+        wants_prev
+    }
+
+    fn drop_last_revision(&mut self) {
+        self.findings.events.truncate(self.earlier_events);
+        self.findings.shares.retain_mut(|Share { numbers, .. }| {
+            numbers.truncate(numbers.partition_point(|number| *number < self.earlier_events));
+            !numbers.is_empty()
+        });
+    }
+
+    fn event(
+        &self,
+        rev: Rev,
+        kind: EventKind,
+        kv: &KeyValueRef<'_>,
+        value: &[u8],
+        wants_prev: bool,
+    ) -> Result<Event, Error> {
+        let created = kind == EventKind::Put && kv.create_revision == kv.mod_revision;
+        let prev_kv = if wants_prev && !created && rev.main > self.compact {
+            self.view.row_at(kv.key, rev.main - 1)?
+        } else {
+            None
+        };
+        let kv = match kind {
+            EventKind::Put => Bytes::copy_from_slice(value),
+            EventKind::Delete => KeyValueRef::deleted(kv.key, rev.main).encode_to_vec().into(),
+        };
+        Ok(Event { kind, kv, prev_kv })
+    }
+}

@@ -1,0 +1,324 @@
+//! How the work of the hub grows with the number of watchers, and whether very many of them get their events.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use api::key_value::KeyValueRef;
+use backend::Backend;
+use platform::MemDisk;
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::{Command, Create, Hub, Kind, Options, Response};
+use crate::Store;
+
+/// The work that the hub has done.
+#[derive(Debug, Default)]
+pub(super) struct Steps {
+    /// The rows that it has read.
+    pub(super) rows: usize,
+    /// How often it has moved or inspected a watcher.
+    pub(super) watchers: usize,
+}
+
+struct World {
+    backend: Backend,
+    store: Store,
+    hub: Hub,
+    now: Duration,
+    out: Vec<Response>,
+    /// The revisions of the events that each watcher has received, by its id.
+    heard: BTreeMap<i64, Vec<i64>>,
+    /// The watchers that a compaction has canceled.
+    compacted: Vec<i64>,
+}
+
+impl World {
+    fn new(options: Options) -> Self {
+        let sizes =
+            backend::Options { map_bytes: 1 << 20, alloc_bytes: 1 << 16, ..Default::default() };
+        let (mut backend, _) = Backend::open(MemDisk::new(), Path::new("db"), sizes).unwrap();
+        let (store, _) = Store::restore(&mut backend).unwrap();
+        let hub = Hub::new(options, store.reader());
+        let (heard, compacted) = Default::default();
+        Self { backend, store, hub, now: Duration::ZERO, out: Vec::new(), heard, compacted }
+    }
+
+    fn with_other_rows(rows: usize) -> Self {
+        let mut world = Self::new(Options::default());
+        world.put_others(rows);
+        world
+    }
+
+    /// Writes one revision, and returns it.
+    fn put(&mut self, keys: impl IntoIterator<Item = String>, bytes: usize) -> i64 {
+        let mut txn = self.store.begin(&mut self.backend, false);
+        for key in keys {
+            txn.put(key.as_bytes(), &vec![0; bytes], 0, false).unwrap();
+        }
+        let batch = txn.finish().unwrap();
+        self.hub.notify(&batch, &mut self.out);
+        batch.revision
+    }
+
+    fn put_others(&mut self, revisions: usize) {
+        for _ in 0..revisions {
+            self.put(["other".to_owned()], 1);
+        }
+    }
+
+    fn command(&mut self, command: Command) {
+        self.hub.command(command, &mut self.out);
+    }
+
+    /// Watches a prefix. The ids begin at 1.
+    fn watch(&mut self, stream: u64, id: usize, prefix: &str, start_revision: i64) {
+        self.command(Command::Create(Create {
+            stream,
+            watch_id: id as i64,
+            key: prefix.to_owned().into(),
+            range_end: format!("{prefix}~").into(),
+            start_revision,
+            ..Create::default()
+        }));
+    }
+
+    fn sync(&mut self) {
+        self.hub.sync(self.now, &mut self.out).unwrap();
+    }
+
+    /// Lets the clients read, and acknowledges each response.
+    fn read(&mut self) {
+        for Response { stream, watch_id, kind, .. } in std::mem::take(&mut self.out) {
+            match kind {
+                Kind::Events { events, .. } => {
+                    let rows = events.iter().map(|event| KeyValueRef::decode(&event.kv).unwrap());
+                    self.heard.entry(watch_id).or_default().extend(rows.map(|kv| kv.mod_revision));
+                }
+                Kind::Compacted { .. } => self.compacted.push(watch_id),
+                _ => {}
+            }
+            self.command(Command::Ack { stream, responses: 1 });
+        }
+    }
+
+    /// Runs the hub as the server does until no watcher is behind. The clients read only when it can do no more.
+    fn settle(&mut self) {
+        for _ in 0..100_000 {
+            self.sync();
+            if self.hub.has_work() {
+                continue;
+            }
+            if !self.out.is_empty() {
+                self.read();
+            } else if self.hub.stats().slow_watchers == 0 {
+                return;
+            } else {
+                let wait = self.hub.idle_time(self.now);
+                assert!(wait <= Duration::from_millis(100), "{wait:?}");
+                self.now += wait;
+            }
+        }
+        panic!("the watchers do not catch up");
+    }
+
+    /// How many calls of `sync` it takes until a watcher has an event. `between` runs before each.
+    fn syncs_until_heard(&mut self, id: i64, mut between: impl FnMut(&mut Self, usize)) -> usize {
+        let is_heard = |syncs: &usize| {
+            between(self, *syncs);
+            self.sync();
+            self.read();
+            self.heard.contains_key(&id)
+        };
+        (1..200).find(is_heard).expect("the watcher starves")
+    }
+}
+
+fn key(number: usize) -> String {
+    format!("k{number:06}")
+}
+
+/// Asserts that ten times the size takes at most twelve times the steps.
+#[track_caller]
+fn assert_linear(size: usize, steps: impl Fn(usize) -> usize) {
+    let (small, large) = (steps(size), steps(10 * size));
+    assert!(small > 0 && large <= 12 * small, "{small} steps, and then {large}");
+}
+
+#[test]
+fn watchers_that_resume_one_after_the_other_share_the_rows() {
+    for spread in [0, 7] {
+        assert_linear(200, |watchers| {
+            let mut world = World::with_other_rows(10 * watchers);
+            let revision = world.put((1..=watchers).map(key), 1);
+            for id in 1..=watchers {
+                let start = 2 + (id * 61 % watchers * spread) as i64;
+                world.watch(id as u64 % 10, id, &key(id), start);
+                if id % 10 == 0 {
+                    world.now += Duration::from_micros(200);
+                    world.sync();
+                    world.read();
+                }
+            }
+            world.settle();
+            assert!((1..=watchers).all(|id| world.heard[&(id as i64)] == [revision]));
+            world.hub.steps.rows + world.hub.steps.watchers
+        });
+    }
+}
+
+#[test]
+fn watchers_that_fall_behind_together_read_each_row_once() {
+    const WATCHERS: usize = 3000;
+    let mut world = World::new(Options::default());
+    (1..=WATCHERS).for_each(|id| world.watch(1, id, &key(id), 0));
+    world.read();
+    for id in (1..=WATCHERS).cycle().take(3 * WATCHERS) {
+        let mut txn = world.store.begin(&mut world.backend, false);
+        txn.put(key(id).as_bytes(), b"", 0, false).unwrap();
+        drop(txn.finish());
+    }
+    world.hub.skip_to_store();
+    world.settle();
+    assert_eq!(world.heard.values().flatten().count(), 3 * WATCHERS);
+    assert_eq!(world.hub.steps.rows, 3 * WATCHERS);
+}
+
+#[test]
+fn a_large_event_for_the_watchers_of_one_stream_moves_each_a_few_times() {
+    for is_live in [true, false] {
+        assert_linear(1000, |watchers| {
+            let mut world = World::new(Options::default());
+            if !is_live {
+                world.put([key(0)], 10_000);
+            }
+            (1..=watchers).for_each(|id| world.watch(1, id, &key(0), 2));
+            if is_live {
+                world.put([key(0)], 10_000);
+            }
+            world.settle();
+            assert!((1..=watchers).all(|id| world.heard[&(id as i64)] == [2]));
+            world.hub.steps.watchers
+        });
+    }
+}
+
+#[test]
+fn a_watcher_that_is_a_little_behind_does_not_wait_for_those_far_behind() {
+    let mut world = World::with_other_rows(20_000);
+    // One sweep has a watcher with many events, one has a quiet watcher, and the queue has a crowd.
+    (3..600).for_each(|id| world.watch(id as u64, id, "other", 2));
+    world.watch(1, 2, "quiet", 18_000);
+    world.sync();
+    world.sync();
+    let revision = world.put([key(1)], 1);
+    world.watch(1, 1, &key(1), revision - 10);
+    assert!(world.syncs_until_heard(1, |_, _| {}) <= 4);
+}
+
+#[test]
+fn neither_newcomers_nor_writes_starve_a_watcher() {
+    let mut world = World::with_other_rows(10_000);
+    world.put([key(1)], 1);
+    world.watch(1, 2, "quiet", 2);
+    world.sync();
+    world.watch(1, 1, &key(1), 2);
+    let syncs = world.syncs_until_heard(1, |world, syncs| {
+        world.now += Duration::from_millis(20);
+        world.watch(1, 2 + syncs, "quiet", 2);
+        world.put_others(4200);
+    });
+    assert!(syncs <= 20, "{syncs}");
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    /// Puts so many keys from the first on, with values of this size.
+    Put(usize, usize, usize),
+    PutOthers(usize),
+    /// Creates so many watchers, all of one key or each of its own, at this percentage of the history.
+    Watch(usize, bool, i64),
+    Cancel(usize),
+    Sync(usize),
+    Read,
+    /// Compacts this percentage of the history.
+    Compact(i64),
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let some = || prop_oneof![3 => 1usize..4, 1 => 500usize..700];
+    prop_oneof![
+        8 => (0usize..3, some(), 0usize..300).prop_map(|(a, b, c)| Step::Put(a, b, c)),
+        3 => (0usize..3000).prop_map(Step::PutOthers),
+        6 => (some(), any::<bool>(), 0i64..100).prop_map(|(a, b, c)| Step::Watch(a, b, c)),
+        2 => (0usize..1000).prop_map(Step::Cancel),
+        8 => (1usize..6).prop_map(Step::Sync),
+        3 => Just(Step::Read),
+        1 => (0i64..60).prop_map(Step::Compact),
+    ]
+}
+
+/// The stream of a watcher.
+fn stream_of(id: usize) -> u64 {
+    u64::from(id.is_multiple_of(5))
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(8))]
+
+    #[test]
+    fn very_many_watchers_of_a_long_history_get_each_event_once(steps in vec(step(), 30..60)) {
+        let mut world = World::new(Options { outstanding_bytes_max: 30_000, ..Options::default() });
+        let mut changes: BTreeMap<usize, Vec<i64>> = BTreeMap::new();
+        // The key and the start revision of each watcher.
+        let mut watchers = Vec::new();
+        let mut canceled = Vec::new();
+        for step in steps {
+            let part = |percent| 1 + world.store.revision() * percent / 100;
+            match step {
+                Step::Put(first, keys, bytes) => {
+                    let revision = world.put((first..first + keys).map(key), bytes);
+                    (first..first + keys).for_each(|key| changes.entry(key).or_default().push(revision));
+                }
+                Step::PutOthers(revisions) => world.put_others(revisions),
+                Step::Watch(count, is_one_key, percent) => {
+                    let start = part(percent);
+                    for number in 0..count {
+                        let watched = if is_one_key { 1 } else { number };
+                        let start = start + number as i64 % 3;
+                        watchers.push((watched, start));
+                        world.watch(stream_of(watchers.len()), watchers.len(), &key(watched), start);
+                    }
+                }
+                Step::Cancel(nth) => {
+                    for id in (1 + nth % 50..=watchers.len()).step_by(50) {
+                        canceled.push(id as i64);
+                        world.command(Command::Cancel { stream: stream_of(id), watch_id: id as i64 });
+                    }
+                }
+                Step::Sync(times) => (0..times).for_each(|_| world.sync()),
+                Step::Read => world.read(),
+                Step::Compact(percent) => {
+                    let revision = part(percent);
+                    if world.store.compact(&mut world.backend, revision).is_ok() {
+                        world.store.compaction_step(&mut world.backend, 1000).unwrap();
+                    }
+                }
+            }
+        }
+        world.settle();
+        for (id, (watched, start)) in (1..).zip(watchers) {
+            let all = changes.get(&watched).into_iter().flatten().copied();
+            let expected: Vec<i64> = all.filter(|revision| *revision >= start).collect();
+            let heard = world.heard.remove(&id).unwrap_or_default();
+            let is_compacted = world.compacted.contains(&id);
+            prop_assert!(!is_compacted || start < world.store.compact_revision());
+            if is_compacted || canceled.contains(&id) {
+                prop_assert!(expected.starts_with(&heard));
+            } else {
+                prop_assert_eq!(heard, expected);
+            }
+        }
+    }
+}
