@@ -6,7 +6,7 @@ use std::sync::Arc;
 use known_bugs::known_bug;
 
 use super::stream::StreamKey;
-use super::watcher::{ProgressNotice, WatcherKey};
+use super::watcher::WatcherKey;
 use super::{Hub, Kind, Response};
 use crate::{Event, EventBatch};
 
@@ -104,9 +104,7 @@ impl Hub {
         out: &mut Vec<Response>,
     ) {
         let watcher = &mut self.watchers[key];
-        if watcher.progress_notice == ProgressNotice::Due {
-            watcher.progress_notice = ProgressNotice::Skip;
-        }
+        watcher.has_had_events = true;
         let (prev_kv, fragment) = (watcher.prev_kv, watcher.fragment);
         let (stream, watch_id) = (watcher.stream, watcher.watch_id);
         let kind = Kind::Events { events, prev_kv, fragment };

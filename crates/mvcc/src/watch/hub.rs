@@ -11,7 +11,7 @@ use super::progress::Progress;
 use super::reserve::Reserve;
 use super::stream::{Stream, StreamKey};
 use super::sweep::Lanes;
-use super::watcher::{ProgressNotice, SyncState, Watcher, WatcherKey};
+use super::watcher::{SyncState, Watcher, WatcherKey};
 use super::{Command, Create, Kind, NO_WATCHER, Options, Refusal};
 use super::{Response, Stats, StreamId, WantPrev};
 use crate::Reader;
@@ -208,13 +208,13 @@ impl Hub {
             no_delete: create.no_delete,
             prev_kv: create.prev_kv,
             fragment: create.fragment,
-            progress_notice: match create.progress_notify {
-                true => ProgressNotice::Due,
-                false => ProgressNotice::Never,
-            },
+            has_had_events: false,
             state: SyncState::Queued,
         });
         self.streams[stream].watchers.insert(watch_id, watcher);
+        if create.progress_notify {
+            self.begin_notices(watcher);
+        }
         if create.prev_kv {
             self.want_prev.add();
         }
@@ -254,11 +254,12 @@ impl Hub {
         self.resuming.remove(&key);
         let mut stream = self.streams.remove(key);
         self.pending_events -= stream.acknowledge(u32::MAX, &mut self.reserve);
-        self.progress.remove_stream(key, stream.progress_deadline);
+        self.progress.remove_stream(key);
     }
 
     pub(super) fn remove_watcher(&mut self, key: WatcherKey) {
         self.leave(key);
+        self.end_notices(key);
         if self.watchers.remove(key).prev_kv {
             self.want_prev.remove();
         }

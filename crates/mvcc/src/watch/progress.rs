@@ -9,14 +9,14 @@ use known_bugs::known_bug;
 use rustc_hash::FxBuildHasher;
 
 use super::stream::StreamKey;
-use super::watcher::{ProgressNotice, SyncState, Watcher, WatcherKey};
+use super::watcher::{SyncState, Watcher, WatcherKey};
 use super::{Hub, Kind, NO_WATCHER, Options, Response, StreamId};
 
 /// The minimum interval of progress notices; more frequent ones would be too much load.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// The longest time between two checks of the hub's timers.
-const WAIT_MAX: Duration = Duration::from_millis(100);
+/// How long the hub waits for input if nothing is due.
+const WAIT_MAX: Duration = Duration::from_secs(3600);
 /// Progress notices that are due within this time share one wake-up.
 const WAIT_MIN: Duration = Duration::from_millis(5);
 
@@ -25,10 +25,10 @@ const WAIT_MIN: Duration = Duration::from_millis(5);
 pub(super) struct Progress {
     /// Streams with unanswered progress requests.
     asking: BTreeSet<StreamKey>,
-    /// When each stream's next progress notices are due.
+    /// When the next progress notices are due, for each stream whose watchers get some.
     deadlines: BTreeSet<(Duration, StreamKey)>,
-    /// Streams created since the last tick, which have no deadline yet.
-    new_streams: Vec<StreamKey>,
+    /// Streams that were created since the last tick, or have got their first watcher with progress notices.
+    unscheduled: BTreeSet<StreamKey>,
     streams_added: u64,
 }
 
@@ -43,18 +43,14 @@ impl Progress {
     }
 
     pub(super) fn add_stream(&mut self, stream: StreamKey) {
-        self.new_streams.push(stream);
+        self.unscheduled.insert(stream);
         self.streams_added += 1;
     }
 
-    pub(super) fn remove_stream(&mut self, stream: StreamKey, deadline: Option<Duration>) {
+    /// Removes a stream that has no watchers left.
+    pub(super) fn remove_stream(&mut self, stream: StreamKey) {
         self.asking.remove(&stream);
-        match deadline {
-            Some(deadline) => {
-                self.deadlines.remove(&(deadline, stream));
-            }
-            None => self.new_streams.retain(|other| *other != stream),
-        }
+        self.unscheduled.remove(&stream);
     }
 }
 
@@ -62,8 +58,8 @@ impl Hub {
     /// Sends the progress notices that are due. [`Hub::sync`] does this, too.
     pub fn tick(&mut self, now: Duration, out: &mut Vec<Response>) {
         self.lanes.end_pauses(now);
-        for stream in std::mem::take(&mut self.progress.new_streams) {
-            self.set_deadline(stream, now + self.streams[stream].progress_interval);
+        while let Some(stream) = self.progress.unscheduled.pop_first() {
+            self.set_deadline(stream, self.streams[stream].next_deadline(now));
         }
         while let Some(&(deadline, stream)) = self.progress.deadlines.first()
             && deadline <= now
@@ -78,17 +74,40 @@ impl Hub {
 
     fn set_deadline(&mut self, stream: StreamKey, deadline: Duration) {
         self.streams[stream].progress_deadline = Some(deadline);
-        self.progress.deadlines.insert((deadline, stream));
+        if !self.streams[stream].notified.is_empty() {
+            self.progress.deadlines.insert((deadline, stream));
+        }
     }
 
-    /// How long the caller may wait for input before it calls [`Hub::sync`]. A fixed time would delay notices by up to a whole
-    /// interval.
+    /// Lets a new watcher get progress notices.
+    pub(super) fn begin_notices(&mut self, key: WatcherKey) {
+        let Watcher { stream, watch_id, .. } = self.watchers[key];
+        let notified = &mut self.streams[stream].notified;
+        if notified.is_empty() {
+            self.progress.unscheduled.insert(stream);
+        }
+        notified.insert(watch_id, key);
+    }
+
+    /// Ends the progress notices of a watcher, if it gets any.
+    pub(super) fn end_notices(&mut self, key: WatcherKey) {
+        let watcher = &self.watchers[key];
+        let stream = &mut self.streams[watcher.stream];
+        stream.notified.remove(&watcher.watch_id);
+        if let Some(deadline) = stream.progress_deadline.filter(|_| stream.notified.is_empty()) {
+            self.progress.deadlines.remove(&(deadline, watcher.stream));
+        }
+    }
+
+    /// How long the caller may wait for input before it calls [`Hub::sync`]. It is an hour if nothing is due, so a change of
+    /// users must wake the caller as other input does.
     #[must_use]
     pub fn idle_time(&self, now: Duration) -> Duration {
         if self.has_work() {
             return Duration::ZERO;
         }
-        if !self.progress.new_streams.is_empty() {
+        // The users may have changed since the caller has looked, and no watcher catches up until the hub has them.
+        if !self.progress.unscheduled.is_empty() || self.needs_users() {
             return WAIT_MIN;
         }
         let notices = self.progress.deadlines.first().map(|(due, _)| *due);
@@ -98,20 +117,16 @@ impl Hub {
 
     /// Sends the notices of a stream that are due at a tick.
     fn send_notices(&mut self, stream: StreamKey, out: &mut Vec<Response>) {
-        let watchers: Vec<WatcherKey> = self.streams[stream].watchers.values().copied().collect();
+        let watchers: Vec<WatcherKey> = self.streams[stream].notified.values().copied().collect();
         for watcher in watchers {
             let watcher = &mut self.watchers[watcher];
-            match watcher.progress_notice {
-                ProgressNotice::Never => {}
-                ProgressNotice::Skip => watcher.progress_notice = ProgressNotice::Due,
-                ProgressNotice::Due => {
-                    let watch_id = watcher.watch_id;
-                    let starts_later = watcher.start_revision > self.revision;
-                    let is_up_to_date = watcher.is_up_to_date(self.revision);
-                    if !starts_later && is_up_to_date && !self.is_full(stream) {
-                        self.respond(stream, watch_id, self.revision, Kind::Progress, out);
-                    }
-                }
+            if std::mem::take(&mut watcher.has_had_events) {
+                continue;
+            }
+            let watch_id = watcher.watch_id;
+            let starts_later = watcher.start_revision > self.revision;
+            if !starts_later && watcher.is_up_to_date(self.revision) && !self.is_full(stream) {
+                self.respond(stream, watch_id, self.revision, Kind::Progress, out);
             }
         }
     }

@@ -15,6 +15,8 @@ pub(super) struct Stream {
     pub(super) id: StreamId,
     /// The watchers by their `watch_id`.
     pub(super) watchers: BTreeMap<i64, WatcherKey>,
+    /// Those of them that get progress notices.
+    pub(super) notified: BTreeMap<i64, WatcherKey>,
     next_watch_id: i64,
     unacknowledged: Unacknowledged,
     /// The stalled watchers, ordered by the first revision that they lack.
@@ -25,7 +27,7 @@ pub(super) struct Stream {
     pub(super) progress_requests: u32,
     /// The lowest revision that may answer the pending progress requests.
     pub(super) progress_revision: i64,
-    /// The interval of progress notices, and when the next ones are due.
+    /// The interval of progress notices, and when the next ones are due. That time may be past while no watcher gets them.
     pub(super) progress_interval: Duration,
     pub(super) progress_deadline: Option<Duration>,
 }
@@ -47,6 +49,7 @@ impl Stream {
         Self {
             id,
             watchers: BTreeMap::new(),
+            notified: BTreeMap::new(),
             next_watch_id: 0,
             unacknowledged: Unacknowledged::default(),
             stalled: BTreeSet::new(),
@@ -66,6 +69,15 @@ impl Stream {
         let watch_id = self.next_watch_id;
         self.next_watch_id = watch_id.wrapping_add(1);
         watch_id
+    }
+
+    /// The first time after `now` at which progress notices are due. The intervals count from the stream's beginning.
+    pub(super) fn next_deadline(&self, now: Duration) -> Duration {
+        let last = self.progress_deadline.unwrap_or(now);
+        let Some(late) = now.checked_sub(last) else { return last };
+        let passed = late.as_nanos() % self.progress_interval.as_nanos();
+        let passed = Duration::from_nanos(u64::try_from(passed).unwrap_or(u64::MAX));
+        now + (self.progress_interval - passed)
     }
 
     fn responses_max(&self, options: &Options) -> usize {

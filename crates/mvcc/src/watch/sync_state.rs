@@ -5,7 +5,7 @@ use std::ops::Bound;
 use known_bugs::known_bug;
 
 use super::stream::StreamKey;
-use super::watcher::{ProgressNotice, SyncState, WatcherKey};
+use super::watcher::{SyncState, WatcherKey};
 use super::{Hub, Kind, Response};
 use crate::Reader;
 
@@ -152,8 +152,8 @@ impl Hub {
     ) {
         let watcher = &mut self.watchers[key];
         watcher.state = SyncState::Compacted;
-        watcher.progress_notice = ProgressNotice::Never;
         let (stream, watch_id) = (watcher.stream, watcher.watch_id);
+        self.end_notices(key);
         self.respond(stream, watch_id, 0, Kind::Compacted { compact_revision }, out);
     }
 }

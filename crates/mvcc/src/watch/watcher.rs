@@ -24,17 +24,9 @@ pub(super) struct Watcher {
     pub(super) no_delete: bool,
     pub(super) prev_kv: bool,
     pub(super) fragment: bool,
-    pub(super) progress_notice: ProgressNotice,
+    /// Whether it has received events since the last tick of its stream. It then gets no progress notice at the next one.
+    pub(super) has_had_events: bool,
     pub(super) state: SyncState,
-}
-
-/// Whether a watcher gets a progress notice at the next tick of its stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ProgressNotice {
-    Never,
-    Due,
-    /// Not at the next tick, because it has received events since the last one.
-    Skip,
 }
 
 /// How far a watcher has got; see [`watch`](super).

@@ -290,20 +290,37 @@ fn no_watcher_catches_up_before_the_hub_knows_a_change_of_users() {
 }
 
 #[test]
-fn the_hub_wakes_for_the_next_progress_notice() {
-    let member = Member::open(MemDisk::new());
-    let progress_notify_interval = Duration::from_millis(130);
-    let options = Options { progress_notify_interval, ..Options::default() };
-    let mut hub = Hub::new(options, member.store.reader());
-    let mut out = Vec::new();
-    hub.command(Command::Create(Create { progress_notify: true, ..of_prefix(1, "k") }), &mut out);
-    let mut now = Duration::ZERO;
-    let mut wait = Duration::ZERO;
-    while out.len() < 2 {
-        wait = hub.idle_time(now);
-        assert!((5..=100).contains(&wait.as_millis()), "{wait:?}");
-        now += wait;
-        hub.sync(now, &mut out).expect("a sound store");
-    }
-    assert!(wait < Duration::from_millis(100), "the last wait ends with the interval");
+fn the_hub_wakes_only_for_progress_notices() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let progress_notify_interval = Duration::from_secs(10);
+    let mut world = World::with_options(Options { progress_notify_interval, ..Options::default() });
+    let idle_time = |world: &mut World, now| {
+        world.hub.sync(now, &mut world.out).expect("a sound store");
+        world.hub.idle_time(now)
+    };
+    assert_eq!(idle_time(&mut world, Duration::ZERO), HOUR);
+    world.watch(of_prefix(1, "k"));
+    world.watch(Create { progress_notify: true, ..of_prefix(1, "k") });
+    let interval = idle_time(&mut world, HOUR);
+    assert!((10_000..11_000).contains(&interval.as_millis()), "{interval:?}");
+    world.out.clear();
+    assert_eq!(idle_time(&mut world, HOUR + interval), interval);
+    assert!(matches!(world.out[..], [Response { watch_id: 1, kind: Kind::Progress, .. }]));
+
+    world.hub.command(Command::Cancel { stream: 1, watch_id: 1 }, &mut world.out);
+    assert_eq!(idle_time(&mut world, HOUR + interval), HOUR);
+
+    // The intervals of the stream have gone on in the meantime.
+    world.watch(Create { progress_notify: true, ..of_prefix(1, "k") });
+    let second = Duration::from_secs(1);
+    assert_eq!(idle_time(&mut world, HOUR + 50 * interval + second), interval - second);
+    world.hub.command(Command::Close { stream: 1 }, &mut world.out);
+    assert_eq!(idle_time(&mut world, HOUR + 50 * interval + second), HOUR);
+}
+
+#[test]
+fn the_hub_does_not_sleep_while_it_lacks_a_change_of_users() {
+    let mut world = World::with_users();
+    world.add_user("eve");
+    assert!(world.hub.idle_time(Duration::ZERO) < Duration::from_millis(100));
 }
