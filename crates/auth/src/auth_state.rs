@@ -1,49 +1,36 @@
 //! Users and roles in memory, at one revision.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use api::authpb::permission::Type;
-use api::authpb::{Permission, Role, User};
+use api::authpb::{Permission, User};
 use bytes::Bytes;
 
 use crate::Access;
 use crate::intervals::Intervals;
+use crate::role::Role;
+use crate::shared_map::SharedMap;
 
 /// The name of the role that may do everything, and of the user who must have this role.
 pub const ROOT: &str = "root";
+
+pub(crate) const ACCESSES: [Access; 2] = [Access::Read, Access::Write];
 
 /// All users and roles. A clone shares them with the original.
 #[derive(Clone, Default)]
 pub(crate) struct AuthState {
     pub(crate) is_enabled: bool,
     pub(crate) revision: u64,
-    pub(crate) users: BTreeMap<Bytes, Arc<Account>>,
-    pub(crate) roles: BTreeMap<Bytes, Arc<Role>>,
+    pub(crate) users: SharedMap<Bytes, Arc<Account>>,
+    pub(crate) roles: SharedMap<Bytes, Arc<Role>>,
+    /// The keys of the roles, for each [`Access`].
+    pub(crate) intervals: [Intervals; 2],
 }
 
-/// A user, with the merged permissions of the user's roles.
 pub(crate) struct Account {
     pub(crate) user: User,
     pub(crate) is_root: bool,
-    pub(crate) permissions: Arc<Permissions>,
-}
-
-/// The merged permissions of a set of roles.
-#[derive(Debug, Default, PartialEq)]
-pub(crate) struct Permissions {
-    pub(crate) read: Intervals,
-    pub(crate) write: Intervals,
-}
-
-impl Permissions {
-    pub(crate) fn of(&self, access: Access) -> &Intervals {
-        match access {
-            Access::Read => &self.read,
-            Access::Write => &self.write,
-        }
-    }
 }
 
 impl AuthState {
@@ -51,35 +38,39 @@ impl AuthState {
         self.users.get(name).map(Arc::as_ref)
     }
 
+    pub(crate) fn intervals(&self, access: Access) -> &Intervals {
+        &self.intervals[access as usize]
+    }
+
     /// Adds or replaces a user.
     pub(crate) fn put_user(&mut self, user: User) {
-        let permissions = Arc::new(self.merge(&user.roles));
-        self.put_account(user, permissions);
-    }
-
-    pub(crate) fn put_account(&mut self, user: User, permissions: Arc<Permissions>) {
         let is_root = user.roles.binary_search_by(|role| role[..].cmp(ROOT.as_bytes())).is_ok();
-        let account = Account { user, is_root, permissions };
-        self.users.insert(account.user.name.clone(), Arc::new(account));
+        self.users.insert(user.name.clone(), Arc::new(Account { user, is_root }));
     }
 
-    /// Merges the permissions of all users with this role again. Users with the same roles share the result.
-    pub(crate) fn refresh(&mut self, role: &[u8]) {
-        let mut merged: BTreeMap<&[Bytes], Arc<Permissions>> = BTreeMap::new();
-        let has_role = |account: &&Arc<Account>| account.user.roles.iter().any(|it| it == role);
-        let users = self.users.values().filter(has_role);
-        let users: Vec<Arc<Account>> = users.cloned().collect();
-        for account in &users {
-            let roles = account.user.roles.as_slice();
-            let permissions =
-                merged.entry(roles).or_insert_with(|| Arc::new(self.merge(roles))).clone();
-            self.put_account(account.user.clone(), permissions);
+    /// Adds or replaces a role, which has the permissions `gained` instead of `lost`. If any are lost, all of both are for
+    /// the same range.
+    pub(crate) fn put_role(&mut self, role: Role, lost: &[Permission], gained: &[Permission]) {
+        for access in ACCESSES {
+            let intervals = &mut self.intervals[access as usize];
+            let is_relevant = |permission: &Permission| allows(permission, access);
+            if gained.iter().any(is_relevant) {
+                intervals.add(&role.name, gained.iter().filter(|it| is_relevant(it)).cloned());
+            } else if let Some(lost) = lost.iter().find(|it| is_relevant(it))
+                && let Some((begin, end)) = intervals.take(&role.name, &lost.key)
+            {
+                // Other permissions may have been merged into the same interval.
+                let later = role.permissions(role.places_of(&begin).start..role.len());
+                let inside = later.take_while(|permission| end.is_after(&permission.key));
+                intervals.add(&role.name, inside.filter(is_relevant));
+            }
         }
+        self.roles.insert(role.name.clone(), Arc::new(role));
     }
 
-    fn merge(&self, roles: &[Bytes]) -> Permissions {
-        let of = |access| Intervals::new(self.permissions(roles, access));
-        Permissions { read: of(Access::Read), write: of(Access::Write) }
+    pub(crate) fn remove_role(&mut self, name: &Bytes) {
+        self.intervals.iter_mut().for_each(|intervals| intervals.remove_role(name));
+        self.roles.remove(name.clone());
     }
 
     /// The permissions of these roles for this kind of access, in the order in which they are stored. Roles that do not exist
@@ -88,9 +79,9 @@ impl AuthState {
         &self,
         roles: &[Bytes],
         access: Access,
-    ) -> impl Iterator<Item = &Permission> {
+    ) -> impl Iterator<Item = Permission> {
         let roles = roles.iter().filter_map(|role| self.roles.get(role));
-        roles.flat_map(|role| &role.key_permission).filter(move |it| allows(it, access))
+        roles.flat_map(|role| role.all_permissions()).filter(move |it| allows(it, access))
     }
 }
 
@@ -109,8 +100,8 @@ impl fmt::Debug for AuthState {
         f.debug_struct("AuthState")
             .field("is_enabled", &self.is_enabled)
             .field("revision", &self.revision)
-            .field("users", &self.users.keys())
-            .field("roles", &self.roles.keys())
+            .field("users", &self.users.keys().collect::<Vec<_>>())
+            .field("roles", &self.roles.keys().collect::<Vec<_>>())
             .finish()
     }
 }

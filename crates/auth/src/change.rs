@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::authpb::permission::Type;
-use api::authpb::{Permission, Role, User, UserAddOptions};
+use api::authpb::{Permission, User, UserAddOptions};
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
 use backend::{Backend, Bucket};
@@ -17,6 +17,7 @@ use crate::request::{
     Authenticate, ChangePassword, GrantPermission, NAME_BYTES_MAX, Named, RevokePermission,
     UserAdd, UserRole, decode_hash,
 };
+use crate::role::Role;
 use crate::store::{Answer, save_enabled, save_revision};
 use crate::{LogMessage, Token, TokenChange};
 
@@ -77,7 +78,7 @@ impl Change<'_> {
             }
             OpRef::AuthRoleGet(message) => {
                 let name = Named::decode(message)?.name;
-                return Ok(self.role(&name).map(permissions).map(Answer::RoleGet));
+                return Ok(self.role(&name).map(|role| permissions(&role)).map(Answer::RoleGet));
             }
             OpRef::AuthUserList(_) => {
                 return Ok(Ok(Answer::UserList(texts(self.state.users.keys()))));
@@ -173,11 +174,11 @@ impl Change<'_> {
             self.notes.push(LogMessage::RootUserKept);
             return Err(api::Error::InvalidAuthMgmt);
         }
-        let roles = self.user(name)?.roles;
+        let user = self.user(name)?;
         self.backend.delete(Bucket::AuthUsers, name);
-        self.changed().users.remove(name);
+        self.changed().users.remove(user.name);
         self.drop_tokens(name);
-        self.notes.push(LogMessage::UserDeleted(text(name), texts(&roles)));
+        self.notes.push(LogMessage::UserDeleted(text(name), texts(&user.roles)));
         Ok(())
     }
 
@@ -242,7 +243,7 @@ impl Change<'_> {
             return Err(api::Error::RoleAlreadyExist);
         }
         self.notes.push(LogMessage::RoleAdded(text(&request.name)));
-        self.put_role(Role { name: request.name, key_permission: Vec::new() });
+        self.put_role(Role::new(request.name), &[], &[]);
         Ok(())
     }
 
@@ -251,16 +252,16 @@ impl Change<'_> {
             self.notes.push(LogMessage::RootRoleKept);
             return Err(api::Error::InvalidAuthMgmt);
         }
-        self.role(name)?;
+        let role = self.role(name)?;
         self.backend.delete(Bucket::AuthRoles, name);
         let state = self.changed();
-        state.roles.remove(name);
-        let users: Vec<User> = state.users.values().map(|account| account.user.clone()).collect();
+        state.remove_role(&role.name);
+        let users = state.users.iter().map(|(_, account)| &account.user);
+        let users: Vec<User> = users.filter(|it| it.roles.contains(&role.name)).cloned().collect();
         for mut user in users {
-            if take_role(&mut user, name) {
-                self.store_user(&user);
-                Arc::make_mut(self.state).put_user(user);
-            }
+            take_role(&mut user, name);
+            self.store_user(&user);
+            Arc::make_mut(self.state).put_user(user);
         }
         self.notes.push(LogMessage::RoleDeleted(text(name)));
         Ok(())
@@ -271,26 +272,32 @@ impl Change<'_> {
         if !is_valid_range(&granted) {
             return Err(api::Error::InvalidAuthMgmt);
         }
-        let mut role = self.role(&request.role)?;
+        let role = self.role(&request.role)?;
         self.notes.push(LogMessage::PermissionGranted(text(&request.role), granted.clone()));
-        let permissions = &mut role.key_permission;
-        match replaced_by(permissions, &granted) {
-            Some(place) => permissions[place].perm_type = granted.perm_type,
-            None => permission_order::insert(permissions, granted),
+        let places = role.places_of(&granted.key);
+        let place = places.start;
+        match role.permissions(places).next().filter(|first| is_replaced_by(first, &granted)) {
+            Some(old) => {
+                let new = [Permission { perm_type: granted.perm_type, ..old.clone() }];
+                self.put_role(role.splice(place..place + 1, &new), &[old], &new);
+            }
+            None => {
+                self.put_role(permission_order::insert(&role, granted.clone()), &[], &[granted]);
+            }
         }
-        self.put_role(role);
         Ok(())
     }
 
     fn revoke_permission(&mut self, request: &RevokePermission) -> Result<()> {
-        let mut role = self.role(&request.role)?;
-        let before = role.key_permission.len();
-        role.key_permission
-            .retain(|permission| !is_same_range(permission, &request.key, &request.range_end));
-        if role.key_permission.len() == before {
+        let role = self.role(&request.role)?;
+        let places = role.places_of(&request.key);
+        let (lost, kept): (Vec<_>, Vec<_>) = role
+            .permissions(places.clone())
+            .partition(|permission| is_same_range(permission, &request.key, &request.range_end));
+        if lost.is_empty() {
             return Err(api::Error::PermissionNotGranted);
         }
-        self.put_role(role);
+        self.put_role(role.splice(places, &kept), &lost, &[]);
         let key = request.key.clone();
         let range_end = request.range_end.clone();
         self.notes.push(LogMessage::PermissionRevoked(text(&request.role), key, range_end));
@@ -302,9 +309,8 @@ impl Change<'_> {
         Ok(account.user.clone())
     }
 
-    fn role(&self, name: &[u8]) -> Result<Role> {
-        let role = self.state.roles.get(name).ok_or(api::Error::RoleNotFound)?;
-        Ok(Role::clone(role))
+    fn role(&self, name: &[u8]) -> Result<Arc<Role>> {
+        self.state.roles.get(name).cloned().ok_or(api::Error::RoleNotFound)
     }
 
     fn put_user(&mut self, user: User) {
@@ -316,12 +322,9 @@ impl Change<'_> {
         self.backend.put(Bucket::AuthUsers, &user.name, user.encode_to_vec().into());
     }
 
-    fn put_role(&mut self, role: Role) {
-        self.backend.put(Bucket::AuthRoles, &role.name, role.encode_to_vec().into());
-        let name = role.name.clone();
-        let state = self.changed();
-        state.roles.insert(role.name.clone(), Arc::new(role));
-        state.refresh(&name);
+    fn put_role(&mut self, role: Role, lost: &[Permission], gained: &[Permission]) {
+        self.backend.put(Bucket::AuthRoles, &role.name, role.row.clone());
+        self.changed().put_role(role, lost, gained);
     }
 
     /// Counts a change. The revision tells tokens that were issued before the change from later
@@ -366,9 +369,9 @@ fn texts<'a>(names: impl IntoIterator<Item = &'a Bytes>) -> Vec<String> {
 }
 
 /// The permissions of a role. The role root may do everything, whatever is stored for it.
-fn permissions(role: Role) -> Vec<Permission> {
+fn permissions(role: &Role) -> Vec<Permission> {
     if role.name != ROOT {
-        return role.key_permission;
+        return role.all_permissions().collect();
     }
     let perm_type = Type::Readwrite as i32;
     vec![Permission { perm_type, key: Bytes::new(), range_end: Bytes::from_static(&[0]) }]
@@ -385,13 +388,9 @@ fn take_role(user: &mut User, name: &[u8]) -> bool {
     user.roles.len() < before
 }
 
-/// The place of the permission that a grant replaces. As in etcd, only the first permission with the same key is compared.
-pub(crate) fn replaced_by(permissions: &[Permission], granted: &Permission) -> Option<usize> {
-    let place = permissions.partition_point(|permission| permission.key < granted.key);
-    let first = permissions.get(place)?;
-    let is_replaced = is_same_range(first, &granted.key, &granted.range_end)
-        || (known_bug!("7b8af95") && first.key == granted.key);
-    is_replaced.then_some(place)
+/// Whether a grant replaces the role's first permission with the same key. As in etcd, the others are not compared.
+pub(crate) fn is_replaced_by(first: &Permission, granted: &Permission) -> bool {
+    first.range_end == granted.range_end || known_bug!("7b8af95")
 }
 
 pub(crate) fn is_same_range(permission: &Permission, key: &[u8], range_end: &[u8]) -> bool {

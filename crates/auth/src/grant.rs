@@ -6,11 +6,9 @@
 
 use api::authpb::Permission;
 
-use crate::auth_state::allows;
-use crate::change::{is_same_range, is_valid_range, replaced_by};
-use crate::{Access, Reader};
-
-const ACCESSES: [Access; 2] = [Access::Read, Access::Write];
+use crate::Reader;
+use crate::auth_state::{ACCESSES, allows};
+use crate::change::{is_replaced_by, is_same_range, is_valid_range};
 
 /// What to propose for a grant. Whichever of the entries are committed, the role never has both the old and the new rights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,11 +26,10 @@ impl Reader {
     /// How to give `role` this permission in place of those that it has for the same range.
     #[must_use]
     pub fn plan_grant(&self, role: &str, granted: &Permission) -> GrantPlan {
-        let stored = self.stored_permissions(role);
+        let stored = self.stored_permissions(role, &granted.key);
         let is_for_range = |it: &&Permission| is_same_range(it, &granted.key, &granted.range_end);
-        let replaced = replaced_by(stored, granted);
-        let kept = stored.iter().enumerate().filter(|(place, _)| Some(*place) != replaced);
-        let mut kept = kept.map(|(_, permission)| permission).filter(is_for_range);
+        let is_replaced = stored.first().is_some_and(|first| is_replaced_by(first, granted));
+        let mut kept = stored.iter().skip(usize::from(is_replaced)).filter(is_for_range);
         let is_wider = |it: &Permission| {
             ACCESSES.into_iter().any(|access| allows(it, access) && !allows(granted, access))
         };
@@ -50,11 +47,13 @@ impl Reader {
     /// Whether exactly this permission is stored for `role`.
     #[must_use]
     pub fn has_permission(&self, role: &str, permission: &Permission) -> bool {
-        self.stored_permissions(role).contains(permission)
+        self.stored_permissions(role, &permission.key).contains(permission)
     }
 
-    fn stored_permissions(&self, role: &str) -> &[Permission] {
-        self.state.roles.get(role.as_bytes()).map_or(&[], |role| &role.key_permission)
+    /// The permissions of `role` that begin with `key`.
+    fn stored_permissions(&self, role: &str, key: &[u8]) -> Vec<Permission> {
+        let role = self.state.roles.get(role.as_bytes());
+        role.map_or_else(Vec::new, |role| role.permissions(role.places_of(key)).collect())
     }
 }
 
@@ -114,7 +113,7 @@ mod tests {
 
         /// The kinds of access that the role has for exactly the range of `like`.
         fn rights(&self, like: &Permission) -> [bool; 2] {
-            let stored = self.store.reader().stored_permissions(ROLE);
+            let stored = self.store.reader().stored_permissions(ROLE, &like.key);
             let same = || stored.iter().filter(|it| is_same_range(it, &like.key, &like.range_end));
             ACCESSES.map(|access| same().any(|it| allows(it, access)))
         }

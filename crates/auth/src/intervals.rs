@@ -1,64 +1,154 @@
-//! The keys that a user may read or write, as intervals that are merged once and searched for each
-//! request.
+//! The keys that roles may read or write, as intervals that are searched for each request.
+//!
+//! The intervals of one role are merged when it changes. etcd also merges those of all roles of a user, which takes memory
+//! for each permission of each user. Here a check goes from the end of one interval to the next, whichever role has it.
 
 use api::authpb::Permission;
 use bytes::Bytes;
+
+use crate::shared_map::{SharedMap, Value};
+
+/// For a user with up to this many roles, a check looks at each role.
+const FEW_ROLES: usize = 4;
 
 /// The keys from the first one up to the second, which is excluded. An empty second one means that
 /// the interval has no end.
 pub(crate) type Interval = (Bytes, Bytes);
 
-/// Intervals in ascending order, which neither overlap nor touch.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// Where an interval ends.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum End {
+    Before(Bytes),
+    Open,
+}
+
+impl End {
+    pub(crate) fn is_after(&self, key: &[u8]) -> bool {
+        !matches!(self, Self::Before(end) if end.as_ref() <= key)
+    }
+
+    /// Whether an interval with this end overlaps or touches a later one that begins at `key`.
+    fn reaches(&self, key: &[u8]) -> bool {
+        !matches!(self, Self::Before(end) if end.as_ref() < key)
+    }
+}
+
+impl Value for End {
+    fn outranks(&self, other: &Self) -> bool {
+        self > other
+    }
+}
+
+/// The intervals of all roles for one kind of access. Those of one role neither overlap nor touch.
+#[derive(Clone, Default)]
 pub(crate) struct Intervals {
-    merged: Vec<Interval>,
+    /// By role and first key.
+    by_role: SharedMap<(Bytes, Bytes), End>,
+    /// The same by first key and role, so that a check need not look at each of many roles.
+    by_key: SharedMap<(Bytes, Bytes), End>,
 }
 
 impl Intervals {
-    /// Merges the intervals of permissions, which may come in any order.
-    pub(crate) fn new<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Self {
-        let mut intervals: Vec<Interval> = permissions.map(interval).filter(has_keys).collect();
-        intervals.sort_unstable();
-        let mut merged: Vec<Interval> = Vec::new();
-        for (begin, end) in intervals {
-            match merged.last_mut() {
-                Some((_, last)) if last.is_empty() || begin <= *last => {
-                    if !last.is_empty() && (end.is_empty() || end > *last) {
-                        *last = end;
-                    }
+    /// Adds the keys of some permissions to a role.
+    pub(crate) fn add(&mut self, role: &Bytes, permissions: impl Iterator<Item = Permission>) {
+        let mut intervals = permissions.filter_map(|permission| keys_of(&permission)).peekable();
+        while let Some((begin, mut end)) = intervals.next() {
+            while let Some((_, next_end)) =
+                intervals.next_if(|(next, _)| begin <= *next && end.reaches(next))
+            {
+                end = end.max(next_end);
+            }
+            // A slice would keep the role's row in memory after the next change.
+            if let End::Before(end) = &mut end {
+                *end = Bytes::copy_from_slice(end);
+            }
+            self.join(role, Bytes::copy_from_slice(&begin), end);
+        }
+    }
+
+    /// Adds an interval, which absorbs those of the role that it overlaps or touches.
+    fn join(&mut self, role: &Bytes, mut begin: Bytes, mut end: End) {
+        while let Some((other_begin, other_end)) = self.last(role, |other| end.reaches(other))
+            && other_end.reaches(&begin)
+        {
+            let other_begin = other_begin.clone();
+            end = end.max(other_end.clone());
+            self.remove(role, &other_begin);
+            begin = begin.min(other_begin);
+        }
+        self.by_role.insert((role.clone(), begin.clone()), end.clone());
+        self.by_key.insert((begin, role.clone()), end);
+    }
+
+    /// Removes and returns the role's interval that contains `key`.
+    pub(crate) fn take(&mut self, role: &Bytes, key: &[u8]) -> Option<(Bytes, End)> {
+        let (begin, end) = self.containing(role, key)?;
+        let (begin, end) = (begin.clone(), end.clone());
+        self.remove(role, &begin);
+        Some((begin, end))
+    }
+
+    pub(crate) fn remove_role(&mut self, role: &Bytes) {
+        while let Some((begin, _)) = self.last(role, |_| true) {
+            self.remove(role, &begin.clone());
+        }
+    }
+
+    fn remove(&mut self, role: &Bytes, begin: &Bytes) {
+        self.by_role.remove((role.clone(), begin.clone()));
+        self.by_key.remove((begin.clone(), role.clone()));
+    }
+
+    /// The role's last interval whose first key `is_early`.
+    fn last(&self, role: &Bytes, is_early: impl Fn(&[u8]) -> bool) -> Option<(&Bytes, &End)> {
+        let ((owner, begin), end) = self.by_role.last(|(owner, begin)| {
+            let order = owner.cmp(role);
+            order.is_lt() || order.is_eq() && is_early(begin)
+        })?;
+        (owner == role).then_some((begin, end))
+    }
+
+    fn containing(&self, role: &Bytes, key: &[u8]) -> Option<(&Bytes, &End)> {
+        self.last(role, |begin| begin <= key).filter(|(_, end)| end.is_after(key))
+    }
+
+    /// The end of an interval that contains `key` and belongs to one of `roles`, which are sorted.
+    ///
+    /// The search looks at the given roles or at the roles that have the key, whichever are fewer.
+    pub(crate) fn end(&self, roles: &[Bytes], key: &[u8]) -> Option<&End> {
+        if roles.len() > FEW_ROLES {
+            let mut containing =
+                self.by_key.select(|(begin, _)| begin.as_ref() <= key, |end| end.is_after(key));
+            for _ in roles {
+                let ((_, role), end) = containing.next()?;
+                if roles.binary_search(role).is_ok() {
+                    return Some(end);
                 }
-                _ => merged.push((begin, end)),
             }
         }
-        Self { merged }
+        roles.iter().filter_map(|role| self.containing(role, key)).map(|(_, end)| end).max()
     }
 
-    /// The end of the last interval that begins at or before this key.
-    fn last_end(&self, key: &[u8]) -> Option<&Bytes> {
-        let after = self.merged.partition_point(|(begin, _)| begin.as_ref() <= key);
-        Some(&self.merged.get(after.checked_sub(1)?)?.1)
-    }
-
-    /// The end of the interval that contains `key`; `None` if the interval has no end.
-    pub(crate) fn end(&self, key: &[u8]) -> Option<&[u8]> {
-        self.last_end(key).map(Bytes::as_ref).filter(|end| !end.is_empty())
-    }
-
-    /// Whether a single interval contains all keys of a requested range.
-    pub(crate) fn cover(&self, key: &[u8], range_end: &[u8]) -> bool {
-        let Some(end) = self.last_end(key) else { return false };
-        match range_end {
-            _ if end.is_empty() => true,
-            [] => key < end.as_ref(),
-            [0] => false,
-            range_end => key < end.as_ref() && range_end <= end.as_ref(),
+    /// Whether these roles together have all keys of a requested range.
+    pub(crate) fn cover(&self, roles: &[Bytes], key: &[u8], range_end: &[u8]) -> bool {
+        let mut from = key;
+        loop {
+            match self.end(roles, from) {
+                None => return false,
+                Some(End::Before(end)) if range_end == [0] || end.as_ref() < range_end => {
+                    from = end
+                }
+                Some(_) => return true,
+            }
         }
     }
 }
 
-/// Whether an interval contains any keys. Old releases accept permissions for empty ranges.
-fn has_keys((begin, end): &Interval) -> bool {
-    !begin.is_empty() && (end.is_empty() || begin < end)
+/// The interval of a permission, unless it has no keys. Old releases accept permissions for empty ranges.
+fn keys_of(permission: &Permission) -> Option<(Bytes, End)> {
+    let (begin, end) = interval(permission);
+    let end = if end.is_empty() { End::Open } else { End::Before(end) };
+    (!begin.is_empty() && end.is_after(&begin)).then_some((begin, end))
 }
 
 /// The interval of keys that a permission is for.
@@ -70,4 +160,51 @@ pub(crate) fn interval(permission: &Permission) -> Interval {
         _ => range_end.clone(),
     };
     (key.clone(), end)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shared_map::tests::steps;
+
+    fn key(number: usize) -> Bytes {
+        format!("{number:05}").into()
+    }
+
+    fn grant(intervals: &mut Intervals, role: usize, [begin, end]: [usize; 2]) {
+        let permission = Permission { perm_type: 0, key: key(begin), range_end: key(end) };
+        intervals.add(&key(role), [permission].into_iter());
+    }
+
+    #[test]
+    fn ten_times_the_roles_or_permissions_take_less_than_twice_the_steps() {
+        let measure = |size: usize| {
+            let (large, shared) = (size, 3 * size);
+            let mut intervals = Intervals::default();
+            for number in 0..size {
+                grant(&mut intervals, number, [2 * number, 2 * number + 1]);
+                grant(&mut intervals, number, [shared, shared + 1]);
+                grant(&mut intervals, large, [2 * number, 2 * number + 1]);
+            }
+            let all: Vec<Bytes> = (0..size).map(key).collect();
+            let check = |roles: &[Bytes], first: usize, step: usize, expected: bool| {
+                let mut keys =
+                    (0..size).step_by(size / 50).map(|number| key(first + step * number));
+                steps(|| assert!(keys.all(|key| intervals.cover(roles, &key, &[]) == expected)))
+            };
+            [
+                check(&all, 0, 2, true),
+                check(&all, 1, 2, false),
+                check(&all, shared, 0, true),
+                check(&all[size - 2 * FEW_ROLES..], shared, 0, true),
+                check(&[key(large)], 0, 2, true),
+                steps(|| grant(&mut intervals, large, [size + 1, size + 2])),
+            ]
+        };
+        let (small, large) = (measure(300), measure(3000));
+        assert!(
+            small.iter().zip(large).all(|(small, large)| large < 2 * small),
+            "{small:?} {large:?}"
+        );
+    }
 }

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! entry --Store::apply--> rows of auth, authUsers, authRoles
-//!                         Reader: one revision of users and roles, their permissions merged
+//!                         Reader: one revision of users and roles, with the keys of each role
 //!                         TokenChange --> Tokens of this member
 //! ```
 
@@ -20,6 +20,8 @@ mod log_message;
 mod permission_order;
 mod reader;
 mod request;
+mod role;
+mod shared_map;
 mod store;
 mod token;
 mod tokens;

@@ -6,21 +6,23 @@
 
 use api::authpb::Permission;
 
+use crate::role::Role;
+
 /// Up to this length, Go uses insertion sort, which keeps the order of equal elements.
 const INSERTION_MAX: usize = 12;
 /// From this length on, Go moves a single misplaced element by insertion, with the same effect.
 const SHIFTING_MIN: usize = 50;
 
-/// Adds a permission to a sorted list, as etcd does.
-pub(crate) fn insert(permissions: &mut Vec<Permission>, new: Permission) {
-    let place = permissions.partition_point(|permission| permission.key <= new.key);
-    let len = permissions.len() + 1;
+/// The role with one more permission, in the order of etcd.
+pub(crate) fn insert(role: &Role, new: Permission) -> Role {
+    let place = role.places_of(&new.key).end;
+    let len = role.len() + 1;
     if place + 1 == len || len <= INSERTION_MAX || len >= SHIFTING_MIN {
-        permissions.insert(place, new);
-    } else {
-        permissions.push(new);
-        Quicksort(permissions).sort(0, len);
+        return role.splice(place..place, &[new]);
     }
+    let mut permissions: Vec<Permission> = role.all_permissions().chain([new]).collect();
+    Quicksort(&mut permissions).sort(0, len);
+    role.splice(0..role.len(), &permissions)
 }
 
 struct Quicksort<'a>(&'a mut [Permission]);

@@ -12,7 +12,7 @@ use known_bugs::known_bug;
 
 use crate::auth_state::{Account, AuthState};
 use crate::interval_tree::{Ties, Tree};
-use crate::intervals;
+use crate::intervals::{self, End};
 use crate::{Access, Identity};
 
 /// Users and roles at one revision, for use on any thread. Cloning it is cheap.
@@ -160,7 +160,7 @@ impl Checks<'_> {
         let account = self.account.ok_or(Error::PermissionDenied)?;
         let range_end = if known_bug!("73499") && range_end == [0] { &[] } else { range_end };
         let is_permitted = account.is_root
-            || account.permissions.of(access).cover(key, range_end)
+            || self.state.intervals(access).cover(&account.user.roles, key, range_end)
                 && (!is_reversed(key, range_end)
                     || self.tree(account, access).meets(key, range_end));
         if is_permitted { Ok(()) } else { Err(Error::PermissionDenied) }
@@ -171,7 +171,7 @@ impl Checks<'_> {
         let tree = if access == Access::Read { read } else { write };
         tree.get_or_init(|| {
             let permissions = self.state.permissions(&account.user.roles, access);
-            Tree::new(permissions.map(intervals::interval), self.ties)
+            Tree::new(permissions.map(|it| intervals::interval(&it)), self.ties)
         })
     }
 
@@ -192,10 +192,10 @@ impl Checks<'_> {
         let mut from: &[u8] = &[];
         while let Some(key) = next(from) {
             self.keys(access, key, &[])?;
-            let permitted = self.account.map(|account| account.permissions.of(access));
-            match permitted.and_then(|permitted| permitted.end(key)) {
-                Some(end) => from = end,
-                None => break,
+            let roles = self.account.map_or(&[][..], |account| &account.user.roles);
+            match self.state.intervals(access).end(roles, key) {
+                Some(End::Before(end)) => from = end,
+                Some(End::Open) | None => break,
             }
         }
         Ok(())

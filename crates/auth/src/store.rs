@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use api::authpb::{Permission, Role, User};
+use api::authpb::{self, Permission, User};
 use api::internal::OpRef;
 use backend::{Backend, Bucket};
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use prost::{DecodeError, Message};
 
 use crate::auth_state::AuthState;
 use crate::change::Change;
+use crate::role::Role;
 use crate::{LogMessage, Reader, Token, TokenChange};
 
 const ENABLED_KEY: &[u8] = b"authEnabled";
@@ -82,15 +83,13 @@ impl Store {
         let revision = backend.get(Bucket::Auth, REVISION_KEY)?.unwrap_or_default();
         let revision = revision.first_chunk().copied().map_or(0, u64::from_be_bytes);
         let mut state = AuthState { is_enabled, revision, ..AuthState::default() };
-        for role in rows::<Role>(backend, Bucket::AuthRoles, "authpb.Role")? {
-            state.roles.insert(role.name.clone(), Arc::new(role));
+        for stored in rows::<authpb::Role>(backend, Bucket::AuthRoles, "authpb.Role")? {
+            let role = Role::new(stored.name).splice(0..0, &stored.key_permission);
+            let gained = if known_bug!("14409") { &[] } else { &stored.key_permission[..] };
+            state.put_role(role, &[], gained);
         }
         for user in rows::<User>(backend, Bucket::AuthUsers, "authpb.User")? {
-            if known_bug!("14409") {
-                state.put_account(user, Arc::default());
-            } else {
-                state.put_user(user);
-            }
+            state.put_user(user);
         }
         if revision == 0 {
             state.revision = REVISION_FIRST;

@@ -1,0 +1,75 @@
+//! A role in memory.
+
+use std::ops::Range;
+
+use api::authpb::{self, Permission};
+use bytes::Bytes;
+use prost::Message;
+use prost::encoding::message;
+
+/// The number of the field `keyPermission` of `authpb.Role`.
+const PERMISSION_FIELD: u32 = 2;
+
+/// A role as its row, with the permissions in the order of their keys.
+///
+/// Each change stores the whole row, as in etcd. It encodes only the permissions that change, and copies the other bytes.
+pub(crate) struct Role {
+    pub(crate) name: Bytes,
+    pub(crate) row: Bytes,
+    /// Where the field of each permission begins in the row, and then the row's length.
+    offsets: Vec<usize>,
+}
+
+impl Role {
+    /// A role without permissions.
+    pub(crate) fn new(name: Bytes) -> Self {
+        let row = authpb::Role { name: name.clone(), key_permission: Vec::new() }.encode_to_vec();
+        Self { name, offsets: vec![row.len()], row: row.into() }
+    }
+
+    /// The number of permissions.
+    pub(crate) fn len(&self) -> usize {
+        self.offsets.len() - 1
+    }
+
+    /// The permissions at these places. Their keys are slices of the row, so whatever outlasts the role must copy them.
+    pub(crate) fn permissions(&self, places: Range<usize>) -> impl Iterator<Item = Permission> {
+        places.map(|place| self.decode(self.offsets[place]))
+    }
+
+    pub(crate) fn all_permissions(&self) -> impl Iterator<Item = Permission> {
+        self.permissions(0..self.len())
+    }
+
+    fn decode(&self, offset: usize) -> Permission {
+        // The field's number takes one byte.
+        Permission::decode_length_delimited(self.row.slice(offset + 1..))
+            .expect("`splice` has encoded a permission here")
+    }
+
+    /// The places of the permissions with this key. If there is none, the range is empty and lies where one would be.
+    pub(crate) fn places_of(&self, key: &[u8]) -> Range<usize> {
+        let offsets = &self.offsets[..self.len()];
+        let first = offsets.partition_point(|offset| self.decode(*offset).key < *key);
+        first..first + offsets[first..].partition_point(|offset| self.decode(*offset).key == key)
+    }
+
+    /// This role with `new` instead of the permissions at these places.
+    pub(crate) fn splice(&self, places: Range<usize>, new: &[Permission]) -> Self {
+        let (head, tail) = (self.offsets[places.start], self.offsets[places.end]);
+        let moved_tail = head + message::encoded_len_repeated(PERMISSION_FIELD, new);
+        let mut row = Vec::with_capacity(moved_tail + self.row.len() - tail);
+        let mut offsets = Vec::with_capacity(self.offsets.len() - places.len() + new.len());
+        row.extend_from_slice(&self.row[..head]);
+        offsets.extend_from_slice(&self.offsets[..places.start]);
+        for permission in new {
+            offsets.push(row.len());
+            message::encode(PERMISSION_FIELD, permission, &mut row);
+        }
+        row.extend_from_slice(&self.row[tail..]);
+        // Checks for overflow would keep this loop from being vectorised.
+        let shift = moved_tail.wrapping_sub(tail);
+        offsets.extend(self.offsets[places.end..].iter().map(|offset| offset.wrapping_add(shift)));
+        Self { name: self.name.clone(), row: row.into(), offsets }
+    }
+}
