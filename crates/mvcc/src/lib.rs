@@ -21,6 +21,8 @@ mod rev;
 mod shared;
 mod sort;
 mod store;
+#[cfg(test)]
+mod tests;
 mod txn;
 mod view;
 pub mod watch;

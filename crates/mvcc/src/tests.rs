@@ -1,0 +1,163 @@
+//! Tests that the cost of a request grows no faster than its job. Most compare a store with one of ten times the size.
+
+use std::path::Path;
+
+use backend::Backend;
+use platform::MemDisk;
+
+use crate::meter::{Cost, measure};
+use crate::{RangeArgs, SortOrder, SortTarget, Store, WriteTxn};
+
+const SIZES: [usize; 2] = [2000, 20_000];
+
+struct Member {
+    backend: Backend,
+    store: Store,
+}
+
+fn key(number: usize) -> Vec<u8> {
+    format!("k/{number:08}").into_bytes()
+}
+
+fn all() -> RangeArgs<'static> {
+    RangeArgs { key: b"k/", range_end: b"k0", ..RangeArgs::default() }
+}
+
+impl Member {
+    /// A member with so many keys, each created at a revision of its own.
+    fn with(keys: usize) -> Self {
+        let (mut backend, _) =
+            Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default())
+                .expect("the backend opens");
+        let (store, _) = Store::restore(&mut backend).expect("an empty store");
+        let mut member = Self { backend, store };
+        for number in 0..keys {
+            member.put(&key(number), (number * 7919 % keys).to_string().as_bytes());
+        }
+        member
+    }
+
+    fn write(&mut self, change: impl FnOnce(&mut WriteTxn<'_>)) -> Cost {
+        measure(|| {
+            let mut txn = self.store.begin(&mut self.backend, false);
+            change(&mut txn);
+            assert!(txn.finish().is_some());
+        })
+    }
+
+    fn put(&mut self, key: &[u8], value: &[u8]) {
+        self.write(|txn| drop(txn.put(key, value, 0, false).expect("a put")));
+    }
+
+    fn delete(&mut self, key: &[u8], range_end: &[u8]) -> Cost {
+        self.write(|txn| drop(txn.delete_range(key, range_end, false).expect("a deletion")))
+    }
+
+    /// The cost of a range that returns so many rows.
+    fn range(&self, args: &RangeArgs<'_>, expected_rows: usize) -> Cost {
+        let reader = self.store.reader();
+        let mut rows = 0;
+        let cost = measure(|| {
+            reader.range(args, |_| rows += 1).expect("a range");
+        });
+        assert_eq!(rows, expected_rows, "{args:?}");
+        cost
+    }
+}
+
+/// The tree is deeper at ten times the size, and the leaves at the ends of a range are more or less full.
+#[track_caller]
+fn assert_similar_steps([small, large]: [Cost; 2]) {
+    assert!(large.steps < 2 * small.steps, "{} steps, then {}", small.steps, large.steps);
+}
+
+/// Members in which only three keys in the middle are not deleted.
+fn members_with_tombstones() -> [Member; 2] {
+    SIZES.map(|keys| {
+        let mut member = Member::with(keys);
+        member.delete(&key(0), &key(keys / 2));
+        member.delete(&key(keys / 2 + 3), &key(keys));
+        member
+    })
+}
+
+#[test]
+fn a_range_skips_deleted_keys() {
+    let mut members = members_with_tombstones();
+    for member in &mut members {
+        member.put(&key(7), b"");
+    }
+    for (args, rows) in [
+        (RangeArgs { limit: 1, ..all() }, 1),
+        (RangeArgs { limit: 1, sort_order: SortOrder::Descend, ..all() }, 1),
+        (RangeArgs { limit: 1, sort_target: SortTarget::Create, ..all() }, 1),
+        (RangeArgs { keys_only: true, ..all() }, 3),
+    ] {
+        assert_similar_steps(members.each_ref().map(|member| {
+            member.range(&RangeArgs { revision: member.store.revision() - 1, ..args }, rows)
+        }));
+    }
+    assert!(members.iter().all(|member| member.store.reader().is_short(&all())));
+}
+
+#[test]
+fn a_deletion_skips_deleted_keys() {
+    assert_similar_steps(members_with_tombstones().map(|mut member| member.delete(b"k/", b"k0")));
+}
+
+#[test]
+fn the_last_keys_are_found_from_the_end() {
+    let args = RangeArgs { limit: 10, sort_order: SortOrder::Descend, ..all() };
+    assert_similar_steps(SIZES.map(|keys| Member::with(keys).range(&args, 10)));
+}
+
+#[test]
+fn a_sort_takes_one_pass_and_the_memory_that_its_limit_needs() {
+    let members = SIZES.map(Member::with);
+    for sort_target in [SortTarget::Version, SortTarget::Create, SortTarget::Mod, SortTarget::Value]
+    {
+        for (sort_order, keys_only) in [(SortOrder::Ascend, false), (SortOrder::Descend, true)] {
+            let args = RangeArgs { limit: 10, sort_target, sort_order, keys_only, ..all() };
+            let [small, large] = members.each_ref().map(|member| member.range(&args, 10));
+            assert!(large.peak_bytes < 2 * small.peak_bytes, "{small:?}, {large:?}: {args:?}");
+            assert!(large.steps < 3 * SIZES[1], "{large:?}: {args:?}");
+            assert!(large.decoded <= SIZES[1] + 10, "{large:?}: {args:?}");
+        }
+    }
+}
+
+#[test]
+fn a_sort_by_value_without_a_limit_decodes_each_row_once() {
+    let args = RangeArgs { sort_target: SortTarget::Value, ..all() };
+    assert_eq!(Member::with(SIZES[0]).range(&args, SIZES[0]).decoded, SIZES[0]);
+}
+
+#[test]
+fn an_old_revision_is_found_without_reading_the_history_of_its_key() {
+    assert_similar_steps(SIZES.map(|puts| {
+        let mut member = Member::with(0);
+        (0..puts).for_each(|_| member.put(b"k", b""));
+        let revision = member.store.revision();
+        member.delete(b"k", b"");
+        member.range(&RangeArgs { key: b"k", revision, ..RangeArgs::default() }, 1)
+    }));
+}
+
+#[test]
+fn a_deletion_changes_each_leaf_at_once() {
+    let keys = SIZES[1];
+    let cost = Member::with(keys).delete(b"k/", b"k0");
+    assert!(cost.moved_bytes < 10 * keys && cost.allocations < keys / 16, "{cost:?}");
+}
+
+/// The revocation of a lease deletes its keys in this way.
+#[test]
+fn the_deletion_of_a_single_key_takes_few_allocations() {
+    let keys: Vec<_> = (0..SIZES[0]).map(key).collect();
+    let cost = Member::with(keys.len()).write(|txn| {
+        for key in &keys {
+            txn.delete_range(key, b"", false).expect("a deletion");
+        }
+    });
+    assert!(cost.allocations < 4 * keys.len(), "{cost:?}");
+}
