@@ -211,7 +211,7 @@ impl Hub {
             has_had_events: false,
             state: SyncState::Queued,
         });
-        self.streams[stream].watchers.insert(watch_id, watcher);
+        self.streams[stream].add_watcher(watcher, &self.watchers[watcher]);
         if create.progress_notify {
             self.begin_notices(watcher);
         }

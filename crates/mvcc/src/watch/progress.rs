@@ -137,7 +137,7 @@ impl Hub {
         };
         // If a watcher of the stream is behind, the request is not answered, as in etcd. If all are synced but the hub's
         // revision is older than the store's, the answer waits until the hub has caught up; etcd has no such state.
-        if self.active_watchers(stream).all(Watcher::is_synced) || known_bug!("15695") {
+        if self.streams[stream].is_synced() || known_bug!("15695") {
             let current = self.reader.current_revision();
             let asking = &mut self.streams[stream];
             asking.progress_requests = asking.progress_requests.saturating_add(1);
@@ -152,6 +152,8 @@ impl Hub {
     fn active_watchers(&self, stream: StreamKey) -> impl Iterator<Item = &Watcher> {
         let watchers = self.streams[stream].watchers.values();
         let watchers = watchers.map(|watcher| &self.watchers[*watcher]);
+        #[cfg(test)]
+        let watchers = watchers.inspect(|_| self.steps.count_watcher());
         watchers.filter(|watcher| watcher.state != SyncState::Compacted)
     }
 
@@ -172,14 +174,19 @@ impl Hub {
     /// Answers the progress requests of a stream. Returns false if some have to wait. Requests are dropped if the stream has
     /// no watchers or if one of them starts at a later revision.
     fn answer_stream_progress(&mut self, stream: StreamKey, out: &mut Vec<Response>) -> bool {
-        let asked_for = self.streams[stream].progress_revision;
-        let starts_later = |watcher: &Watcher| watcher.start_revision > asked_for;
-        let has_none = self.active_watchers(stream).next().is_none();
-        if has_none || self.active_watchers(stream).any(starts_later) {
+        let asking = &self.streams[stream];
+        let asked_for = asking.progress_revision;
+        // The watchers are inspected only if one was created with a revision that is still to come.
+        let starts_later = asking.start_revision_max > asked_for
+            && self.active_watchers(stream).any(|watcher| watcher.start_revision > asked_for);
+        if asking.compacted == asking.watchers.len() || starts_later {
             return true;
         }
-        let is_up_to_date =
-            self.active_watchers(stream).all(|watcher| watcher.is_up_to_date(self.revision));
+        let is_up_to_date = asking.is_synced()
+            && (asking.min_revision_max <= self.revision + 1
+                || self
+                    .active_watchers(stream)
+                    .all(|watcher| watcher.is_up_to_date(self.revision)));
         if !(is_up_to_date || known_bug!("15695")) || self.revision < asked_for {
             return false;
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::reserve::{Loans, Reserve};
-use super::watcher::WatcherKey;
+use super::watcher::{Watcher, WatcherKey};
 use super::{Kind, Options, Response, StreamId};
 
 /// The key of a stream in [`Hub::streams`](super::Hub). It is used again after the stream was closed.
@@ -17,6 +17,12 @@ pub(super) struct Stream {
     pub(super) watchers: BTreeMap<i64, WatcherKey>,
     /// Those of them that get progress notices.
     pub(super) notified: BTreeMap<i64, WatcherKey>,
+    /// How many of them are synced, and how many a compaction has canceled.
+    pub(super) synced: usize,
+    pub(super) compacted: usize,
+    /// The highest `start_revision` and `min_revision` with which a watcher was created.
+    pub(super) start_revision_max: i64,
+    pub(super) min_revision_max: i64,
     next_watch_id: i64,
     unacknowledged: Unacknowledged,
     /// The stalled watchers, ordered by the first revision that they lack.
@@ -50,6 +56,10 @@ impl Stream {
             id,
             watchers: BTreeMap::new(),
             notified: BTreeMap::new(),
+            synced: 0,
+            compacted: 0,
+            start_revision_max: 0,
+            min_revision_max: 0,
             next_watch_id: 0,
             unacknowledged: Unacknowledged::default(),
             stalled: BTreeSet::new(),
@@ -59,6 +69,17 @@ impl Stream {
             progress_interval,
             progress_deadline: None,
         }
+    }
+
+    pub(super) fn add_watcher(&mut self, key: WatcherKey, watcher: &Watcher) {
+        self.watchers.insert(watcher.watch_id, key);
+        self.start_revision_max = self.start_revision_max.max(watcher.start_revision);
+        self.min_revision_max = self.min_revision_max.max(watcher.min_revision);
+    }
+
+    /// Whether all watchers are synced, except those that a compaction has canceled.
+    pub(super) fn is_synced(&self) -> bool {
+        self.synced + self.compacted == self.watchers.len()
     }
 
     /// Chooses an id for a new watcher.

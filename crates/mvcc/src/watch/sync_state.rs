@@ -67,18 +67,18 @@ impl Hub {
         let watcher = &mut self.watchers[key];
         assert!(watcher.min_revision > self.revision, "a synced watcher is not behind");
         watcher.state = SyncState::Synced(self.synced.add(&watcher.keys, key));
+        self.streams[watcher.stream].synced += 1;
     }
 
     /// Takes a watcher from where its state says that it is. The caller must give it a new state, or remove it.
     pub(super) fn leave(&mut self, key: WatcherKey) {
         #[cfg(test)]
-        {
-            self.steps.watchers += 1;
-        }
+        self.steps.count_watcher();
         let watcher = &self.watchers[key];
         let place = (watcher.min_revision, key);
         match watcher.state {
             SyncState::Synced(position) => {
+                self.streams[watcher.stream].synced -= 1;
                 if let Some(moved) = self.synced.remove(&watcher.keys, position) {
                     self.watchers[moved].state = SyncState::Synced(position);
                 }
@@ -89,7 +89,7 @@ impl Hub {
                 self.streams[watcher.stream].stalled.remove(&place);
                 self.stalled -= 1;
             }
-            SyncState::Compacted => {}
+            SyncState::Compacted => self.streams[watcher.stream].compacted -= 1,
         }
     }
 
@@ -153,6 +153,7 @@ impl Hub {
         let watcher = &mut self.watchers[key];
         watcher.state = SyncState::Compacted;
         let (stream, watch_id) = (watcher.stream, watcher.watch_id);
+        self.streams[stream].compacted += 1;
         self.end_notices(key);
         self.respond(stream, watch_id, 0, Kind::Compacted { compact_revision }, out);
     }

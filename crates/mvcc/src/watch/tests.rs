@@ -1,5 +1,6 @@
 //! How the work of the hub grows with the number of watchers, and whether very many of them get their events.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -19,7 +20,13 @@ pub(super) struct Steps {
     /// The rows that it has read.
     pub(super) rows: usize,
     /// How often it has moved or inspected a watcher.
-    pub(super) watchers: usize,
+    watchers: Cell<usize>,
+}
+
+impl Steps {
+    pub(super) fn count_watcher(&self) {
+        self.watchers.set(self.watchers.get() + 1);
+    }
 }
 
 struct World {
@@ -163,7 +170,7 @@ fn watchers_that_resume_one_after_the_other_share_the_rows() {
             }
             world.settle();
             assert!((1..=watchers).all(|id| world.heard[&(id as i64)] == [revision]));
-            world.hub.steps.rows + world.hub.steps.watchers
+            world.hub.steps.rows + world.hub.steps.watchers.get()
         });
     }
 }
@@ -199,7 +206,7 @@ fn a_large_event_for_the_watchers_of_one_stream_moves_each_a_few_times() {
             }
             world.settle();
             assert!((1..=watchers).all(|id| world.heard[&(id as i64)] == [2]));
-            world.hub.steps.watchers
+            world.hub.steps.watchers.get()
         });
     }
 }
@@ -230,6 +237,18 @@ fn neither_newcomers_nor_writes_starve_a_watcher() {
         world.put_others(4200);
     });
     assert!(syncs <= 20, "{syncs}");
+}
+
+#[test]
+fn a_progress_request_does_not_inspect_the_watchers() {
+    for watchers in [100, 1000] {
+        let mut world = World::with_other_rows(1);
+        (1..=watchers).for_each(|id| world.watch(1, id, &key(id), 0));
+        world.read();
+        world.command(Command::Progress { stream: 1 });
+        assert!(matches!(world.out[..], [Response { revision: 2, kind: Kind::Progress, .. }]));
+        assert_eq!(world.hub.steps.watchers.get(), 0);
+    }
 }
 
 #[derive(Clone, Debug)]
