@@ -9,7 +9,6 @@ use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::mpsc;
 
 use crate::renewals::RenewalsBody;
-use crate::stream_writer::StreamBody;
 
 /// A body that is sent.
 #[derive(Debug)]
@@ -18,8 +17,6 @@ pub(crate) enum OutBody {
     Full(Option<Bytes>),
     /// Parts that are read from elsewhere as they are sent. An error breaks the connection.
     Parts(mpsc::Receiver<io::Result<Bytes>>),
-    /// Messages for as long as the connection lives.
-    Stream(Box<StreamBody>),
     /// The first results of renewals, and those that are still to come.
     Renewals(Option<Bytes>, RenewalsBody),
 }
@@ -47,9 +44,6 @@ impl Body for OutBody {
             Self::Parts(parts) => {
                 parts.poll_recv(cx).map(|part| part.map(|part| part.map(Frame::data)))
             }
-            Self::Stream(stream) => {
-                stream.poll_part(cx).map(|part| part.map(|part| Ok(Frame::data(part))))
-            }
             Self::Renewals(first, rest) => {
                 let part =
                     if first.is_some() { Poll::Ready(first.take()) } else { rest.poll_part(cx) };
@@ -67,7 +61,7 @@ impl Body for OutBody {
             Self::Full(bytes) => {
                 SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
             }
-            Self::Parts(_) | Self::Stream(_) | Self::Renewals(..) => SizeHint::default(),
+            Self::Parts(_) | Self::Renewals(..) => SizeHint::default(),
         }
     }
 }

@@ -9,6 +9,7 @@ use http::header::{CONTENT_TYPE, HOST, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
+use hyper_util::rt::TokioIo;
 use tokio::task::AbortHandle;
 
 use crate::Config;
@@ -47,7 +48,7 @@ impl ClientConnection {
         let connection = connect(url, tls, dial_timeout).await?;
         let host = if url.is_unix() { "localhost" } else { url.address() };
         let host = HeaderValue::from_str(host).map_err(io::Error::other)?;
-        let io = Timed::new(connection, write_timeout);
+        let io = TokioIo::new(Timed::new(connection, write_timeout));
         let (sender, connection) =
             http1::Builder::new().handshake(io).await.map_err(io::Error::other)?;
         let driver = tokio::spawn(async move {

@@ -54,6 +54,8 @@ pub trait Owner: Send + Sync + 'static {
 
     /// What other members must know about this one before they take its next messages. It travels ahead of them on each
     /// connection, whenever it has changed, in a form that etcd ignores. It should be short.
+    ///
+    /// [`Transport::send`](crate::Transport::send) calls this on the thread of its caller.
     fn introduction(&self) -> Bytes {
         Bytes::new()
     }

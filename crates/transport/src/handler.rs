@@ -1,7 +1,10 @@
 //! The peer port: serves connections of other members, and finds the page for each request.
 
 use std::convert::Infallible;
+use std::future::{pending, poll_fn};
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use api::page::PeerPage;
@@ -10,8 +13,9 @@ use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::TokioTimer;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::debug;
 
@@ -19,6 +23,7 @@ use crate::event::Caller;
 use crate::io::{Connection, Timed};
 use crate::response::{Page, TEXT, content, error, redirect, with_cluster_id, wrong_method};
 use crate::shared::Shared;
+use crate::stream_writer::Requested;
 use crate::{donation, pages, probe, raft_pages, renewals, snapshot};
 
 /// How long a connection may be idle, or take to send a request's head, unless the read timeout is longer. Members probe each
@@ -27,62 +32,83 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves one connection until it ends or the transport stops. While it carries a database, it is served on the thread
 /// `snapshots`. It returns with the next other request, because etcd uses the same connection for raft's messages.
+///
+/// A request for a stream takes the connection out of hyper for good.
 pub(crate) async fn serve(shared: Arc<Shared>, connection: Box<dyn Connection>, caller: Caller) {
     let (has_snapshot, mut changes) = watch::channel(false);
     let mut serving =
         Box::pin(serve_requests(Arc::clone(&shared), connection, caller, has_snapshot));
-    while run_until(&mut serving, &mut changes, true).await {
+    let stream = loop {
+        if let Some(stream) = run_until(&mut serving, &mut changes, true).await {
+            break stream;
+        }
         let moved = shared.snapshots.spawn(async move {
-            run_until(&mut serving, &mut changes, false).await.then_some((serving, changes))
+            (run_until(&mut serving, &mut changes, false).await, serving, changes)
         });
-        let Ok(Some(back)) = moved.await else { return };
-        (serving, changes) = back;
+        match moved.await {
+            Ok((Some(stream), ..)) => break stream,
+            Ok((None, back, flag)) => (serving, changes) = (back, flag),
+            Err(_) => return,
+        }
+    };
+    if let Some((requested, connection)) = stream
+        && let Err(err) = requested.serve(connection).await
+    {
+        debug!(error = %err, "a connection of a peer ended");
     }
 }
 
-/// Runs `serving` until `flag` has the value `wanted`. Returns false if it ends before that.
-async fn run_until(
-    serving: impl Future<Output = ()>,
+/// Runs `serving` until `flag` has the value `wanted`. Returns its result if it ends before that.
+async fn run_until<T>(
+    serving: impl Future<Output = T>,
     flag: &mut watch::Receiver<bool>,
     wanted: bool,
-) -> bool {
+) -> Option<T> {
     tokio::select! {
         biased;
-        changed = flag.wait_for(|value| *value == wanted) => changed.is_ok(),
-        () = serving => false,
+        true = async { flag.wait_for(|value| *value == wanted).await.is_ok() } => None,
+        result = serving => Some(result),
     }
 }
 
+/// Answers requests until the connection ends, or until a request for a stream is accepted, which is returned unanswered.
 async fn serve_requests(
     shared: Arc<Shared>,
     connection: Box<dyn Connection>,
     caller: Caller,
     has_snapshot: watch::Sender<bool>,
-) {
-    let io = Timed::new(connection, shared.config.write_timeout);
+) -> Option<(Requested, Timed)> {
+    let io = TokioIo::new(Timed::new(connection, shared.config.write_timeout));
     let mut stopped = shared.stopped.subscribe();
+    let stream = Mutex::new(None);
     let service = service_fn(|request: Request<Incoming>| {
-        let (shared, caller) = (Arc::clone(&shared), &caller);
+        let (shared, caller, stream) = (Arc::clone(&shared), &caller, &stream);
         let path = request.uri().path();
         let is_snapshot = path.starts_with(snapshot::PATH) || path == PeerPage::Database.path();
         has_snapshot.send_if_modified(|was| std::mem::replace(was, is_snapshot) != is_snapshot);
-        async move { Ok::<_, Infallible>(answer(&shared, request, caller).await) }
+        async move { Ok::<_, Infallible>(answer(&shared, request, caller, stream).await) }
     });
-    let serving = http1::Builder::new()
+    let mut serving = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT.max(shared.config.read_timeout))
         .serve_connection(io, service);
-    tokio::pin!(serving);
-    let result = tokio::select! {
-        result = &mut serving => result,
-        () = until_stopped(&mut stopped) => {
-            serving.as_mut().graceful_shutdown();
-            serving.await
+    let mut stop = pin!(until_stopped(&mut stopped));
+    let mut is_stopped = false;
+    let result = poll_fn(|cx| {
+        if !is_stopped && stop.as_mut().poll(cx).is_ready() {
+            is_stopped = true;
+            Pin::new(&mut serving).graceful_shutdown();
         }
-    };
-    if let Err(err) = result {
-        debug!(error = %err, "a connection of a peer ended");
-    }
+        match Pin::new(&mut serving).poll(cx) {
+            Poll::Ready(result) => Poll::Ready(result.map(|()| None)),
+            Poll::Pending => {
+                stream.lock().take().map_or(Poll::Pending, |it| Poll::Ready(Ok(Some(it))))
+            }
+        }
+    });
+    let result =
+        result.await.inspect_err(|err| debug!(error = %err, "a connection of a peer ended"));
+    Some((result.ok()??, serving.into_parts().io.into_inner()))
 }
 
 async fn until_stopped(stopped: &mut watch::Receiver<bool>) {
@@ -90,7 +116,13 @@ async fn until_stopped(stopped: &mut watch::Receiver<bool>) {
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }
 
-async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, caller: &Caller) -> Page {
+/// Never returns for a request for a stream that is accepted, but puts that request into `stream`.
+async fn answer(
+    shared: &Arc<Shared>,
+    request: Request<Incoming>,
+    caller: &Caller,
+    stream: &Mutex<Option<Requested>>,
+) -> Page {
     let (head, mut body) = request.into_parts();
     let (method, path) = (&head.method, head.uri.path());
     if let Some(location) = api::path::redirect(path, head.uri.query()) {
@@ -111,7 +143,13 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, caller: &Calle
             }
             with_cluster_id(shared, raft_pages::message(shared, &head.headers, &mut body).await)
         }
-        PeerPage::Stream => raft_pages::stream(shared, method, &head.headers, rest),
+        PeerPage::Stream => match raft_pages::stream(shared, &head, rest) {
+            Ok(requested) => {
+                *stream.lock() = Some(requested);
+                pending().await
+            }
+            Err(page) => *page,
+        },
         PeerPage::ResumeSnapshot if method == Method::GET => {
             raft_pages::snapshot_offset(shared, &head.headers)
         }

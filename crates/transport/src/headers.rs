@@ -74,6 +74,22 @@ pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
+/// Encodes the head of a request or a response.
+pub(crate) fn head(first_line: &str, headers: &HeaderMap) -> Vec<u8> {
+    let mut head = format!("{first_line}\r\n").into_bytes();
+    for (name, value) in headers {
+        head.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
+    }
+    head.extend_from_slice(b"\r\n");
+    head
+}
+
+/// The items of all headers `name`, which are lists with commas.
+pub(crate) fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+    let values = headers.get_all(name).into_iter();
+    values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
+}
+
 /// Reads an id as etcd writes it: hexadecimal.
 pub(crate) fn parse_id(text: &str) -> Option<u64> {
     // Rust's parser would accept a sign.

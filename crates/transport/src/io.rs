@@ -1,4 +1,4 @@
-//! Adapts connections to hyper, and adds deadlines to writes.
+//! Adds deadlines to the writes of connections.
 //!
 //! Anything that reads and writes bytes can be a [`Connection`]: a socket, or TLS over one.
 
@@ -9,9 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use hyper::rt::ReadBufCursor;
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 /// A connection to or from a peer, of whatever kind.
@@ -57,17 +55,17 @@ impl Timed {
     }
 }
 
-impl hyper::rt::Read for Timed {
+impl AsyncRead for Timed {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        cursor: ReadBufCursor<'_>,
+        buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        hyper::rt::Read::poll_read(Pin::new(&mut TokioIo::new(&mut self.connection)), cx, cursor)
+        Pin::new(&mut self.connection).poll_read(cx, buffer)
     }
 }
 
-impl hyper::rt::Write for Timed {
+impl AsyncWrite for Timed {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -1,9 +1,10 @@
 //! The network between members, compatible with etcd's rafthttp: streams, pipeline, snapshots, probes and the peer
 //! port.
 //!
-//! A [`Transport`] is made from a [`Config`] and runs on the thread `peers`. [`Transport::send`] never waits. An
-//! [`Owner`] takes each [`Event`] and [`Request`] that arrives. The transport routes messages without interpreting
-//! them, and peers cannot decide how much memory it uses. `cargo xtask peers` runs it against etcd.
+//! A [`Transport`] is made from a [`Config`] and runs on the thread `peers`. [`Transport::send`] writes to the
+//! streams on the calling thread, and never waits. An [`Owner`] takes each [`Event`] and [`Request`] that arrives. The
+//! transport routes messages without interpreting them, and peers cannot decide how much memory it uses.
+//! `cargo xtask peers` runs it against etcd.
 //!
 //! ```text
 //! consensus --send--> Peer -+- msgapp stream (the peer has asked for it) --> MsgApp
@@ -31,6 +32,7 @@ mod connect;
 mod connections;
 mod donation;
 mod event;
+mod grid;
 mod handler;
 mod headers;
 mod incoming;

@@ -9,6 +9,7 @@ use http::{HeaderValue, Method, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
 
 use crate::accept::open_socket;
 use crate::headers::{self, CLUSTER_ID, MIN_CLUSTER_VERSION, RAFT_TO, SERVER_FROM, SERVER_VERSION};
@@ -83,7 +84,8 @@ pub async fn decline_or_donate(
         }
     };
     let answer = async {
-        let io = Timed::new(open_socket(tls, socket, tls.is_some()).await?.0, DEFAULT_IO_TIMEOUT);
+        let (connection, _) = open_socket(tls, socket, tls.is_some()).await?;
+        let io = TokioIo::new(Timed::new(connection, DEFAULT_IO_TIMEOUT));
         http1::Builder::new().keep_alive(false).serve_connection(io, service_fn(page)).await.ok()
     };
     // If this fails, the other side asks again.

@@ -158,7 +158,7 @@ impl Peer {
     }
 
     /// Queues a message for a stream or for the pipeline. If the queue is full, the message is dropped and the peer is
-    /// reported as unreachable.
+    /// reported as unreachable. [`Peer::flush`] must follow.
     pub(crate) fn send(&self, message: Message) {
         let (msg_type, from) = (message.msg_type, message.from);
         let mut name = "pipeline";
@@ -204,6 +204,12 @@ impl Peer {
             "dropped internal Raft message since sending buffer is full"
         );
         self.metrics().peer_sent_failures_total.with_label_values(&[&to]).inc();
+    }
+
+    /// Writes the messages that were queued for the streams.
+    pub(crate) fn flush(&self) {
+        self.appends.flush(&self.shared);
+        self.messages.flush(&self.shared);
     }
 
     pub(crate) fn deactivate(&self, failure: Failure, reason: &dyn Display) {

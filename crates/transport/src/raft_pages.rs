@@ -4,9 +4,12 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use data_encoding::BASE64;
-use http::header::HeaderValue;
-use http::{HeaderMap, Method, Response, StatusCode};
+use http::header::{CONNECTION, DATE, HeaderValue, TRANSFER_ENCODING};
+use http::request::Parts;
+use http::{HeaderMap, Method, Response, StatusCode, Version};
 use hyper::body::Incoming;
+use jiff::Timestamp;
+use jiff::fmt::rfc2822::DateTimePrinter;
 use raft::Message;
 use tracing::{debug, warn};
 
@@ -15,11 +18,12 @@ use crate::codec::MESSAGE_BYTES_MAX;
 use crate::headers;
 use crate::hex;
 use crate::incoming::read_body;
+use crate::peer::Peer;
 use crate::response::{Early, Page, early, error, no_content, with_cluster_id, wrong_method};
 use crate::shared::{MessageOutcome, Shared};
 use crate::snapshot::receive;
 use crate::snapshot::resume::{self, Standing, Transfer};
-use crate::stream_writer::StreamType;
+use crate::stream_writer::{Requested, StreamType};
 
 /// Checks the version, the cluster and the introduction of the sender. Remembers the URLs of a sender that is not known yet.
 /// Returns the introduction.
@@ -118,24 +122,46 @@ pub(crate) fn snapshot_offset(shared: &Arc<Shared>, headers: &HeaderMap) -> Page
     }
 }
 
-/// `/raft/stream/`: a peer requests a stream. The body of the response does not end.
+/// `/raft/stream/`: a peer requests a stream. The error is the response that refuses it.
 pub(crate) fn stream(
     shared: &Arc<Shared>,
-    method: &Method,
-    headers: &HeaderMap,
+    request: &Parts,
     rest: &str,
-) -> Page {
-    if method != Method::GET {
-        return wrong_method(Some("GET"));
+) -> Result<Requested, Early> {
+    if request.method != Method::GET {
+        return Err(Box::new(wrong_method(Some("GET"))));
     }
-    let mut page = open_stream(shared, headers, rest).unwrap_or_else(|page| *page);
-    if let Ok(version) = HeaderValue::from_str(&shared.config.version) {
-        page.headers_mut().insert(headers::SERVER_VERSION, version);
+    let identified = |mut page: Page| {
+        if let Ok(version) = HeaderValue::from_str(&shared.config.version) {
+            page.headers_mut().insert(headers::SERVER_VERSION, version);
+        }
+        with_cluster_id(shared, page)
+    };
+    let (peer, stream) =
+        find_stream(shared, &request.headers, rest).map_err(|page| Box::new(identified(*page)))?;
+    let mut page = identified(Response::new(OutBody::empty()));
+    let fields = page.headers_mut();
+    let is_chunked = request.version != Version::HTTP_10;
+    if is_chunked {
+        fields.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
-    with_cluster_id(shared, page)
+    if headers::items(&request.headers, CONNECTION).any(|it| it.eq_ignore_ascii_case(b"close")) {
+        fields.insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    let date = DateTimePrinter::new().timestamp_to_rfc9110_string(&Timestamp::now());
+    if let Some(date) = date.ok().and_then(|date| date.parse().ok()) {
+        fields.insert(DATE, date);
+    }
+    let head =
+        headers::head(if is_chunked { "HTTP/1.1 200 OK" } else { "HTTP/1.0 200 OK" }, fields);
+    Ok(Requested { peer, stream, head, is_chunked })
 }
 
-fn open_stream(shared: &Arc<Shared>, headers: &HeaderMap, rest: &str) -> Result<Page, Early> {
+fn find_stream(
+    shared: &Arc<Shared>,
+    headers: &HeaderMap,
+    rest: &str,
+) -> Result<(Arc<Peer>, StreamType), Early> {
     let local = hex(shared.config.id);
     headers::check(&shared.config, &shared.mismatches, headers)
         .map_err(|why| early(StatusCode::PRECONDITION_FAILED, &why.to_string()))?;
@@ -190,6 +216,5 @@ fn open_stream(shared: &Arc<Shared>, headers: &HeaderMap, rest: &str) -> Result<
         );
         return Err(early(StatusCode::PRECONDITION_FAILED, "to field mismatch"));
     }
-    let body = peer.writer(stream).attach(&peer, stream);
-    Ok(Response::new(OutBody::Stream(Box::new(body))))
+    Ok((peer, stream))
 }

@@ -12,6 +12,7 @@ use tracing::{info, warn};
 
 use crate::Config;
 use crate::event::{Event, Owner};
+use crate::grid::Grid;
 use crate::hex;
 use crate::metrics::Metrics;
 use crate::mismatch::Mismatches;
@@ -35,6 +36,8 @@ pub(crate) struct Shared {
     pub(crate) handle: Handle,
     /// The runtime of the thread `snapshots`.
     pub(crate) snapshots: Handle,
+    /// When streams send link heartbeats and check their read timeouts.
+    pub(crate) heartbeats: Grid,
     pub(crate) latest_transfer: Latest,
     pub(crate) members: RwLock<Members>,
     pub(crate) mismatches: Mismatches,

@@ -1,31 +1,45 @@
 //! The sending side of a stream: the peer has requested it, and the body of the response carries the messages.
 //!
-//! There is no task for this. hyper polls the body when the socket can take more, and gets all messages that were
-//! queued in the meantime as one part.
+//! The thread that sends messages also writes them to the connection, so no other thread has to wake. The stream's task writes
+//! what that thread leaves, sends link heartbeats, and notices the end of the connection.
+//!
+//! A thread that writes takes the [`Wire`] out of the stream's state, and gives it back afterwards. So no lock of the stream is
+//! held during a write or a call of the owner, and a thread that finds the wire gone just leaves its messages in the queue.
 
+mod wire;
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::task::{Context, Poll};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Waker};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use raft::Message;
-use tokio::sync::mpsc;
-use tokio::sync::mpsc::error::TrySendError;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio::task::coop::unconstrained;
+use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::{info, warn};
 
-use crate::codec::{AppendEncoder, MessageEncoder, link_heartbeat};
+use self::wire::Wire;
+use crate::codec::link_heartbeat;
+use crate::config::DEFAULT_IO_TIMEOUT;
 use crate::event::Event;
 use crate::hex;
+use crate::io::Timed;
 use crate::peer::Peer;
+use crate::shared::Shared;
 use crate::status::Failure;
 
 /// The most messages that wait for a stream.
 pub const STREAM_MESSAGES_MAX: usize = 4096;
 
-/// The size from which on no more messages are added to a part.
+/// The size from which on no more messages are added to a part. A larger message is left to the stream's task.
 const PART_BYTES: usize = 64 << 10;
+
+/// An empty queue keeps room for this many messages.
+const KEPT_MESSAGES_MAX: usize = 256;
 
 /// The two kinds of streams. Between two members there is one of each kind in each direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,38 +67,23 @@ impl StreamType {
     }
 }
 
-/// The queue of messages for a stream, while the peer has the stream open.
-#[derive(Debug, Default)]
-pub(crate) struct Writer(Mutex<Option<Attached>>);
-
-/// How a stream ends. [`Writer`] sets it, and [`StreamBody`] reads it.
-#[derive(Debug, Default)]
-struct Ending(AtomicU8);
-
-impl Ending {
-    /// This side has not ended the stream. If the body is dropped now, the connection was lost.
-    const NONE: u8 = 0;
-    /// The stream ends after the messages in the queue.
-    const DRAINED: u8 = 1;
-    /// The stream ends at once.
-    const CUT: u8 = 2;
-
-    fn get(&self) -> u8 {
-        self.0.load(Ordering::Acquire)
-    }
-}
-
+/// A peer's request for a stream that was accepted.
 #[derive(Debug)]
-struct Attached {
-    messages: mpsc::Sender<Message>,
-    ending: Arc<Ending>,
+pub(crate) struct Requested {
+    pub(crate) peer: Arc<Peer>,
+    pub(crate) stream: StreamType,
+    /// The head of the response.
+    pub(crate) head: Vec<u8>,
+    /// False for HTTP/1.0, in which a body ends with its connection.
+    pub(crate) is_chunked: bool,
 }
 
-impl Attached {
-    fn end(self, how: u8) {
-        // Stored before the sender is dropped, because the body must not take the end of the queue for a lost
-        // connection.
-        self.ending.0.store(how, Ordering::Release);
+impl Requested {
+    /// Answers the request, and serves the stream until it ends. A stream of the same kind that is still open is closed.
+    pub(crate) async fn serve(self, connection: Timed) -> io::Result<()> {
+        let task = Task::attach(self, connection);
+        let mut heartbeat = pin!(sleep_until(task.peer.shared().heartbeats.after(Instant::now())));
+        poll_fn(|cx| task.poll(cx, heartbeat.as_mut())).await
     }
 }
 
@@ -97,165 +96,266 @@ pub(crate) enum Sent {
     NotAttached(Message),
 }
 
+/// Takes the messages for one kind of stream, while the peer has such a stream open.
+#[derive(Debug, Default)]
+pub(crate) struct Writer {
+    slot: Mutex<Slot>,
+    /// Whether a message was queued since the last [`Writer::flush`].
+    is_touched: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Slot {
+    attached: Option<Arc<Stream>>,
+    is_finished: bool,
+}
+
 impl Writer {
+    /// Queues a message. [`Writer::flush`] must follow.
     pub(crate) fn send(&self, message: Message) -> Sent {
-        let attached = self.0.lock();
-        let Some(Attached { messages, .. }) = &*attached else { return Sent::NotAttached(message) };
-        match messages.try_send(message) {
-            Ok(()) => Sent::Yes,
-            Err(TrySendError::Full(_)) => Sent::Full,
-            Err(TrySendError::Closed(message)) => Sent::NotAttached(message),
+        let slot = self.slot.lock();
+        let Some(stream) = &slot.attached else { return Sent::NotAttached(message) };
+        let mut state = stream.0.lock();
+        if state.messages.len() >= STREAM_MESSAGES_MAX {
+            return Sent::Full;
+        }
+        state.messages.push_back(message);
+        self.is_touched.store(true, Ordering::Release);
+        Sent::Yes
+    }
+
+    /// Writes one part of the queued messages without waiting, and leaves the rest to the stream's task.
+    pub(crate) fn flush(&self, shared: &Shared) {
+        if !self.is_touched.swap(false, Ordering::AcqRel) {
+            return;
+        }
+        let stream = self.slot.lock().attached.clone();
+        if let Some(stream) = stream {
+            stream.flush(shared);
         }
     }
 
     pub(crate) fn is_attached(&self) -> bool {
-        self.0.lock().is_some()
+        self.slot.lock().attached.is_some()
     }
 
-    /// Opens the stream for a peer that has requested it. A stream that is still open is closed.
-    pub(crate) fn attach(&self, peer: &Arc<Peer>, stream: StreamType) -> StreamBody {
-        let (sender, messages) = mpsc::channel(STREAM_MESSAGES_MAX);
-        let ending = Arc::new(Ending::default());
-        let attached = Attached { messages: sender, ending: Arc::clone(&ending) };
-        let before = self.0.lock().replace(attached);
+    /// Ends the stream after the messages in its queue, and any later stream at once. Returns whether a stream was open.
+    pub(crate) fn finish(&self) -> bool {
+        let mut slot = self.slot.lock();
+        slot.is_finished = true;
+        slot.attached.take().inspect(|stream| stream.end(Ending::Drained)).is_some()
+    }
+
+    /// Lets `stream` take the next messages. Returns whether it replaces another stream.
+    fn attach(&self, stream: &Arc<Stream>) -> bool {
+        let mut slot = self.slot.lock();
+        if slot.is_finished {
+            stream.end(Ending::Drained);
+            return false;
+        }
+        let before = slot.attached.replace(Arc::clone(stream));
+        before.inspect(|before| before.end(Ending::Cut)).is_some()
+    }
+
+    /// Forgets a stream that has ended, unless a new stream has replaced it.
+    fn detach(&self, stream: &Arc<Stream>) {
+        self.slot.lock().attached.take_if(|attached| Arc::ptr_eq(attached, stream));
+    }
+}
+
+/// How this side ends a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ending {
+    /// After the messages in the queue.
+    Drained,
+    /// Without the messages in the queue.
+    Cut,
+}
+
+/// One open stream, shared by its task and the threads that send.
+#[derive(Debug)]
+struct Stream(Mutex<State>);
+
+#[derive(Debug)]
+struct State {
+    messages: VecDeque<Message>,
+    ending: Option<Ending>,
+    /// `None` while a thread uses it.
+    wire: Option<Box<Wire>>,
+    task: Waker,
+    /// Whether the task has found the wire in use, and waits for it.
+    is_wire_wanted: bool,
+}
+
+impl Stream {
+    fn end(&self, how: Ending) {
+        let mut state = self.0.lock();
+        state.ending = Some(how);
+        state.task.wake_by_ref();
+    }
+
+    fn flush(&self, shared: &Shared) {
+        let mut state = self.0.lock();
+        // The task already waits for a wire that is not idle.
+        let Some(mut wire) = state.wire.take_if(|wire| wire.is_idle()) else { return };
+        let count = state.messages.len();
+        drop(state);
+        self.fill(&mut wire, shared, count, |message| message.encoded_len() <= PART_BYTES);
+        // A connection that is full starts the timer of the write timeout, which needs the runtime.
+        let _runtime = shared.handle.enter();
+        // If the caller is a task, tokio must not refuse the write because that task has done much else.
+        let write = unconstrained(poll_fn(|cx| {
+            wire.write(cx);
+            Poll::Ready(())
+        }));
+        let _ = pin!(write).poll(&mut Context::from_waker(Waker::noop()));
+        let is_unfinished = !wire.is_idle();
+        self.give_back(wire, is_unfinished);
+    }
+
+    /// Builds a part from the first `count` messages, or as many of them as fit. It ends before a message that `takes` refuses.
+    ///
+    /// The messages were counted before the introduction is read, so none travels with an introduction older than itself.
+    fn fill(&self, wire: &mut Wire, shared: &Shared, count: usize, takes: fn(&Message) -> bool) {
+        for at in 0..count {
+            let Some(message) = self.pop_if(takes) else { break };
+            if at == 0 {
+                wire.introduce(shared.owner.introduction());
+            }
+            wire.push(&message);
+            if wire.part_len() >= PART_BYTES {
+                break;
+            }
+        }
+        wire.seal();
+    }
+
+    fn pop_if(&self, takes: fn(&Message) -> bool) -> Option<Message> {
+        let messages = &mut self.0.lock().messages;
+        if takes(messages.front()?) { messages.pop_front() } else { None }
+    }
+
+    /// Returns the wire, and wakes the task if there is work for it, or if `needs_task` is set.
+    fn give_back(&self, wire: Box<Wire>, needs_task: bool) {
+        let mut state = self.0.lock();
+        let has_work = wire.is_idle() && (!state.messages.is_empty() || state.ending.is_some());
+        state.wire = Some(wire);
+        if state.messages.is_empty() {
+            state.messages.shrink_to(KEPT_MESSAGES_MAX);
+        }
+        if std::mem::take(&mut state.is_wire_wanted) || has_work || needs_task {
+            let task = state.task.clone();
+            drop(state);
+            task.wake();
+        }
+    }
+}
+
+/// The task's side of a stream. Reports the end of the stream when it is dropped.
+#[derive(Debug)]
+struct Task {
+    peer: Arc<Peer>,
+    kind: StreamType,
+    stream: Arc<Stream>,
+}
+
+impl Task {
+    fn attach(requested: Requested, connection: Timed) -> Self {
+        let Requested { peer, stream: kind, head, is_chunked } = requested;
         let (local, remote) = (hex(peer.local_id()), hex(peer.id));
-        if let Some(before) = before {
-            before.end(Ending::CUT);
+        let sent_bytes = peer.metrics().peer_sent_bytes_total.with_label_values(&[&remote]);
+        let stream = Arc::new(Stream(Mutex::new(State {
+            messages: VecDeque::new(),
+            ending: None,
+            wire: Some(Box::new(Wire::new(connection, kind, head, is_chunked, sent_bytes))),
+            task: Waker::noop().clone(),
+            is_wire_wanted: false,
+        })));
+        if peer.writer(kind).attach(&stream) {
             warn!(
-                "stream-writer-type" = stream.name(),
+                "stream-writer-type" = kind.name(),
                 "local-member-id" = local,
                 "remote-peer-id" = remote,
                 "closed TCP streaming connection with remote peer"
             );
         }
-        info!(from = local, to = remote, "stream-type" = stream.name(), "set message encoder");
+        info!(from = local, to = remote, "stream-type" = kind.name(), "set message encoder");
         info!(
-            "stream-writer-type" = stream.name(),
+            "stream-writer-type" = kind.name(),
             "local-member-id" = local,
             "remote-peer-id" = remote,
             "established TCP streaming connection with remote peer"
         );
         peer.status.activate();
-        let period = peer.config().read_timeout / 3;
-        let mut heartbeat = interval_at(Instant::now() + period, period);
-        heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let encoder = match stream {
-            StreamType::Append => Encoder::Append(AppendEncoder::default()),
-            StreamType::Message => Encoder::Message,
+        Self { peer, kind, stream }
+    }
+
+    /// Writes at most one part, so that the other tasks of the thread get their turns.
+    fn poll(&self, cx: &mut Context<'_>, heartbeat: Pin<&mut Sleep>) -> Poll<io::Result<()>> {
+        let mut state = self.stream.0.lock();
+        state.task.clone_from(cx.waker());
+        let Some(mut wire) = state.wire.take() else {
+            state.is_wire_wanted = true;
+            return Poll::Pending;
         };
-        let (peer, introduction) = (Arc::clone(peer), Bytes::new());
-        StreamBody { peer, stream, messages, ending, heartbeat, encoder, introduction }
-    }
-
-    /// Ends the stream after the messages in its queue. Returns whether it was open.
-    pub(crate) fn finish(&self) -> bool {
-        let attached = self.0.lock().take();
-        let was_attached = attached.is_some();
-        if let Some(attached) = attached {
-            attached.end(Ending::DRAINED);
-        }
-        was_attached
-    }
-
-    /// Forgets the stream whose body is dropped, unless a new stream has replaced it.
-    fn detach(&self, ending: &Arc<Ending>) {
-        let mut attached = self.0.lock();
-        if attached.as_ref().is_some_and(|attached| Arc::ptr_eq(&attached.ending, ending)) {
-            *attached = None;
-        }
-    }
-}
-
-#[derive(Debug)]
-enum Encoder {
-    Append(AppendEncoder),
-    Message,
-}
-
-impl Encoder {
-    fn encode(&mut self, message: &Message, part: &mut Vec<u8>) {
-        match self {
-            Self::Append(encoder) => encoder.encode(message, part),
-            Self::Message => MessageEncoder::encode(message, part),
-        }
-    }
-}
-
-/// The body of the response to a peer that has requested a stream.
-#[derive(Debug)]
-pub(crate) struct StreamBody {
-    peer: Arc<Peer>,
-    stream: StreamType,
-    messages: mpsc::Receiver<Message>,
-    ending: Arc<Ending>,
-    heartbeat: Interval,
-    encoder: Encoder,
-    /// The introduction that was sent last.
-    introduction: Bytes,
-}
-
-impl StreamBody {
-    /// The next part; `None` when this side ends the stream.
-    pub(crate) fn poll_part(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        if self.ending.get() == Ending::CUT {
-            return Poll::Ready(None);
-        }
-        let mut part = Vec::new();
-        while part.len() < PART_BYTES {
-            match self.messages.poll_recv(cx) {
-                Poll::Ready(Some(message)) => {
-                    if part.is_empty() {
-                        self.introduce(&mut part);
-                    }
-                    self.encoder.encode(&message, &mut part);
+        let (count, ending) = (state.messages.len(), state.ending);
+        drop(state);
+        let needs_heartbeat = self.poll_heartbeat(cx, heartbeat, wire.written_at());
+        if wire.is_idle() {
+            match (ending, count) {
+                (Some(Ending::Cut), _) | (Some(Ending::Drained), 0) => wire.close(),
+                (None, 0) if needs_heartbeat => {
+                    wire.push(&link_heartbeat());
+                    wire.seal();
                 }
-                Poll::Ready(None) if part.is_empty() => return Poll::Ready(None),
-                Poll::Ready(None) | Poll::Pending => break,
+                _ => self.stream.fill(&mut wire, self.peer.shared(), count, |_| true),
             }
         }
-        if part.is_empty() {
-            if self.heartbeat.poll_tick(cx).is_pending() {
-                return Poll::Pending;
-            }
-            self.encoder.encode(&link_heartbeat(), &mut part);
+        wire.write(cx);
+        let end = wire.poll_end(cx);
+        if end.is_pending() {
+            self.stream.give_back(wire, false);
         }
-        let to = hex(self.peer.id);
-        self.peer
-            .metrics()
-            .peer_sent_bytes_total
-            .with_label_values(&[&to])
-            .inc_by(part.len() as u64);
-        Poll::Ready(Some(Bytes::from(part)))
+        end
     }
 
-    /// Sends the owner's introduction if it has changed. It travels in a link heartbeat, which etcd drops unread.
-    fn introduce(&mut self, part: &mut Vec<u8>) {
-        let context = self.peer.shared().owner.introduction();
-        if context != self.introduction {
-            self.introduction = context.clone();
-            self.encoder.encode(&Message { context, ..link_heartbeat() }, part);
+    /// Whether a link heartbeat is due. It is left out if the stream is then silent for at most half of the peer's read timeout,
+    /// which may be shorter than this member's, but is never below the default in etcd.
+    fn poll_heartbeat(
+        &self,
+        cx: &mut Context<'_>,
+        mut timer: Pin<&mut Sleep>,
+        written_at: Instant,
+    ) -> bool {
+        let mut is_due = false;
+        while timer.as_mut().poll(cx).is_ready() {
+            let next = self.peer.shared().heartbeats.after(Instant::now());
+            timer.as_mut().reset(next);
+            let silence_max = self.peer.config().read_timeout.min(DEFAULT_IO_TIMEOUT) / 2;
+            is_due = next.duration_since(written_at) > silence_max;
         }
+        is_due
     }
 }
 
-impl Drop for StreamBody {
+impl Drop for Task {
     fn drop(&mut self) {
-        let is_lost = self.ending.get() == Ending::NONE;
-        self.peer.writer(self.stream).detach(&self.ending);
-        self.messages.close();
-        let are_left = self.messages.try_recv().is_ok();
+        self.peer.writer(self.kind).detach(&self.stream);
+        let state = self.stream.0.lock();
+        let (is_lost, are_left) = (state.ending.is_none(), !state.messages.is_empty());
+        drop(state);
         if are_left || is_lost {
             self.peer.shared().report(Event::Unreachable(self.peer.id));
         }
         if !is_lost {
             return;
         }
-        let failure = Failure { source: self.stream.name(), action: "write" };
+        let failure = Failure { source: self.kind.name(), action: "write" };
         self.peer.status.deactivate(failure, &"connection closed");
         let to = hex(self.peer.id);
         self.peer.metrics().peer_sent_failures_total.with_label_values(&[&to]).inc();
         warn!(
-            "stream-writer-type" = self.stream.name(),
+            "stream-writer-type" = self.kind.name(),
             "local-member-id" = hex(self.peer.local_id()),
             "remote-peer-id" = to,
             "lost TCP streaming connection with remote peer"

@@ -17,6 +17,7 @@ use crate::accept::{Socket, open_socket};
 use crate::client::{Answer, Call};
 use crate::config::Config;
 use crate::event::{Caller, Event, Owner};
+use crate::grid::Grid;
 use crate::handler;
 use crate::hex;
 use crate::io::Connection;
@@ -55,6 +56,7 @@ impl Transport {
         snapshotter: Snapshotter<D>,
         metrics: Metrics,
     ) -> io::Result<Self> {
+        let origin = Instant::now().into();
         let runtime = Builder::new_current_thread()
             .enable_all()
             .max_blocking_threads(BLOCKING_THREADS)
@@ -62,6 +64,7 @@ impl Transport {
             .build()?;
         let snapshots = SnapshotThread::start()?;
         let shared = Arc::new(Shared {
+            heartbeats: Grid::new(origin, config.read_timeout / 3),
             config,
             owner,
             store: Arc::new(Folder::new(snapshotter)),
@@ -91,6 +94,9 @@ impl Transport {
 
     /// Sends messages, each to its receiver. Never waits: a message that does not fit into its queue is dropped, and
     /// the peer is reported as unreachable.
+    ///
+    /// Any thread may call this. It writes the messages for each stream with one system call, and leaves large amounts to the
+    /// thread `peers`. It may call [`Owner::introduction`] and [`Owner::event`], so the caller must hold no lock that they take.
     pub fn send(&self, messages: impl IntoIterator<Item = Message>) {
         let members = self.shared.members.read();
         for message in messages {
@@ -109,6 +115,7 @@ impl Transport {
                 );
             }
         }
+        members.peers.values().for_each(|peer| peer.flush());
     }
 
     /// Sends a snapshot with its database. [`Event::Snapshot`] reports the result.

@@ -5,6 +5,7 @@ mod introductions;
 mod node;
 mod requests;
 mod resume;
+mod sending;
 mod slow;
 
 use std::io::{Read, Write};

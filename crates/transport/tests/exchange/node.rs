@@ -103,6 +103,7 @@ impl Owner for Recorder {
 pub(crate) struct Node {
     pub(crate) id: u64,
     pub(crate) address: String,
+    is_secure: bool,
     /// A clone keeps the address from other tests after the node has ended.
     pub(crate) port: Arc<Port>,
     pub(crate) transport: Arc<Transport>,
@@ -129,6 +130,14 @@ impl Node {
         read_timeout: Duration,
         pace: MinThroughput,
     ) -> Self {
+        Self::start_changed(id, |config| {
+            (config.cluster_id, config.read_timeout, config.pace) =
+                (cluster_id, read_timeout, pace);
+        })
+    }
+
+    /// Starts a node with changed settings. If they have TLS, its port speaks TLS.
+    pub(crate) fn start_changed(id: u64, change: impl FnOnce(&mut Config)) -> Self {
         let port = Arc::new(Port::reserve());
         let address = port.address();
         let listener = TcpListener::bind(&address).expect("a reserved port");
@@ -143,17 +152,20 @@ impl Node {
         });
         let disk = MemDisk::new();
         disk.create_dir_all(Path::new(SNAP), 0o700).expect("a folder");
-        let config = Config {
+        let mut config = Config {
             id,
-            cluster_id,
+            cluster_id: CLUSTER,
             urls: vec![format!("http://{address}")],
             version: "3.7.5".to_owned(),
             dial_timeout: Duration::from_secs(2),
-            read_timeout,
+            read_timeout: DEFAULT_IO_TIMEOUT,
             write_timeout: DEFAULT_IO_TIMEOUT,
-            pace,
+            pace: MinThroughput::default(),
             tls: None,
         };
+        change(&mut config);
+        let is_secure = config.tls.is_some();
+        let socket = if is_secure { Socket::Tls } else { Socket::Tcp };
         let metrics = Metrics::new().expect("metrics");
         let transport = Transport::start(
             config,
@@ -170,16 +182,28 @@ impl Node {
                     if is_stopped.load(Ordering::Relaxed) {
                         return;
                     }
-                    transport.serve(Socket::Tcp(stream.expect("a connection")), ());
+                    transport.serve(socket(stream.expect("a connection")), ());
                 }
             })
         };
         let acceptor = Some(acceptor);
-        Self { id, address, port, transport, owner, events, disk, metrics, is_stopped, acceptor }
+        Self {
+            id,
+            address,
+            is_secure,
+            port,
+            transport,
+            owner,
+            events,
+            disk,
+            metrics,
+            is_stopped,
+            acceptor,
+        }
     }
 
     pub(crate) fn urls(&self) -> Vec<String> {
-        vec![format!("http://{}", self.address)]
+        vec![format!("{}://{}", if self.is_secure { "https" } else { "http" }, self.address)]
     }
 
     pub(crate) fn add(&self, other: &Self) {

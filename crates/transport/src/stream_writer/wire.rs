@@ -1,0 +1,223 @@
+//! The connection of a stream to a peer, with the bytes that are on their way to it.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use prometheus::IntCounter;
+use raft::Message;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Instant;
+
+use super::{PART_BYTES, StreamType};
+use crate::codec::{AppendEncoder, MessageEncoder, link_heartbeat};
+use crate::io::Timed;
+
+/// The room before a part for the line with its size: 16 hexadecimal digits and a line end.
+const SIZE_LINE_BYTES: usize = 18;
+/// A buffer that has grown beyond this size is freed when it is written.
+const KEPT_BYTES_MAX: usize = 4 * PART_BYTES;
+
+#[derive(Debug)]
+enum Encoder {
+    Append(AppendEncoder),
+    Message,
+}
+
+/// What the connection is doing.
+#[derive(Debug)]
+enum Phase {
+    /// Everything is written.
+    Idle,
+    /// The head or a part is being written.
+    Writing,
+    /// The end of the body is being written, and then the connection is closed.
+    Closing,
+    /// A write has failed.
+    Failed(io::Error),
+}
+
+/// Encodes messages into parts, and writes each part as one chunk of the response.
+#[derive(Debug)]
+pub(super) struct Wire {
+    connection: Timed,
+    is_chunked: bool,
+    encoder: Encoder,
+    /// The introduction that was sent last.
+    introduction: Bytes,
+    buffer: Vec<u8>,
+    /// Where the bytes of `buffer` begin that the connection has not taken yet.
+    unsent: usize,
+    phase: Phase,
+    written_at: Instant,
+    sent_bytes: IntCounter,
+}
+
+impl Wire {
+    /// Begins with the head of the response.
+    pub(super) fn new(
+        connection: Timed,
+        stream: StreamType,
+        head: Vec<u8>,
+        is_chunked: bool,
+        sent_bytes: IntCounter,
+    ) -> Self {
+        Self {
+            connection,
+            is_chunked,
+            encoder: match stream {
+                StreamType::Append => Encoder::Append(AppendEncoder::default()),
+                StreamType::Message => Encoder::Message,
+            },
+            introduction: Bytes::new(),
+            buffer: head,
+            unsent: 0,
+            phase: Phase::Writing,
+            written_at: Instant::now(),
+            sent_bytes,
+        }
+    }
+
+    /// Whether the next part can begin.
+    pub(super) const fn is_idle(&self) -> bool {
+        matches!(self.phase, Phase::Idle)
+    }
+
+    /// When the connection last took the end of a part.
+    pub(super) const fn written_at(&self) -> Instant {
+        self.written_at
+    }
+
+    /// The size of the part that is being built.
+    pub(super) const fn part_len(&self) -> usize {
+        self.buffer.len().saturating_sub(SIZE_LINE_BYTES)
+    }
+
+    /// Adds a message to the part. The wire must be idle.
+    pub(super) fn push(&mut self, message: &Message) {
+        if self.buffer.is_empty() {
+            self.buffer.resize(SIZE_LINE_BYTES, 0);
+        }
+        match &mut self.encoder {
+            Encoder::Append(encoder) => encoder.encode(message, &mut self.buffer),
+            Encoder::Message => MessageEncoder::encode(message, &mut self.buffer),
+        }
+    }
+
+    /// Adds the owner's introduction if it has changed. It travels in a link heartbeat, which etcd drops unread.
+    pub(super) fn introduce(&mut self, context: Bytes) {
+        if context != self.introduction {
+            self.introduction = context.clone();
+            self.push(&Message { context, ..link_heartbeat() });
+        }
+    }
+
+    /// Ends the part, unless it is empty.
+    pub(super) fn seal(&mut self) {
+        let len = self.part_len();
+        if len == 0 {
+            return;
+        }
+        self.sent_bytes.inc_by(len as u64);
+        self.phase = Phase::Writing;
+        self.unsent = SIZE_LINE_BYTES;
+        if !self.is_chunked {
+            return;
+        }
+        self.unsent -= 2;
+        self.buffer[self.unsent..SIZE_LINE_BYTES].copy_from_slice(b"\r\n");
+        for digit in 0..=len.ilog2() / 4 {
+            self.unsent -= 1;
+            self.buffer[self.unsent] = b"0123456789abcdef"[len >> (4 * digit) & 0xf];
+        }
+        self.buffer.extend_from_slice(b"\r\n");
+    }
+
+    /// Ends the body. The wire must be idle.
+    pub(super) fn close(&mut self) {
+        if self.is_chunked {
+            self.buffer.extend_from_slice(b"0\r\n\r\n");
+        }
+        self.phase = Phase::Closing;
+    }
+
+    /// Writes as much as the connection takes now. [`Wire::poll_end`] reports a failure.
+    pub(super) fn write(&mut self, cx: &mut Context<'_>) {
+        if !matches!(self.phase, Phase::Writing) {
+            return;
+        }
+        match self.poll_write(cx) {
+            Poll::Ready(Ok(())) => {
+                self.phase = Phase::Idle;
+                self.written_at = Instant::now();
+            }
+            Poll::Ready(Err(err)) => self.phase = Phase::Failed(err),
+            Poll::Pending => {}
+        }
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.unsent < self.buffer.len() {
+            let rest = &self.buffer[self.unsent..];
+            match ready!(Pin::new(&mut self.connection).poll_write(cx, rest))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                len => self.unsent += len,
+            }
+        }
+        self.unsent = 0;
+        self.buffer.clear();
+        if self.buffer.capacity() > KEPT_BYTES_MAX {
+            self.buffer = Vec::new();
+        }
+        // TLS keeps what the socket has not taken.
+        Pin::new(&mut self.connection).poll_flush(cx)
+    }
+
+    /// Ready when the connection has ended: by [`Wire::close`], by a failed write, or because the peer has closed it.
+    pub(super) fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &self.phase {
+            Phase::Failed(err) => Poll::Ready(Err(io::Error::new(err.kind(), err.to_string()))),
+            Phase::Closing => {
+                ready!(self.poll_write(cx))?;
+                Pin::new(&mut self.connection).poll_shutdown(cx)
+            }
+            Phase::Idle | Phase::Writing => {
+                let mut ignored = [0; 512];
+                let mut ignored = ReadBuf::new(&mut ignored);
+                ready!(Pin::new(&mut self.connection).poll_read(cx, &mut ignored))?;
+                if ignored.filled().is_empty() {
+                    return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+                }
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn the_buffer_is_reused_unless_a_large_message_has_grown_it() {
+        let connection = Timed::new(Box::new(tokio::io::empty()), Duration::MAX);
+        let sent_bytes = IntCounter::new("sent", "bytes").expect("a counter");
+        let mut wire = Wire::new(connection, StreamType::Message, Vec::new(), true, sent_bytes);
+        let mut capacity_after = |len| {
+            wire.push(&Message { context: vec![0; len].into(), ..Message::default() });
+            wire.seal();
+            wire.write(&mut Context::from_waker(Waker::noop()));
+            assert!(wire.is_idle());
+            wire.buffer.capacity()
+        };
+        let kept = capacity_after(PART_BYTES);
+        assert!(kept > PART_BYTES);
+        assert_eq!(capacity_after(10), kept);
+        assert_eq!(capacity_after(10 * PART_BYTES), 0);
+    }
+}
