@@ -21,7 +21,7 @@ use crate::secure::Tls;
 use crate::url::PeerUrl;
 
 /// The name that Go's HTTP client sends.
-const AGENT: HeaderValue = HeaderValue::from_static("Go-http-client/1.1");
+pub(crate) const AGENT: HeaderValue = HeaderValue::from_static("Go-http-client/1.1");
 
 /// A connection from this member to a peer. It is closed when this is dropped.
 #[derive(Debug)]
@@ -46,8 +46,7 @@ impl ClientConnection {
         write_timeout: Duration,
     ) -> io::Result<Self> {
         let connection = connect(url, tls, dial_timeout).await?;
-        let host = if url.is_unix() { "localhost" } else { url.address() };
-        let host = HeaderValue::from_str(host).map_err(io::Error::other)?;
+        let host = host(url)?;
         let io = TokioIo::new(Timed::new(connection, write_timeout));
         let (sender, connection) =
             http1::Builder::new().handshake(io).await.map_err(io::Error::other)?;
@@ -95,6 +94,12 @@ impl ClientConnection {
     }
 }
 
+/// The header `Host` of a request to `url`.
+pub(crate) fn host(url: &PeerUrl) -> io::Result<HeaderValue> {
+    let host = if url.is_unix() { "localhost" } else { url.address() };
+    HeaderValue::from_str(host).map_err(io::Error::other)
+}
+
 /// Why a request has no answer.
 #[derive(Debug)]
 pub(crate) enum SendError {
@@ -124,10 +129,12 @@ pub(crate) async fn within<T>(
     timeout: Duration,
     future: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
-    match tokio::time::timeout(timeout, future).await {
-        Ok(result) => result,
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")),
-    }
+    tokio::time::timeout(timeout, future).await.unwrap_or_else(|_| Err(timed_out()))
+}
+
+/// A timeout, with etcd's text.
+pub(crate) fn timed_out() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")
 }
 
 /// A request outside raft's protocol to another member.

@@ -11,7 +11,7 @@ use crate::Config;
 use crate::client::{to_io, within};
 
 /// The longest answer to raft's requests that is read.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// The least amount of data that a body must bring in each window of time spent waiting for it. DIFF(etcd): in etcd, a
 /// peer that sends a byte now and then can keep a request open forever.
@@ -64,18 +64,18 @@ impl<'a> InBody<'a> {
 
 /// Checks that a body arrives fast enough. Only time spent waiting for the peer counts, not the time to process a part.
 #[derive(Debug)]
-struct Meter {
+pub(crate) struct Meter {
     min: MinThroughput,
     bytes: usize,
     waited: Duration,
 }
 
 impl Meter {
-    const fn new(min: MinThroughput) -> Self {
+    pub(crate) const fn new(min: MinThroughput) -> Self {
         Self { min, bytes: 0, waited: Duration::ZERO }
     }
 
-    fn count(&mut self, bytes: usize, waited: Duration) -> io::Result<()> {
+    pub(crate) fn count(&mut self, bytes: usize, waited: Duration) -> io::Result<()> {
         self.bytes = self.bytes.saturating_add(bytes);
         self.waited = self.waited.saturating_add(waited);
         if self.waited < self.min.window {

@@ -1,22 +1,25 @@
 //! The receiving side of a stream: requests it from the peer, and reads messages until it breaks.
 
+mod framing;
+mod response;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, StatusCode};
-use hyper::body::Incoming;
+use http::header::{HOST, USER_AGENT};
+use http::{HeaderMap, StatusCode};
 use raft::Message;
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info, warn};
 
-use crate::body::OutBody;
-use crate::client::{ClientConnection, within};
+use self::response::Response;
+use crate::client::{AGENT, host};
 use crate::codec::{AppendDecoder, CodecError, MessageDecoder, is_link_heartbeat};
+use crate::connect::connect;
 use crate::event::Event;
 use crate::headers::{self, RefusedByPeer};
 use crate::hex;
-use crate::incoming::{next_part, read_answer};
 use crate::mismatch::{self, Mismatch};
 use crate::peer::Peer;
 use crate::shared::MessageOutcome;
@@ -103,7 +106,7 @@ impl Reader {
         loop {
             let begun = Instant::now();
             match self.dial().await {
-                Ok((connection, body)) => self.read_all(connection, body).await,
+                Ok(response) => self.read_all(response).await,
                 Err(DialError::UnsupportedStreamType) => {}
                 Err(err) => {
                     let failure = Failure { source: self.stream.name(), action: "dial" };
@@ -117,7 +120,7 @@ impl Reader {
         }
     }
 
-    async fn dial(&self) -> Result<(ClientConnection, Incoming), DialError> {
+    async fn dial(&self) -> Result<Response, DialError> {
         let url = self.peer.picker.pick();
         let result = self.request(&url).await;
         if result.is_err() {
@@ -126,7 +129,7 @@ impl Reader {
         result
     }
 
-    async fn request(&self, url: &PeerUrl) -> Result<(ClientConnection, Incoming), DialError> {
+    async fn request(&self, url: &PeerUrl) -> Result<Response, DialError> {
         let config = self.peer.config();
         let path = format!("{}/{}", self.stream.path(), hex(config.id));
         debug!(
@@ -135,19 +138,21 @@ impl Reader {
             address = format!("{url}{path}"),
             "dial stream reader"
         );
-        let mut connection = ClientConnection::open_for_raft(url, config).await?;
-        let mut request = Request::new(OutBody::empty());
-        *request.uri_mut() = path.parse().map_err(io::Error::other)?;
-        headers::identify(config, request.headers_mut());
-        let to = hex(self.peer.id).parse().map_err(io::Error::other)?;
-        request.headers_mut().insert(headers::RAFT_TO, to);
-        let answer = within(config.read_timeout, connection.send(request)).await?;
-        let (head, mut body) = answer.into_parts();
-        if !headers::has_streams(&head.headers) {
+        let connection = connect(url, config.tls.as_ref(), config.dial_timeout).await?;
+        let mut fields = HeaderMap::new();
+        headers::identify(config, &mut fields);
+        fields.insert(headers::RAFT_TO, hex(self.peer.id).parse().map_err(io::Error::other)?);
+        fields.insert(HOST, host(url)?);
+        fields.insert(USER_AGENT, AGENT);
+        let request = headers::head(&format!("GET {path} HTTP/1.1"), &fields);
+        let checks = self.peer.shared().heartbeats;
+        let mut response =
+            Response::request(connection, &request, config.read_timeout, checks).await?;
+        if !headers::has_streams(&response.fields) {
             return Err(DialError::UnsupportedStreamType);
         }
-        match head.status {
-            StatusCode::OK => Ok((connection, body)),
+        match response.status {
+            StatusCode::OK => Ok(response),
             StatusCode::GONE => {
                 self.peer.shared().report(Event::Removed);
                 Err(RefusedByPeer::Removed.into())
@@ -157,9 +162,9 @@ impl Reader {
                 Err(DialError::NotFound { peer, local })
             }
             StatusCode::PRECONDITION_FAILED => {
-                let text = read_answer(&mut body, config).await?;
+                let text = response.text(config.pace).await.map_err(io::Error::other)?;
                 let refused = RefusedByPeer::from_precondition(&text);
-                let their_cluster = headers::text(&head.headers, &headers::CLUSTER_ID);
+                let their_cluster = headers::text(&response.fields, &headers::CLUSTER_ID);
                 self.log_refused(&refused, url, their_cluster).await;
                 Err(refused.into())
             }
@@ -197,7 +202,7 @@ impl Reader {
         }
     }
 
-    async fn read_all(&self, connection: ClientConnection, mut body: Incoming) {
+    async fn read_all(&self, response: Response) {
         self.peer.status.activate();
         self.peer.on_stream_opened();
         info!(
@@ -206,8 +211,7 @@ impl Reader {
             "remote-peer-id" = hex(self.peer.id),
             "established TCP streaming connection with remote peer"
         );
-        let Err(err) = self.read(&mut body).await;
-        drop(connection);
+        let Err(err) = self.read(response).await;
         warn!(
             "stream-reader-type" = self.stream.name(),
             "local-member-id" = hex(self.peer.local_id()),
@@ -221,23 +225,22 @@ impl Reader {
         }
     }
 
-    async fn read(&self, body: &mut Incoming) -> Result<std::convert::Infallible, ReadError> {
+    async fn read(&self, mut response: Response) -> Result<std::convert::Infallible, ReadError> {
         let mut decoder = match self.stream {
             StreamType::Append => {
                 Decoder::Append(AppendDecoder::new(self.peer.local_id(), self.peer.id))
             }
             StreamType::Message => Decoder::Message(MessageDecoder::stream()),
         };
-        let timeout = self.peer.config().read_timeout;
         let from = hex(self.peer.id);
         let received = self.peer.metrics().peer_received_bytes_total.with_label_values(&[&from]);
         let mut introduction = Vec::new();
         loop {
-            let Some(part) = within(timeout, next_part(body)).await? else {
+            let Some(part) = response.next_part().await? else {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "EOF").into());
             };
             received.inc_by(part.len() as u64);
-            decoder.push(&part);
+            decoder.push(part);
             while let Some(message) = decoder.next_message()? {
                 if !is_link_heartbeat(&message) {
                     if self.peer.shared().admits(self.peer.id, &introduction) {

@@ -90,7 +90,8 @@ impl Pipe {
         pipe.0.lock().request = request.into_bytes();
         pipe.allow(usize::MAX);
         node.transport.serve_connection(Box::new(pipe.clone()));
-        let (_, head) = eventually("a head", || pipe.0.lock().writes.pop());
+        eventually("a head", || (!pipe.0.lock().writes.is_empty()).then_some(()));
+        let (_, head) = pipe.0.lock().writes.remove(0);
         settle(node);
         (pipe, String::from_utf8(head).expect("text"))
     }

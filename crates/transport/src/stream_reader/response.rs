@@ -1,0 +1,267 @@
+//! Requests a stream, and reads the response from the connection in the reader's own task.
+
+use std::future::poll_fn;
+use std::io;
+use std::ops::Range;
+use std::pin::Pin;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Version};
+use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use super::framing::{Framing, invalid};
+use crate::client::{timed_out, within};
+use crate::grid::Grid;
+use crate::incoming::{ANSWER_BYTES_MAX, BodyError, Meter, MinThroughput};
+use crate::io::Connection;
+
+/// The buffer begins with the first size, and doubles whenever a read fills it. The second size also limits the head.
+const BUFFER_BYTES_MIN: usize = 4 << 10;
+const BUFFER_BYTES_MAX: usize = 64 << 10;
+/// The most headers in a response.
+const FIELDS_MAX: usize = 100;
+
+/// The response to a request for a stream. Its connection is closed when it is dropped.
+pub(super) struct Response {
+    pub(super) status: StatusCode,
+    pub(super) fields: HeaderMap,
+    framing: Framing,
+    input: Input,
+}
+
+impl Response {
+    /// Sends `request`, and reads the head of the response. That, and each later part, may take `timeout`. `checks` must have
+    /// a shorter period.
+    pub(super) async fn request(
+        mut connection: Box<dyn Connection>,
+        request: &[u8],
+        timeout: Duration,
+        checks: Grid,
+    ) -> io::Result<Self> {
+        let begun = Instant::now();
+        within(timeout, async {
+            connection.write_all(request).await?;
+            connection.flush().await
+        })
+        .await?;
+        let timer = Box::pin(sleep_until(checks.after(begun)));
+        let buffer = vec![0; BUFFER_BYTES_MIN];
+        let mut input = Input { connection, buffer, unread: 0..0, timeout, checks, timer };
+        loop {
+            let Some((len, version, status, fields)) = parse_head(input.unread())? else {
+                if input.unread.len() == BUFFER_BYTES_MAX {
+                    return Err(invalid("message head is too large"));
+                }
+                if input.read(begun).await? == 0 {
+                    return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "EOF"));
+                }
+                continue;
+            };
+            input.unread.start += len;
+            if !status.is_informational() || status == StatusCode::SWITCHING_PROTOCOLS {
+                let framing = Framing::new(version, &fields)?;
+                return Ok(Self { status, fields, framing, input });
+            }
+            if begun.elapsed() >= timeout {
+                return Err(timed_out());
+            }
+        }
+    }
+
+    /// The next bytes of the body; `None` at its end.
+    pub(super) async fn next_part(&mut self) -> io::Result<Option<&[u8]>> {
+        let mut begun = None;
+        loop {
+            let data = self.framing.next_data(self.input.unread())?;
+            let start = self.input.unread.start;
+            self.input.unread.start += data.end;
+            if !data.is_empty() {
+                return Ok(Some(&self.input.buffer[start..][data]));
+            }
+            if self.framing.is_ended() {
+                return Ok(None);
+            }
+            if self.input.read(*begun.get_or_insert_with(Instant::now)).await? == 0 {
+                return match self.framing {
+                    Framing::UntilClose => Ok(None),
+                    _ => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "unexpected EOF")),
+                };
+            }
+        }
+    }
+
+    /// Reads the whole body of a refusal, which is a line of text.
+    pub(super) async fn text(&mut self, pace: MinThroughput) -> Result<Vec<u8>, BodyError> {
+        let (mut text, mut meter) = (Vec::new(), Meter::new(pace));
+        loop {
+            let begun = Instant::now();
+            let Some(part) = self.next_part().await? else { return Ok(text) };
+            meter.count(part.len(), begun.elapsed())?;
+            if text.len() + part.len() > ANSWER_BYTES_MAX {
+                return Err(BodyError::TooLong(ANSWER_BYTES_MAX));
+            }
+            text.extend_from_slice(part);
+        }
+    }
+}
+
+/// The length and the content of the head at the start of `bytes`; `None` while it is not complete.
+fn parse_head(bytes: &[u8]) -> io::Result<Option<(usize, Version, StatusCode, HeaderMap)>> {
+    let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
+    let mut head = httparse::Response::new(&mut fields);
+    let httparse::Status::Complete(len) = head.parse(bytes).map_err(io::Error::other)? else {
+        return Ok(None);
+    };
+    let version = if head.version == Some(0) { Version::HTTP_10 } else { Version::HTTP_11 };
+    let status = StatusCode::from_u16(head.code.unwrap_or(0)).map_err(io::Error::other)?;
+    let mut fields = HeaderMap::new();
+    for field in head.headers {
+        let name = HeaderName::try_from(field.name).map_err(io::Error::other)?;
+        fields.append(name, HeaderValue::from_bytes(field.value).map_err(io::Error::other)?);
+    }
+    Ok(Some((len, version, status, fields)))
+}
+
+/// A connection with its buffer and its read timeout.
+struct Input {
+    connection: Box<dyn Connection>,
+    buffer: Vec<u8>,
+    unread: Range<usize>,
+    timeout: Duration,
+    checks: Grid,
+    /// Reads never move it. It fires at the points of `checks`, when the thread wakes anyway, and at the end of the timeout.
+    timer: Pin<Box<Sleep>>,
+}
+
+impl Input {
+    fn unread(&self) -> &[u8] {
+        &self.buffer[self.unread.clone()]
+    }
+
+    /// Reads more bytes after the unread ones, and returns their number. The timeout counts from `begun`.
+    ///
+    /// After a read that does not fill the buffer, tokio waits for the socket's next event without another system call. That
+    /// holds under TLS too.
+    async fn read(&mut self, begun: Instant) -> io::Result<usize> {
+        if self.unread.end == self.buffer.len() {
+            self.buffer.resize(BUFFER_BYTES_MAX.min(2 * self.buffer.len()), 0);
+            // More has probably arrived. Other tasks get a turn first, because one of them may have to empty the owner's queue.
+            tokio::task::yield_now().await;
+        }
+        self.buffer.copy_within(self.unread.clone(), 0);
+        self.unread = 0..self.unread.len();
+        poll_fn(|cx| {
+            let mut room = ReadBuf::new(&mut self.buffer[self.unread.end..]);
+            if Pin::new(&mut self.connection).poll_read(cx, &mut room)?.is_ready() {
+                self.unread.end += room.filled().len();
+                return Poll::Ready(Ok(room.filled().len()));
+            }
+            loop {
+                ready!(self.timer.as_mut().poll(cx));
+                let now = Instant::now();
+                let left = self.timeout.saturating_sub(now - begun);
+                if left.is_zero() {
+                    return Poll::Ready(Err(timed_out()));
+                }
+                self.timer.as_mut().reset(now + left.min(self.checks.after(now) - now));
+            }
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(3600);
+    const CHUNKED: &str = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
+
+    /// Requests a response that arrives in reads of at most `step` bytes. The connection is closed after it if `ends` is set.
+    async fn request(
+        bytes: &str,
+        step: usize,
+        ends: bool,
+        timeout: Duration,
+    ) -> io::Result<Response> {
+        let (ours, mut theirs) = tokio::io::duplex(step);
+        let bytes = bytes.to_owned();
+        tokio::spawn(async move {
+            if theirs.write_all(bytes.as_bytes()).await.is_ok() && !ends {
+                std::future::pending::<()>().await;
+            }
+        });
+        Response::request(Box::new(ours), b"", timeout, Grid::new(Instant::now(), timeout / 3))
+            .await
+    }
+
+    /// The body of a response, or the text of its error.
+    async fn outcome(bytes: &str, step: usize, ends: bool, timeout: Duration) -> String {
+        let reading = async {
+            request(bytes, step, ends, timeout).await?.text(MinThroughput::default()).await
+        };
+        match reading.await {
+            Ok(text) => String::from_utf8(text).expect("text"),
+            Err(err) => err.to_string(),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_response_is_read_in_pieces_of_any_size() {
+        let cases = [
+            (format!("{CHUNKED}2\r\nab\r\n1\r\nc\r\n0\r\n\r\n"), "abc"),
+            (format!("HTTP/1.1 100 Continue\r\n\r\n{CHUNKED}1\r\na\r\n0\r\n\r\n"), "a"),
+            (format!("{CHUNKED}2\r\nab\r\n"), "unexpected EOF"),
+            ("HTTP/1.1 412 \r\nContent-Length: 2\r\n\r\nabc".to_owned(), "ab"),
+            ("HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nabc".to_owned(), "unexpected EOF"),
+            ("HTTP/1.0 200 OK\r\n\r\nabc".to_owned(), "abc"),
+            ("HTTP/1.1 200 OK\r\n".to_owned(), "EOF"),
+            ("junk".to_owned(), "invalid HTTP version"),
+        ];
+        for (bytes, expected) in cases {
+            for step in 1..=bytes.len() {
+                assert_eq!(outcome(&bytes, step, true, LONG).await, expected, "{bytes}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn heads_and_refusals_are_bounded() {
+        let filler = "x".repeat(BUFFER_BYTES_MAX);
+        let cases = [
+            (format!("HTTP/1.1 200 OK\r\nA: {}\r\n\r\nb", &filler[100..]), "b"),
+            (format!("HTTP/1.1 200 OK\r\nA: {filler}"), "message head is too large"),
+            (format!("HTTP/1.1 200 OK\r\n{}\r\n", "A: b\r\n".repeat(101)), "too many headers"),
+            (format!("HTTP/1.1 412 \r\n\r\n{filler}x"), "body longer than 65536 bytes"),
+        ];
+        for (bytes, expected) in cases {
+            assert_eq!(outcome(&bytes, 10_000, true, LONG).await, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn silence_ends_a_response_after_the_whole_timeout() {
+        let timeout = Duration::from_millis(60);
+        for bytes in ["", CHUNKED, &format!("{CHUNKED}2\r\na")] {
+            let begun = Instant::now();
+            assert_eq!(outcome(bytes, 100, false, timeout).await, "i/o timeout");
+            assert!(begun.elapsed() >= timeout);
+        }
+    }
+
+    #[tokio::test]
+    async fn parts_do_not_move_the_timer() {
+        for count in [10, 100] {
+            let bytes = format!("{CHUNKED}{}", "1\r\na\r\n".repeat(count));
+            let mut response = request(&bytes, 6, false, LONG).await.expect("a head");
+            let deadline = response.input.timer.deadline();
+            for _ in 0..count {
+                assert_eq!(response.next_part().await.expect("a part"), Some(b"a".as_slice()));
+            }
+            assert_eq!(response.input.timer.deadline(), deadline);
+            assert_eq!(response.input.buffer.len(), BUFFER_BYTES_MIN);
+        }
+    }
+}
