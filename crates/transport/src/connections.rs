@@ -9,7 +9,7 @@ use http::Response;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 use crate::client::{Answer, Call, ClientConnection, within};
 use crate::config::DEFAULT_IO_TIMEOUT;
@@ -130,8 +130,11 @@ impl Connections {
 
 /// Replaces the connections to a URL at intervals, and removes its pool when that is not used any more.
 async fn maintain(pools: Weak<Pools>, url: PeerUrl) -> Option<()> {
+    // The time of a replacement does not delay the next, so pools that were made together keep waking the thread together.
+    let mut ticks = interval_at(Instant::now() + REPLACEMENT_INTERVAL, REPLACEMENT_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        sleep(REPLACEMENT_INTERVAL).await;
+        ticks.tick().await;
         let pool = Arc::clone(pools.upgrade()?.lock().get(&url)?);
         if pool.is_unused() {
             pools.upgrade()?.lock().remove(&url);

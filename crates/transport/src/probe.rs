@@ -7,9 +7,10 @@ use std::time::Duration;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
+use crate::Config;
 use crate::client::Call;
 use crate::connections::Connections;
 use crate::hex;
@@ -66,17 +67,19 @@ pub(crate) fn start(shared: &Arc<Shared>, id: u64, urls: &[PeerUrl]) -> Vec<Abor
     tasks
 }
 
-async fn probe(shared: Arc<Shared>, urls: Vec<PeerUrl>, health: Arc<Mutex<Health>>) {
-    // As in etcd, one second less than the read timeout, but never without a pause.
+/// The time between two probes: as in etcd, one second less than the read timeout, but never without a pause.
+pub(crate) fn period(config: &Config) -> Duration {
     let second = Duration::from_secs(1);
-    let period = shared.config.read_timeout.saturating_sub(second).max(second);
-    let mut ticks = interval_at(Instant::now() + period, period);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    config.read_timeout.saturating_sub(second).max(second)
+}
+
+async fn probe(shared: Arc<Shared>, urls: Vec<PeerUrl>, health: Arc<Mutex<Health>>) {
     let connections = Connections::new(shared.config.tls.as_ref());
     let mut at = 0;
+    let mut begun = Instant::now();
     loop {
-        ticks.tick().await;
-        let begun = Instant::now();
+        sleep_until(shared.probes.after(begun)).await;
+        begun = Instant::now();
         match ask(&connections, &urls[at], shared.config.read_timeout).await {
             Ok(theirs) => health.lock().record(begun.elapsed(), theirs, Timestamp::now()),
             Err(err) => {

@@ -38,6 +38,8 @@ pub(crate) struct Shared {
     pub(crate) snapshots: Handle,
     /// When streams send link heartbeats and check their read timeouts.
     pub(crate) heartbeats: Grid,
+    /// When the peers are probed.
+    pub(crate) probes: Grid,
     pub(crate) latest_transfer: Latest,
     pub(crate) members: RwLock<Members>,
     pub(crate) mismatches: Mismatches,

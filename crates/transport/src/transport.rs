@@ -24,6 +24,7 @@ use crate::io::Connection;
 use crate::metrics::Metrics;
 use crate::mismatch::Mismatches;
 use crate::peer::Peer;
+use crate::probe;
 use crate::shared::{Members, Shared};
 use crate::snapshot::resume::Latest;
 use crate::snapshot::send::{self, Outgoing};
@@ -65,6 +66,7 @@ impl Transport {
         let snapshots = SnapshotThread::start()?;
         let shared = Arc::new(Shared {
             heartbeats: Grid::new(origin, config.read_timeout / 3),
+            probes: Grid::new(origin, probe::period(&config)),
             config,
             owner,
             store: Arc::new(Folder::new(snapshotter)),
