@@ -1,10 +1,11 @@
 //! `--only kubernetes`: what three members cost, and how fast they answer, under the load of a Kubernetes cluster.
 //!
 //! `resource` says what is stored, and `schedule` what is asked when. `control_plane` sends it as API servers do, `cache`
-//! is their watches, and `ledger` checks those against the writes.
+//! is their watches, and `ledger` checks those against the writes. `floor` measures the least that the writes could cost.
 
 mod cache;
 mod control_plane;
+mod floor;
 mod ledger;
 mod resource;
 mod schedule;
@@ -16,6 +17,7 @@ use client::Client;
 use harness::Outcome;
 
 use self::control_plane::{COMPACTION_KEY, ControlPlane};
+use self::floor::Floor;
 use self::schedule::{API_SERVERS, schedule};
 use crate::cluster::Cluster;
 use crate::memory::Sampler;
@@ -27,10 +29,15 @@ use crate::{Row, Side, cpu_seconds, device, settle};
 /// The sizes of a cluster for which there is a load. The largest stays below the quota.
 pub(crate) const NODES: RangeInclusive<u64> = 100..=100_000;
 const SEED: u64 = 1;
+/// The load lasts this many times as long as the floor, whose work is the same at all times.
+const FLOOR_SHORTER: u32 = 4;
 
 /// The result of one run.
 pub(crate) struct Run {
     pub(crate) figures: Vec<Figure>,
+    /// The CPU time of all members, and the number of writes that it was for.
+    cpu_seconds: f64,
+    writes: usize,
     pub(crate) write_p99_ms: f64,
     pub(crate) lag_p99_ms: f64,
     /// Whether the server has done all work, and done it right.
@@ -40,13 +47,56 @@ pub(crate) struct Run {
 }
 
 pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
+    compare(setup, outcome, |side| measure(setup, side, setup.nodes))
+}
+
+/// Calls `measure` for both servers in each round. The floor runs between them, and both are compared with it.
+fn compare(
+    setup: &Setup,
+    outcome: &mut Outcome,
+    mut measure: impl FnMut(&Side) -> Result<Run>,
+) -> Result<Vec<Row>> {
+    let mut floor_of_round = None;
     setup.alternate(&format!("Kubernetes with {} nodes", setup.nodes), |side| {
-        let run = measure(setup, side, setup.nodes)?;
+        let mut run = measure(side)?;
+        let floor = match floor_of_round.take() {
+            Some(floor) => floor,
+            None => *floor_of_round.insert(measure_floor(setup, &run)?),
+        };
+        let figures = beside_floor(setup, &run, floor);
+        run.figures.splice(1..1, figures);
         let advice = |why| format!("{why}; if the server is overloaded, try fewer --nodes");
         outcome.case(&format!("{} does all work", side.name), run.verified.map_err(advice));
         outcome.case(&format!("{} answers all requests", side.name), run.answered.map_err(advice));
         Ok(run.figures)
     })
+}
+
+impl Run {
+    fn writes_per_second(&self, setup: &Setup) -> f64 {
+        self.writes as f64 / setup.duration.as_secs_f64()
+    }
+}
+
+/// Runs the floor at the rate of writes of `run`, on the members' file system.
+fn measure_floor(setup: &Setup, run: &Run) -> Result<Floor> {
+    let rate = run.writes_per_second(setup);
+    eprintln!("bench:   the floor at {rate:.0} writes a second");
+    let floor = floor::measure(&setup.work, rate, setup.duration / FLOOR_SHORTER);
+    Ok(floor.map_err(|err| format!("the floor: {err}"))?)
+}
+
+fn beside_floor(setup: &Setup, run: &Run, floor: Floor) -> [Figure; 5] {
+    let cpu_us = run.cpu_seconds * 1e6 / run.writes as f64;
+    let row =
+        |what: &str, unit, value| figure(format!("{} nodes: {what}", setup.nodes), unit, value);
+    [
+        row("CPU for each write", "us", cpu_us),
+        row("CPU for each write over the floor's", "times", cpu_us / floor.cpu_us),
+        row("the floor's CPU for each write", "us", floor.cpu_us),
+        row("writes", "1/s", run.writes_per_second(setup)),
+        row("the floor's writes", "1/s", floor.rate),
+    ]
 }
 
 /// Removes what a run has left.
@@ -115,6 +165,48 @@ pub(crate) fn drive(setup: &Setup, cluster: &Cluster, nodes: u64, title: &str) -
             row("events that the watches got", "count", lags.len() as f64),
             row("CPU of the load generator", "s", own_cpu),
         ]);
-        Ok(Run { figures, write_p99_ms, lag_p99_ms, verified, answered })
+        let writes = writes.len();
+        Ok(Run { figures, cpu_seconds: cpu, writes, write_p99_ms, lag_p99_ms, verified, answered })
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn both_servers_of_a_round_are_compared_with_the_same_floor() {
+        let setup = Setup {
+            sides: ["etcd", "ours"].map(|name| Side { name, binary: name.into() }),
+            work: std::env::temp_dir(),
+            quick: true,
+            rounds: 3,
+            nodes: 100,
+            duration: Duration::from_millis(40),
+            large_bytes: 0,
+            leases: 0,
+        };
+        let mut times = [4.0, 1.0, 8.0, 2.0, 12.0, 3.0].into_iter();
+        let measure = |_: &Side| {
+            let cpu_seconds = times.next().ok_or("too many runs")?;
+            Ok(Run {
+                figures: vec![figure("CPU", "s", cpu_seconds)],
+                cpu_seconds,
+                writes: 20,
+                write_p99_ms: 0.0,
+                lag_p99_ms: 0.0,
+                verified: Ok(()),
+                answered: Ok(()),
+            })
+        };
+        let rows = compare(&setup, &mut Outcome::default(), measure).expect("three rounds");
+        let table = crate::markdown(&rows, true);
+        let each = "write | us | 400000 | 100000 | 0.25 | 200000 to 600000 | 50000 to 150000 |\n";
+        assert!(table.contains(each), "{table}");
+        let [_, _, ratio, floor, ..] = &rows[..] else { panic!("{table}") };
+        assert_eq!(floor.etcd, floor.ours);
+        assert_eq!(ratio.etcd, 4.0 * ratio.ours);
+    }
 }

@@ -2,7 +2,7 @@
 
 mod engine;
 mod keys;
-mod machine;
+pub(crate) mod machine;
 
 use std::fmt::Write as _;
 use std::fs;

@@ -53,7 +53,7 @@ use self::rounds::Setup;
 const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--ours PATH] [--etcd PATH] [--markdown FILE] [--only NAME,...]
 with --only kubernetes, nodes, pages, neighbours or failures:
-  --rounds N   the runs of each server, whose median is printed (3)
+  --rounds N   the runs of each server, whose median and spread are printed (3)
 with --only kubernetes or nodes:
   --nodes N    the size of the Kubernetes cluster, or where the search begins (3000)
   --seconds N  the length of a run (45)
@@ -63,6 +63,7 @@ with --only leases, which takes --rounds (1) and --seconds (300), too:
   --leases N   the number of leases (100000)";
 /// The profile of `Cargo.toml` with which our programs are measured: that of the packages.
 const PROFILE: &str = "dist";
+const SPREAD_TITLES: [&str; 2] = ["etcd's rounds", "our rounds"];
 
 /// A comparison that returns a table of its own. It gets the tools, the servers, a folder, and whether to be quick.
 type LongRun = fn(&Tools, &[Side; 2], &Path, bool, &mut Outcome) -> Result<String, String>;
@@ -188,6 +189,14 @@ struct Row {
     unit: &'static str,
     etcd: f64,
     ours: f64,
+    /// The lowest and the highest value of etcd and of ours, if there were several rounds.
+    spread: Option<[[f64; 2]; 2]>,
+}
+
+impl Row {
+    fn new(what: String, unit: &'static str, etcd: f64, ours: f64) -> Self {
+        Self { what, unit, etcd, ours, spread: None }
+    }
 }
 
 /// The figures of one server under one load.
@@ -403,7 +412,7 @@ impl Comparison<'_> {
             }
             let (Some(ours), Some(etcd)) = (both.pop(), both.pop()) else { continue };
             let mut row = |what, unit, etcd, ours| {
-                rows.push(Row { what: format!("{}: {what}", load.title), unit, etcd, ours });
+                rows.push(Row::new(format!("{}: {what}", load.title), unit, etcd, ours));
             };
             row("rate", "1/s", etcd.rate, ours.rate);
             if load.weight == 1 {
@@ -439,7 +448,7 @@ impl Comparison<'_> {
             medians.push(median(&mut times));
         }
         let what = "first start to serving".to_owned();
-        self.rows.push(Row { what, unit: "s", etcd: medians[0], ours: medians[1] });
+        self.rows.push(Row::new(what, "s", medians[0], medians[1]));
         Ok(())
     }
 
@@ -458,7 +467,7 @@ impl Comparison<'_> {
         }
         let mut row = |what: &str, unit, values: &[f64]| {
             let what = format!("{keys} keys of 32+256 bytes: {what}");
-            rows.push(Row { what, unit, etcd: values[0], ours: values[1] });
+            rows.push(Row::new(what, unit, values[0], values[1]));
         };
         row("anonymous memory", "MB", &memory);
         row("SIGKILL to healthy", "s", &restart);
@@ -571,24 +580,47 @@ fn status_bytes(pid: u32, name: &str) -> Result<f64, String> {
 }
 
 fn print_table(rows: &[Row]) {
-    println!("{:<62} {:>12} {:>12}  ours/etcd", "", "etcd 3.7.5", "ours");
+    let print = |what: &str, [etcd, ours, ratio]: [&str; 3], [of_etcd, of_ours]: [&str; 2]| {
+        let line = format!("{what:<62} {etcd:>12} {ours:>12}  {ratio:<9}  {of_etcd:<16} {of_ours}");
+        println!("{}", line.trim_end());
+    };
+    let has_spread = rows.iter().any(|row| row.spread.is_some());
+    print(
+        "",
+        ["etcd 3.7.5", "ours", "ours/etcd"],
+        if has_spread { SPREAD_TITLES } else { [""; 2] },
+    );
     for row in rows {
         let what = format!("{} [{}]", row.what, row.unit);
         let (etcd, ours) = (cell(row.etcd, row.unit), cell(row.ours, row.unit));
-        println!("{what:<62} {etcd:>12} {ours:>12}  {}", ratio(row));
+        let [of_etcd, of_ours] = spread(row);
+        print(&what, [&etcd, &ours, &ratio(row)], [&of_etcd, &of_ours]);
     }
 }
 
 fn markdown(rows: &[Row], quick: bool) -> String {
     let mut text = format!("Measured {} on {}", shell("date", &["-u", "+%F"]), machine());
     text.push_str(if quick { " (quick run).\n\n" } else { ".\n\n" });
-    text.push_str("| | unit | etcd 3.7.5 | ours | ours/etcd |\n|---|---|---:|---:|---:|\n");
+    let has_spread = rows.iter().any(|row| row.spread.is_some());
+    let more = |[etcd, ours]: [&str; 2]| match has_spread {
+        true => format!(" {etcd} | {ours} |"),
+        false => String::new(),
+    };
+    let _ = writeln!(text, "| | unit | etcd 3.7.5 | ours | ours/etcd |{}", more(SPREAD_TITLES));
+    let _ = writeln!(text, "|---|---|---:|---:|---:|{}", more(["---:"; 2]));
     for row in rows {
         let (etcd, ours) = (cell(row.etcd, row.unit), cell(row.ours, row.unit));
-        let ratio = ratio(row);
-        let _ = writeln!(text, "| {} | {} | {etcd} | {ours} | {ratio} |", row.what, row.unit);
+        let [of_etcd, of_ours] = spread(row);
+        let (ratio, more) = (ratio(row), more([&of_etcd, &of_ours]));
+        let _ = writeln!(text, "| {} | {} | {etcd} | {ours} | {ratio} |{more}", row.what, row.unit);
     }
     text
+}
+
+/// The cells for the spread of etcd and of ours.
+fn spread(row: &Row) -> [String; 2] {
+    let text = |ends: [f64; 2]| ends.map(|value| cell(value, row.unit)).join(" to ");
+    row.spread.map(|spread| spread.map(text)).unwrap_or_default()
 }
 
 fn machine() -> String {

@@ -71,7 +71,7 @@ pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
     let row = |what: &str, bound: fn(&Search) -> Option<u64>| {
         let value = |search| bound(search).map_or(f64::NAN, |nodes| nodes as f64);
         let what = format!("{what} at a p99 of {P99_MAX_MS} ms");
-        Row { what, unit: "nodes", etcd: value(&searches[0]), ours: value(&searches[1]) }
+        Row::new(what, "nodes", value(&searches[0]), value(&searches[1]))
     };
     Ok(vec![
         row("most nodes carried", |search| search.carried),

@@ -35,7 +35,7 @@ pub(crate) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
         let (what, part) = (format!("{}: proxy CPU each", load.title), ours / etcd);
         let result = if part <= CPU_MAX { Ok(()) } else { Err(format!("{part:.2}")) };
         outcome.case(&format!("{what} is at most a third of etcd's"), result);
-        rows.push(Row { what, unit: "us", etcd, ours });
+        rows.push(Row::new(what, "us", etcd, ours));
     }
     Ok(())
 }

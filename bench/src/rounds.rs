@@ -1,4 +1,4 @@
-//! Runs a measurement on both servers in turn, several times, and takes the medians.
+//! Runs a measurement on both servers in turn, several times, and takes the medians and the spread.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -56,7 +56,7 @@ impl Setup {
     ) -> Result<Vec<Row>> {
         let [_, ours] = &self.sides;
         let figures = measure(ours).map_err(|err| self.explain(name, ours, &*err))?;
-        let row = |(what, unit, ours)| Row { what, unit, etcd: f64::NAN, ours };
+        let row = |(what, unit, ours)| Row::new(what, unit, f64::NAN, ours);
         Ok(figures.into_iter().map(row).collect())
     }
 
@@ -76,15 +76,15 @@ pub(crate) fn figure(what: impl Into<String>, unit: &'static str, value: f64) ->
 }
 
 fn medians([etcd, ours]: &[Vec<Vec<Figure>>; 2]) -> Vec<Row> {
-    let middle = |runs: &[Vec<Figure>], at: usize| {
-        median(&mut runs.iter().map(|figures| figures[at].2).collect::<Vec<_>>())
-    };
     let names = etcd.first().into_iter().flatten().enumerate();
-    let row = |(at, (what, unit, _)): (usize, &Figure)| Row {
-        what: what.clone(),
-        unit,
-        etcd: middle(etcd, at),
-        ours: middle(ours, at),
+    let row = |(at, (what, unit, _)): (usize, &Figure)| {
+        let mut values: [Vec<f64>; 2] =
+            [etcd, ours].map(|runs| runs.iter().map(|figures| figures[at].2).collect());
+        let [etcd, ours] = values.each_mut().map(|values| median(values));
+        // `median` has sorted the values.
+        let ends = |values: Vec<f64>| [values[0], values[values.len() - 1]];
+        let spread = (values[0].len() > 1).then(|| values.map(ends));
+        Row { what: what.clone(), unit, etcd, ours, spread }
     };
     names.map(row).collect()
 }
@@ -98,5 +98,6 @@ mod tests {
         let runs = |values: [f64; 3]| values.map(|value| vec![figure("a", "s", value)]).to_vec();
         let rows = medians(&[runs([f64::NAN, 1.0, 2.0]), runs([9.0, 3.0, 4.0])]);
         assert_eq!((rows[0].etcd, rows[0].ours), (2.0, 4.0));
+        assert_eq!(crate::spread(&rows[0]), ["1.00 to -", "3.00 to 9.00"]);
     }
 }

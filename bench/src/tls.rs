@@ -74,7 +74,7 @@ pub(super) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
         let [etcd, ours] = measured;
         let both = etcd.and_then(|etcd| ours.map(|ours| (etcd, ours)));
         if let Ok((etcd, ours)) = both {
-            rows.push(Row { what: format!("{what}: server CPU each"), unit: "us", etcd, ours });
+            rows.push(Row::new(format!("{what}: server CPU each"), "us", etcd, ours));
         }
         let result = both.and_then(|(etcd, ours)| match ours / etcd {
             part if part <= max => Ok(()),
@@ -93,7 +93,7 @@ pub(super) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
 
     let [etcd, ours] = [servers[0].checks(1, quick)?, servers[1].checks(ROUNDS, quick)?];
     let what = format!("{}: CPU with authentication, relative to without", RANGE.title);
-    rows.push(Row { what, unit: "", etcd, ours });
+    rows.push(Row::new(what, "", etcd, ours));
     let result = if ours <= CHECKS_MAX { Ok(()) } else { Err(format!("{ours:.3}")) };
     outcome.case(&format!("permission checks: at most {CHECKS_MAX} of a range's CPU"), result);
     Ok(())

@@ -32,7 +32,7 @@ pub(super) fn synced_write_ms(folder: &Path) -> io::Result<f64> {
     Ok(median(&mut times))
 }
 
-fn connected_pair() -> io::Result<[TcpStream; 2]> {
+pub(crate) fn connected_pair() -> io::Result<[TcpStream; 2]> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let pair = [TcpStream::connect(listener.local_addr()?)?, listener.accept()?.0];
     pair.iter().try_for_each(|socket| socket.set_nodelay(true))?;
@@ -79,7 +79,7 @@ pub(super) fn read_seconds(path: &Path) -> io::Result<f64> {
 }
 
 /// Reads to the end without keeping anything. Returns the number of bytes.
-pub(super) fn read_all(mut source: impl io::Read) -> io::Result<u64> {
+pub(crate) fn read_all(mut source: impl io::Read) -> io::Result<u64> {
     let (mut buffer, mut total) = (vec![0; BUFFER_BYTES], 0);
     loop {
         match source.read(&mut buffer)? {

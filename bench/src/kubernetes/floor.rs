@@ -1,0 +1,178 @@
+//! The floor: the CPU time that this machine needs for the least work of a replicated, synced write.
+//!
+//! Three threads stand for the members. They pass each write on over TCP, sync it, acknowledge it, announce its commit and
+//! send one event each. They have no TLS, no database and no reads, and they batch nothing.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, TcpStream};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::thread::{self, ScopedJoinHandle};
+use std::time::{Duration, Instant};
+
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::limit::machine::{connected_pair, read_all};
+
+/// About the mean size of a value in the load of Kubernetes.
+const WRITE_BYTES: usize = 2700;
+/// An event has the value and the previous one.
+const EVENT: &[u8] = &[1; 2 * WRITE_BYTES];
+/// An acknowledgement, or the news of a commit.
+const NOTE_BYTES: usize = 40;
+
+/// The result of one run.
+#[derive(Clone, Copy)]
+pub(super) struct Floor {
+    /// The CPU time of the three members for each write, without their clients.
+    pub(super) cpu_us: f64,
+    /// The writes a second. They are fewer than asked for if the disk cannot sync so often.
+    pub(super) rate: f64,
+}
+
+struct Member {
+    client: TcpStream,
+    /// The followers of the leader, or the leader of a follower.
+    peers: Vec<TcpStream>,
+    is_leader: bool,
+    log: File,
+}
+
+/// Sends `rate` writes a second for this duration. The logs are in `folder`.
+pub(super) fn measure(folder: &Path, rate: f64, duration: Duration) -> io::Result<Floor> {
+    let writes = ((rate * duration.as_secs_f64()) as u32).max(1);
+    let (members, clients) = connect(folder, writes)?;
+    let begun = Instant::now();
+    let (sent, cpu) = run(members, &clients, writes, duration)?;
+    let sent = f64::from(sent);
+    Ok(Floor { cpu_us: cpu * 1e6 / sent, rate: sent / begun.elapsed().as_secs_f64() })
+}
+
+/// The members, and the client of each. The leader comes first.
+fn connect(folder: &Path, writes: u32) -> io::Result<(Vec<Member>, Vec<TcpStream>)> {
+    let [[to_first, first], [to_second, second]] = [connected_pair()?, connected_pair()?];
+    let (mut members, mut clients) = (Vec::new(), Vec::new());
+    for peers in [vec![to_first, to_second], vec![first], vec![second]] {
+        let [client, accepted] = connected_pair()?;
+        let log = new_log(folder, writes)?;
+        members.push(Member { client: accepted, peers, is_leader: members.is_empty(), log });
+        clients.push(client);
+    }
+    Ok((members, clients))
+}
+
+/// A preallocated file. It has no name, so that nothing remains of it.
+fn new_log(folder: &Path, writes: u32) -> io::Result<File> {
+    let path = folder.join(format!("floor-{}", std::process::id()));
+    let log = File::create(&path)?;
+    fs::remove_file(&path)?;
+    fallocate(&log, FallocateFlags::empty(), 0, u64::from(writes) * WRITE_BYTES as u64)?;
+    log.sync_all()?;
+    Ok(log)
+}
+
+/// Returns the number of writes, and the members' CPU time in seconds. A member that ends closes its sockets, which ends
+/// all other threads.
+fn run(
+    members: Vec<Member>,
+    clients: &[TcpStream],
+    writes: u32,
+    duration: Duration,
+) -> io::Result<(u32, f64)> {
+    thread::scope(|scope| {
+        let members: Vec<_> = members.into_iter().map(|it| scope.spawn(|| it.serve())).collect();
+        let watches: Vec<_> = clients.iter().map(|it| scope.spawn(move || read_all(it))).collect();
+        let sent = send(&clients[0], writes, duration);
+        // This fails only if the leader has ended already.
+        let _ = clients[0].shutdown(Shutdown::Write);
+        let cpu = members.into_iter().map(join).sum::<io::Result<f64>>()?;
+        let sent = sent?;
+        for watch in watches {
+            if join(watch)? != u64::from(sent) * EVENT.len() as u64 {
+                return Err(io::Error::other("a member has not sent an event for each write"));
+            }
+        }
+        Ok((sent, cpu))
+    })
+}
+
+fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread.join().expect("no thread of the floor panics")
+}
+
+/// Spreads the writes evenly over the duration, and stops at its end. Returns how many were sent.
+fn send(mut leader: &TcpStream, writes: u32, duration: Duration) -> io::Result<u32> {
+    let begun = Instant::now();
+    for sent in 1..=writes {
+        thread::sleep((duration * sent / writes).saturating_sub(begun.elapsed()));
+        leader.write_all(&[1; WRITE_BYTES])?;
+        if begun.elapsed() > duration {
+            return Ok(sent);
+        }
+    }
+    Ok(writes)
+}
+
+impl Member {
+    /// Handles writes until their sender has finished. Returns the CPU time of this thread in seconds.
+    fn serve(self) -> io::Result<f64> {
+        let (mut write, mut note) = ([0; WRITE_BYTES], [0; NOTE_BYTES]);
+        let mut source = if self.is_leader { &self.client } else { &self.peers[0] };
+        let before = thread_cpu_seconds();
+        for offset in (0..).step_by(WRITE_BYTES) {
+            match source.read_exact(&mut write) {
+                Err(err) if err.kind() == io::ErrorKind::UnexpectedEof => break,
+                read => read?,
+            }
+            if self.is_leader {
+                self.send_to_peers(&write)?;
+                self.store(&write, offset)?;
+                self.receive_from_peers(&mut note)?;
+                self.send_to_peers(&note)?;
+            } else {
+                self.store(&write, offset)?;
+                self.send_to_peers(&note)?;
+                self.receive_from_peers(&mut note)?;
+            }
+            (&self.client).write_all(EVENT)?;
+        }
+        Ok(thread_cpu_seconds() - before)
+    }
+
+    fn store(&self, write: &[u8], offset: u64) -> io::Result<()> {
+        self.log.write_all_at(write, offset)?;
+        self.log.sync_data()
+    }
+
+    fn send_to_peers(&self, message: &[u8]) -> io::Result<()> {
+        self.peers.iter().try_for_each(|mut peer| peer.write_all(message))
+    }
+
+    fn receive_from_peers(&self, message: &mut [u8]) -> io::Result<()> {
+        self.peers.iter().try_for_each(|mut peer| peer.read_exact(message))
+    }
+}
+
+fn thread_cpu_seconds() -> f64 {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_ends_with_its_result_or_with_the_error_of_any_member() {
+        let (folder, duration) = (std::env::temp_dir(), Duration::from_millis(20));
+        let floor = measure(&folder, 500.0, duration).expect("an event for each write");
+        assert!(floor.cpu_us.is_finite() && floor.rate > 0.0);
+        for failing in 0..3 {
+            let (mut members, clients) = connect(&folder, 10).expect("three members");
+            members[failing].log = File::open(&folder).expect("a folder, which takes no writes");
+            assert!(run(members, &clients, 10, duration).is_err());
+        }
+    }
+}
