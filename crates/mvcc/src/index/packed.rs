@@ -76,7 +76,10 @@ impl Histories {
         let found = self.get(packed, i64::MAX)?;
         let tombstone = Change::new(rev, Mark::Tombstone);
         let stays_short = match Packed::parse(packed) {
-            Packed::Short(_, changes) => changes.count() < CHANGES_MAX,
+            // A change takes at least two bytes, so most histories need not be counted.
+            Packed::Short(_, changes) => {
+                changes.bytes.len() < 2 * CHANGES_MAX || changes.count() < CHANGES_MAX
+            }
             Packed::Long(_) => false,
         };
         if !stays_short {
