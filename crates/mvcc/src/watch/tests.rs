@@ -45,8 +45,8 @@ impl World {
     fn new(options: Options) -> Self {
         let sizes =
             backend::Options { map_bytes: 1 << 20, alloc_bytes: 1 << 16, ..Default::default() };
-        let (mut backend, _) = Backend::open(MemDisk::new(), Path::new("db"), sizes).unwrap();
-        let (store, _) = Store::restore(&mut backend).unwrap();
+        let (mut backend, _) = Backend::open(MemDisk::new(), Path::new("db"), sizes).expect("well");
+        let (store, _) = Store::restore(&mut backend).expect("well");
         let hub = Hub::new(options, store.reader());
         let (heard, compacted) = Default::default();
         Self { backend, store, hub, now: Duration::ZERO, out: Vec::new(), heard, compacted }
@@ -62,9 +62,9 @@ impl World {
     fn put(&mut self, keys: impl IntoIterator<Item = String>, bytes: usize) -> i64 {
         let mut txn = self.store.begin(&mut self.backend, false);
         for key in keys {
-            txn.put(key.as_bytes(), &vec![0; bytes], 0, false).unwrap();
+            txn.put(key.as_bytes(), &vec![0; bytes], 0, false).expect("well");
         }
-        let batch = txn.finish().unwrap();
+        let batch = txn.finish().expect("well");
         self.hub.notify(&batch, &mut self.out);
         batch.revision
     }
@@ -92,7 +92,7 @@ impl World {
     }
 
     fn sync(&mut self) {
-        self.hub.sync(self.now, &mut self.out).unwrap();
+        self.hub.sync(self.now, &mut self.out).expect("well");
     }
 
     /// Lets the clients read, and acknowledges each response.
@@ -100,7 +100,8 @@ impl World {
         for Response { stream, watch_id, kind, .. } in std::mem::take(&mut self.out) {
             match kind {
                 Kind::Events { events, .. } => {
-                    let rows = events.iter().map(|event| KeyValueRef::decode(&event.kv).unwrap());
+                    let rows =
+                        events.iter().map(|event| KeyValueRef::decode(&event.kv).expect("well"));
                     self.heard.entry(watch_id).or_default().extend(rows.map(|kv| kv.mod_revision));
                 }
                 Kind::Compacted { .. } => self.compacted.push(watch_id),
@@ -183,7 +184,7 @@ fn watchers_that_fall_behind_together_read_each_row_once() {
     world.read();
     for id in (1..=WATCHERS).cycle().take(3 * WATCHERS) {
         let mut txn = world.store.begin(&mut world.backend, false);
-        txn.put(key(id).as_bytes(), b"", 0, false).unwrap();
+        txn.put(key(id).as_bytes(), b"", 0, false).expect("well");
         drop(txn.finish());
     }
     world.hub.skip_to_store();
@@ -321,7 +322,7 @@ proptest! {
                 Step::Compact(percent) => {
                     let revision = part(percent);
                     if world.store.compact(&mut world.backend, revision).is_ok() {
-                        world.store.compaction_step(&mut world.backend, 1000).unwrap();
+                        world.store.compaction_step(&mut world.backend, 1000).expect("well");
                     }
                 }
             }
