@@ -321,6 +321,7 @@ impl Task {
 
     /// Whether a link heartbeat is due. It is left out if the stream is then silent for at most half of the peer's read timeout,
     /// which may be shorter than this member's, but is never below the default in etcd.
+    // DIFF(etcd): etcd sends each one.
     fn poll_heartbeat(
         &self,
         cx: &mut Context<'_>,
