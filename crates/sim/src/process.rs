@@ -281,9 +281,10 @@ impl Process {
         (!is_same).then(|| format!("{id:x} lists {listed:x?}, but votes {voters:x?} {learners:x?}"))
     }
 
-    /// Queues a tick for the consensus stage, unless that needs none.
-    pub fn tick(&mut self) {
-        if self.replica.needs_ticks() || !self.events.is_empty() {
+    /// Queues a tick for the consensus stage, unless that needs none. It also stands for the timer of the leases.
+    pub fn tick(&mut self, now: Duration) {
+        let are_leases_due = self.replica.leases_due().is_some_and(|due| due <= now);
+        if self.replica.needs_ticks() || are_leases_due || !self.events.is_empty() {
             self.events.push_back(Event::Tick);
         }
     }

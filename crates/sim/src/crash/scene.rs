@@ -445,7 +445,7 @@ impl Scene {
             let mut out = Vec::new();
             let Some(process) = &mut self.seats[seat].process else { continue };
             if self.now.as_millis().is_multiple_of(100) {
-                process.tick();
+                process.tick(self.now);
             }
             process.apply_tick(self.now, &mut out, &mut self.observer)?;
             self.hand_out(seat, out);

@@ -144,7 +144,7 @@ impl World {
                 if !self.observer.is_blind && process.is_settled() {
                     self.observer.violations.extend(process.misconfigured());
                 }
-                process.tick();
+                process.tick(now);
                 let result = match self.is_resting {
                     true => process.run(stage, 1, now, &mut out, &mut self.observer),
                     false => Ok(()),
