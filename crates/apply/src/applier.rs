@@ -315,6 +315,7 @@ impl Applier {
         let may_compact = self.is_busy() && !self.backend.is_behind_compaction();
         let times = [
             may_compact.then(|| self.next_compaction_step().max(self.compaction_paused_until)),
+            self.commits.is_unsettled().then_some(Duration::ZERO),
             self.backend.next_commit(),
             self.next_publication(),
             self.leads.and_then(|_| self.compactor.next_due()),

@@ -154,6 +154,15 @@ impl Commits {
             || self.defragments.await_batch()
     }
 
+    /// Whether an operation can go on although no batch is being written for it. Handing out a snapshot can make the next one due.
+    pub(crate) fn is_unsettled(&self) -> bool {
+        self.is_snapshot_durable() || (!self.is_frozen() && self.is_waiting())
+    }
+
+    fn is_snapshot_durable(&self) -> bool {
+        self.snapshot.as_ref().is_some_and(|it| it.metadata.index <= self.durable_index)
+    }
+
     /// Handles that the open batch, which covers everything up to `index`, is being written.
     pub(crate) fn handle_frozen(&mut self, index: u64) {
         self.frozen_index = Some(index);
@@ -242,8 +251,7 @@ impl Commits {
             let result = Ok(Outcome::Compact { revision });
             out.replies.push(Reply::new(waiting.token, result));
         }
-        let durable_index = self.durable_index;
-        if self.snapshot.as_ref().is_some_and(|s| s.metadata.index <= durable_index) {
+        if self.is_snapshot_durable() {
             out.snapshot = self.snapshot.take();
         }
     }

@@ -23,19 +23,30 @@ struct Member {
     now: Duration,
     /// When batches were committed.
     commits: Vec<Duration>,
+    /// The index of the last snapshot that was handed out.
+    snapshot_index: u64,
 }
 
 impl Member {
     fn new(auto_compaction: Option<AutoCompaction>) -> Self {
+        let settings = Settings { auto_compaction, ..Settings::default() };
+        Self::with(Options { settings, ..Options::default() })
+    }
+
+    fn with(options: Options) -> Self {
         let opened = Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default());
         let (backend, committer) = opened.expect("a backend");
-        let settings = Settings { auto_compaction, ..Settings::default() };
-        let options = Options { settings, ..Options::default() };
         let cluster = Cluster::from_members(1, []);
         let voters = ConfState::from_voters(vec![1]);
         let restored = Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO);
         let (applier, _) = restored.expect("a state");
-        let mut member = Self { applier, committer, now: Duration::ZERO, commits: Vec::new() };
+        let mut member = Self {
+            applier,
+            committer,
+            now: Duration::ZERO,
+            commits: Vec::new(),
+            snapshot_index: 0,
+        };
         member.handle(Input::LeaderChanged { term: 1, leader: 1 });
         member
     }
@@ -47,6 +58,7 @@ impl Member {
     }
 
     fn perform(&mut self, out: Output) {
+        self.snapshot_index = out.snapshot.map_or(self.snapshot_index, |it| it.metadata.index);
         if let Some(batch) = out.commit {
             self.commits.push(self.now);
             let done = self.committer.commit(batch).expect("a commit");
@@ -116,4 +128,23 @@ fn a_tick_marks_the_end_of_the_pause_after_a_defragmentation() {
     member.handle(Input::Defragmented(Err("no space".to_owned())));
     assert_eq!(member.wait(HOUR), 1);
     assert_eq!(member.applier.next_tick(), None);
+}
+
+/// A follower with a full backlog gets no further input.
+#[test]
+fn the_last_snapshot_that_is_due_needs_no_further_input() {
+    let mut member = Member::with(Options { snapshot_bytes: 100, ..Options::default() });
+    member.wait(HOUR);
+    member.put();
+    member.now += HOUR;
+    // The first entry begins a commit, the second makes a snapshot due, and the third the next one.
+    let mut out = Output::default();
+    for bytes in [1, 101, 101] {
+        let index = member.applier.applied_index() + 1;
+        let entry = Entry { term: 1, index, data: vec![0; bytes].into(), ..Entry::default() };
+        member.applier.handle(Input::Entries(vec![entry]), member.now, &mut out);
+    }
+    member.perform(out);
+    member.wait(HOUR);
+    assert_eq!(member.snapshot_index, member.applier.applied_index());
 }

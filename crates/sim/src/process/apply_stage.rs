@@ -22,8 +22,12 @@ impl Process {
         observer: &mut Observer,
     ) -> Result<Duration, Death> {
         let mut output = apply::Output::default();
-        if self.applier.next_tick().is_some_and(|at| at <= now) {
-            self.applier.tick(now, &mut output);
+        let is_due = self.applier.next_tick().is_some_and(|at| at <= now);
+        self.applier.tick(now, &mut output);
+        // The server ticks only at the times that the applier names.
+        if !is_due && has_work_of_tick(&output) {
+            let id = self.id;
+            observer.violations.push(format!("{id:x} has not asked for a tick that had work"));
         }
         self.dispatch(output, out, observer)?;
         let busy = self.applier.is_busy() || !self.untold.is_empty();
@@ -122,4 +126,17 @@ impl Process {
         }
         Ok(())
     }
+}
+
+/// Whether `output` has anything that a tick can bring.
+fn has_work_of_tick(output: &apply::Output) -> bool {
+    output.commit.is_some()
+        || output.snapshot.is_some()
+        || output.defragment
+        || !output.snapshots.is_empty()
+        || !output.replies.is_empty()
+        || !output.answers.is_empty()
+        || !output.proposals.is_empty()
+        || !output.leader_proposals.is_empty()
+        || !output.compacted.is_empty()
 }
