@@ -154,7 +154,8 @@ impl Commits {
             || self.defragments.await_batch()
     }
 
-    /// Whether an operation can go on although no batch is being written for it. Handing out a snapshot can make the next one due.
+    /// Whether a snapshot or another operation waits only for the applier's next tick, and not for the commit thread.
+    /// That happens when handing out one snapshot makes the next one due.
     pub(crate) fn is_unsettled(&self) -> bool {
         self.is_snapshot_durable() || (!self.is_frozen() && self.is_waiting())
     }

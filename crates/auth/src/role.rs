@@ -32,7 +32,7 @@ impl Role {
         self.offsets.len() - 1
     }
 
-    /// The permissions at these places. Their keys are slices of the row, so whatever outlasts the role must copy them.
+    /// The permissions at these positions. Their keys are slices of the row, so whatever outlasts the role must copy them.
     pub(crate) fn permissions(&self, places: Range<usize>) -> impl Iterator<Item = Permission> {
         places.map(|place| self.decode(self.offsets[place]))
     }
@@ -47,14 +47,15 @@ impl Role {
             .expect("`splice` has encoded a permission here")
     }
 
-    /// The places of the permissions with this key. If there is none, the range is empty and lies where one would be.
+    /// The positions of the permissions whose first key is `key`. If there is none, the range is empty, and starts at the
+    /// position at which such a permission would be inserted.
     pub(crate) fn places_of(&self, key: &[u8]) -> Range<usize> {
         let offsets = &self.offsets[..self.len()];
         let first = offsets.partition_point(|offset| self.decode(*offset).key < *key);
         first..first + offsets[first..].partition_point(|offset| self.decode(*offset).key == key)
     }
 
-    /// This role with `new` instead of the permissions at these places.
+    /// This role with `new` instead of the permissions at these positions.
     pub(crate) fn splice(&self, places: Range<usize>, new: &[Permission]) -> Self {
         let (head, tail) = (self.offsets[places.start], self.offsets[places.end]);
         let moved_tail = head + message::encoded_len_repeated(PERMISSION_FIELD, new);
