@@ -31,6 +31,7 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup target add x86_64-unknown-linux-musl aarch64-unknown-linux-musl
+          rustup component add llvm-tools
           dpkg --add-architecture arm64
           apt-get update --quiet
           apt-get install --yes --quiet --no-install-recommends gcc-aarch64-linux-gnu musl-dev musl-dev:arm64 ca-certificates tzdata \

@@ -1,7 +1,8 @@
 //! `--pgo`: builds the server with profile-guided optimisation.
 //!
 //! A first build counts which branches it takes under a training load, and a second one is optimised for these counts. Code
-//! that the training does not reach is optimised for size, so the training should have every kind of frequent request.
+//! that the training does not reach is optimised for size. So the load of Kubernetes, which is most of the training, is followed
+//! by frequent requests that it lacks.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,20 +15,17 @@ use crate::command::{output, run};
 use crate::release::Release;
 use crate::{Result, files};
 
-/// The arguments of `benchmark` for each load of the training. Its keys are binary: few lie between A and z, and many before ÿ.
-const LOADS: [&str; 12] = [
+/// The arguments of `bench` for three members with mutual TLS. They must keep up although they count, also on a small machine.
+const KUBERNETES: &str = "--only kubernetes --rounds 1 --nodes 2000 --seconds 30";
+
+/// The arguments of `benchmark` for a lone member without TLS. Its keys are binary, and few lie between A and z.
+const PLAIN_LOADS: [&str; 6] = [
     "--conns 1 --clients 1 put --key-size 32 --val-size 256 --key-space-size 1000000 --total 5000",
-    "--conns 100 --clients 1000 put --key-size 32 --val-size 256 --key-space-size 1000000 --total 200000",
-    "--conns 10 --clients 100 put --key-size 32 --val-size 2048 --key-space-size 1000 --total 50000 --compact-interval 500ms",
-    "--conns 10 --clients 100 txn-put --key-size 32 --val-size 256 --txn-ops 4 --key-space-size 10000 --total 20000",
-    "--conns 10 --clients 100 stm --isolation s --keys 10000 --total 20000",
-    "--conns 100 --clients 1000 range key --consistency l --total 200000",
-    "--conns 100 --clients 1000 range key --consistency s --total 200000",
+    "--conns 100 --clients 1000 put --key-size 32 --val-size 256 --key-space-size 1000000 --total 100000",
+    "--conns 100 --clients 1000 range key --consistency l --total 100000",
+    "--conns 100 --clients 1000 range key --consistency s --total 100000",
     "--conns 10 --clients 10 range A z --total 1000",
-    "--conns 10 --clients 10 range A ÿ --limit 500 --total 300",
-    "--conns 10 --clients 100 lease-keepalive --total 50000",
-    "--conns 10 --clients 10 watch --streams 10 --watch-per-stream 100 --put-total 1000",
-    "--conns 10 --clients 10 watch-get --watchers 1000",
+    "--conns 10 --clients 100 lease-keepalive --total 20000",
 ];
 
 /// Requests to the JSON gateway before and after the loads: the key `key` for the ranges, and a list of all keys.
@@ -37,23 +35,25 @@ const LIST: (&str, &str) = ("/v3/kv/range", r#"{"key":"AA==","range_end":"AA==",
 /// Leaves out the targets of indirect calls. LLVM writes them only at a normal exit, and cannot read a file that lacks them.
 const NO_VALUE_PROFILE: &str = "-Cllvm-args=-disable-vp";
 
+const COUNTS_VARIABLE: &str = "LLVM_PROFILE_FILE";
 const START_LIMIT: Duration = Duration::from_secs(120);
 
 /// Builds the server for this machine's architecture, and returns its path.
 pub(crate) fn build(release: &Release, arch: Arch) -> Result<PathBuf> {
     let mut merge = profdata()?;
+    let bench = harness::cargo_build(&["--release"], "release", "bench")?;
     let benchmark = harness::cargo_build(&["--release"], "release", "benchmark")?;
     eprintln!("dist: building a server that counts its branches");
-    // With relocated counters, the counts go straight to a file. The server ends by a signal, and would not write them.
+    // With relocated counters, the counts go straight to a file. Members end by a signal, and would not write them.
     let flags = ["-Cprofile-generate", "-Cllvm-args=-runtime-counter-relocation", NO_VALUE_PROFILE];
     let counting = compile(arch, &release.work.join("pgo-counting"), &flags)?;
 
-    let (counts, data) = (release.scratch("pgo-counts")?, release.scratch("pgo-data")?);
-    for size in [1, 3] {
-        let member =
-            |number| Member::named(&format!("n{number}"), data.join(format!("{size}-{number}")));
-        train(&counting, &benchmark, &(1..=size).map(member).collect::<Vec<_>>(), &counts)?;
-    }
+    let counts = release.scratch("pgo-counts")?;
+    // %p is the id of the process, and %c keeps the file up to date.
+    let pattern = counts.join("%p%c.profraw").display().to_string();
+    train_on_kubernetes(&counting, &bench, &pattern)?;
+    let data = release.scratch("pgo-data")?;
+    train_on_plain_loads(&counting, &benchmark, &Member::new(data.join("member")), &pattern)?;
     files::remove_folder(&data)?;
     let profile = release.work.join("etcd.profdata");
     run(merge.arg("merge").arg("--output").args([&profile, &counts]))?;
@@ -78,37 +78,34 @@ fn compile(arch: Arch, folder: &Path, flags: &[&str]) -> Result<PathBuf> {
     Ok(binaries::built_in(arch, folder).join("etcd"))
 }
 
-/// Runs all loads on a cluster of these members, and restarts it once. Each process leaves a file in `counts`.
-fn train(server: &Path, benchmark: &Path, members: &[Member], counts: &Path) -> Result {
-    let post = |(path, json)| match http_post(members[0].client_port, path, json) {
+/// Runs the load of Kubernetes. The members inherit the `pattern` for their files of counts from `bench`.
+fn train_on_kubernetes(server: &Path, bench: &Path, pattern: &str) -> Result {
+    eprintln!("dist: training three members on the load of Kubernetes");
+    let mut bench = Command::new(bench);
+    bench.args(KUBERNETES.split(' ')).env(COUNTS_VARIABLE, pattern);
+    // The server takes etcd's turn, too. So the load runs twice, and etcd need not be built.
+    run(bench.arg("--ours").arg(server).arg("--etcd").arg(server))
+}
+
+/// Runs the plain loads on one member, and restarts it.
+fn train_on_plain_loads(server: &Path, benchmark: &Path, member: &Member, pattern: &str) -> Result {
+    let start = || {
+        let mut server = Server::launch_with(server, member, &[], &[(COUNTS_VARIABLE, pattern)])?;
+        server.wait_healthy(START_LIMIT).map(|()| server)
+    };
+    let post = |(path, json)| match http_post(member.client_port, path, json) {
         Ok(answer) if answer.contains(r#"{"header":"#) => Ok(()),
         Ok(answer) => Err(format!("training: {path}: {answer}")),
         Err(error) => Err(format!("training: {path}: {error}")),
     };
-    let cluster = start(server, members, counts)?;
+    let running = start()?;
     post(PUT_KEY)?;
-    let endpoints = members.iter().map(Member::endpoint).collect::<Vec<_>>().join(",");
-    for (number, load) in (1..).zip(LOADS) {
-        eprintln!(
-            "dist: training a cluster of {}, load {number} of {}",
-            members.len(),
-            LOADS.len()
-        );
-        output(Command::new(benchmark).args(["--endpoints", &endpoints]).args(load.split(' ')))?;
+    let endpoint = member.endpoint();
+    for load in PLAIN_LOADS {
+        eprintln!("dist: training one member on {load}");
+        output(Command::new(benchmark).args(["--endpoints", &endpoint]).args(load.split(' ')))?;
     }
     post(LIST)?;
-    cluster.into_iter().for_each(Server::kill);
-    start(server, members, counts)?.into_iter().try_for_each(Server::stop)
-}
-
-fn start(server: &Path, members: &[Member], counts: &Path) -> Result<Vec<Server>> {
-    // %p is the id of the process, and %c keeps the file up to date.
-    let pattern = counts.join("%p%c.profraw").display().to_string();
-    Server::start_cluster_with(
-        server,
-        members,
-        &[],
-        &[("LLVM_PROFILE_FILE", &pattern)],
-        START_LIMIT,
-    )
+    running.kill();
+    start()?.stop()
 }
