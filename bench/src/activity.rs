@@ -18,6 +18,7 @@ use harness::server::{Member, Server};
 use harness::tools::Tools;
 
 use self::clients::Clients;
+use crate::rounds::Setup;
 use crate::{Side, cpu_seconds, digits, median};
 
 /// The most that each may add, as a fraction.
@@ -73,16 +74,11 @@ const LOADS: [Load; 4] = [
 ];
 
 /// Measures three of our servers under each load, judges the differences, and returns the table as Markdown.
-pub(crate) fn run(
-    _: &Tools,
-    [_, ours]: &[Side; 2],
-    work: &Path,
-    quick: bool,
-    outcome: &mut Outcome,
-) -> Result<String, String> {
+pub(crate) fn run(_: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<String, String> {
+    let Setup { sides: [_, ours], work, quick, .. } = setup;
     let log = format!("--access-log={}", work.join("access.log").display());
     let flags: [&[&str]; 3] = [&["--enable-hot-spots=false"], &[], &[&log]];
-    let rounds = flags.len() * if quick { 6 } else { 20 };
+    let rounds = flags.len() * if *quick { 6 } else { 20 };
     let mut table =
         "| server CPU each | neither, us | hot spots | access log |\n|---|---:|---:|---:|\n"
             .to_owned();

@@ -9,16 +9,20 @@ mod floor;
 mod ledger;
 mod resource;
 mod schedule;
+mod tail;
 
 use std::ops::RangeInclusive;
 use std::rc::Rc;
+use std::time::Duration;
 
 use client::Client;
 use harness::Outcome;
 
 use self::control_plane::{COMPACTION_KEY, ControlPlane};
 use self::floor::Floor;
-use self::schedule::{API_SERVERS, schedule};
+use self::schedule::{API_SERVERS, Action, schedule};
+use self::tail::Tail;
+pub(crate) use self::tail::TooSlow;
 use crate::cluster::Cluster;
 use crate::memory::Sampler;
 use crate::pace::{block_on, on_schedule};
@@ -47,7 +51,7 @@ pub(crate) struct Run {
 }
 
 pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
-    compare(setup, outcome, |side| measure(setup, side, setup.nodes))
+    compare(setup, outcome, |side| measure(setup, side, setup.nodes, Duration::MAX))
 }
 
 /// Calls `measure` for both servers in each round. The floor runs between them, and both are compared with it.
@@ -106,15 +110,27 @@ pub(crate) async fn clear(client: &Client) -> Result {
     Ok(())
 }
 
-/// Runs the load once, on a new cluster.
-pub(crate) fn measure(setup: &Setup, side: &Side, nodes: u64) -> Result<Run> {
+/// Runs the load once, on a new cluster. It ends with [`TooSlow`] as soon as its p99 of writes must exceed `p99_max`.
+pub(crate) fn measure(setup: &Setup, side: &Side, nodes: u64, p99_max: Duration) -> Result<Run> {
     let cluster = Cluster::secured(side, &setup.work, API_SERVERS, &[])?;
-    drive(setup, &cluster, nodes, &format!("{nodes} nodes"))
+    drive_within(setup, &cluster, nodes, &format!("{nodes} nodes"), p99_max)
 }
 
 /// Runs the load once, on a cluster that has no keys of Kubernetes. The names of the figures begin with `title`.
 pub(crate) fn drive(setup: &Setup, cluster: &Cluster, nodes: u64, title: &str) -> Result<Run> {
+    drive_within(setup, cluster, nodes, title, Duration::MAX)
+}
+
+fn drive_within(
+    setup: &Setup,
+    cluster: &Cluster,
+    nodes: u64,
+    title: &str,
+    p99_max: Duration,
+) -> Result<Run> {
     let requests = schedule(nodes, setup.duration, SEED);
+    let planned = requests.iter().filter(|(_, (_, action))| matches!(action, Action::Write(..)));
+    let tail = Rc::new(Tail::new(planned.count(), p99_max));
     block_on(async {
         let plane = Rc::new(ControlPlane::start(cluster, nodes, setup.duration).await?);
         settle();
@@ -123,8 +139,21 @@ pub(crate) fn drive(setup: &Setup, cluster: &Cluster, nodes: u64, title: &str) -
         let own_cpu_before = cpu_seconds(std::process::id())?;
         let memory = Sampler::start(cluster.pids());
 
-        let start = |due, request| Rc::clone(&plane).perform(due, request);
-        let answers = on_schedule(requests.into_iter(), start).await;
+        let start = |due, request| {
+            let plane = Rc::clone(&plane);
+            let tail = Rc::clone(&tail);
+            async move {
+                let answer = plane.perform(due, request).await;
+                if let Some(took) = answer.write_took {
+                    tail.record(took);
+                }
+                answer
+            }
+        };
+        let answers = tokio::select! {
+            too_slow = tail.exceeded() => return Err(too_slow.into()),
+            answers = on_schedule(requests.into_iter(), start) => answers,
+        };
         plane.await_watches().await;
         settle();
 
@@ -172,8 +201,6 @@ pub(crate) fn drive(setup: &Setup, cluster: &Cluster, nodes: u64, title: &str) -
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

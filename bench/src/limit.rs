@@ -6,15 +6,15 @@ pub(crate) mod machine;
 
 use std::fmt::Write as _;
 use std::fs;
-use std::path::Path;
 
 use harness::Outcome;
 use harness::server::Server;
 use harness::tools::Tools;
 
+use crate::rounds::Setup;
 use crate::{
-    Figures, LINEARIZABLE_RANGE, Load, PUT, RANGE, Side, WATCH, digits, drive, load, median,
-    start_cluster,
+    Figures, LINEARIZABLE_RANGE, Load, PUT, RANGE, SPREAD_TITLES, WATCH, digits, drive, load,
+    median, start_cluster,
 };
 
 const PACED_PUT: &str =
@@ -47,11 +47,21 @@ struct Table(String);
 
 impl Table {
     fn new() -> Self {
-        let head = "| | etcd | ours | limit | ours/etcd | ours/limit | goal | met |\n|---|---:|---:|---:|---:|---:|---|---|\n";
-        Self(head.to_owned())
+        let [of_etcd, of_ours] = SPREAD_TITLES;
+        Self(format!(
+            "| | etcd | ours | limit | ours/etcd | ours/limit | goal | met | {of_etcd} | {of_ours} |\n\
+             |---|---:|---:|---:|---:|---:|---|---|---:|---:|\n"
+        ))
     }
 
-    fn row(&mut self, what: &str, [etcd, ours]: [f64; 2], limit: Option<f64>, goal: Goal) {
+    /// Adds the medians and the spread of the values that etcd and ours have had in their rounds.
+    fn row(&mut self, what: &str, mut values: [Vec<f64>; 2], limit: Option<f64>, goal: Goal) {
+        let [etcd, ours] = values.each_mut().map(|values| median(values));
+        // `median` has sorted the values.
+        let [etcd_spread, our_spread] = values.map(|values| match values[..] {
+            [lowest, .., highest] => format!("{} to {}", digits(lowest), digits(highest)),
+            _ => String::new(),
+        });
         let (text, is_met) = match goal {
             Goal::Value(value) => (value.to_string(), ours <= value),
             Goal::OfEtcd(part) => (format!("{part} × etcd"), ours <= part * etcd),
@@ -66,7 +76,7 @@ impl Table {
         let (etcd, ours) = (digits(etcd), digits(ours));
         let _ = writeln!(
             self.0,
-            "| {what} | {etcd} | {ours} | {limit} | {of_etcd} | {of_limit} | {text} | {met} |"
+            "| {what} | {etcd} | {ours} | {limit} | {of_etcd} | {of_limit} | {text} | {met} | {etcd_spread} | {our_spread} |"
         );
     }
 }
@@ -75,11 +85,9 @@ impl Table {
 struct Rounds(Vec<([Figures; 2], f64)>);
 
 impl Rounds {
-    /// The medians of one figure.
-    fn of(&self, figure: fn(&Figures) -> f64) -> [f64; 2] {
-        [0, 1].map(|side| {
-            median(&mut self.0.iter().map(|(both, _)| figure(&both[side])).collect::<Vec<_>>())
-        })
+    /// One figure of each round, for etcd and for ours.
+    fn of(&self, figure: fn(&Figures) -> f64) -> [Vec<f64>; 2] {
+        [0, 1].map(|side| self.0.iter().map(|(both, _)| figure(&both[side])).collect())
     }
 
     fn limit(&self) -> Option<f64> {
@@ -89,22 +97,14 @@ impl Rounds {
 
 struct Run<'a> {
     tools: &'a Tools,
-    sides: &'a [Side; 2],
-    work: &'a Path,
-    quick: bool,
+    setup: &'a Setup,
     table: Table,
 }
 
 /// Measures everything, and returns the table.
-pub(crate) fn run(
-    tools: &Tools,
-    sides: &[Side; 2],
-    work: &Path,
-    quick: bool,
-    outcome: &mut Outcome,
-) -> Result<String, String> {
-    fs::create_dir_all(work).map_err(|e| format!("{}: {e}", work.display()))?;
-    let mut run = Run { tools, sides, work, quick, table: Table::new() };
+pub(crate) fn run(tools: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<String, String> {
+    fs::create_dir_all(&setup.work).map_err(|e| format!("{}: {e}", setup.work.display()))?;
+    let mut run = Run { tools, setup, table: Table::new() };
     outcome.case("puts", run.puts());
     outcome.case("ranges and watches", run.reads());
     outcome.case("many keys", run.keys());
@@ -119,16 +119,17 @@ impl Run<'_> {
         load: &Load,
         limit: impl Fn() -> Result<f64, String>,
     ) -> Result<Rounds, String> {
-        let folder = self.work.join("clusters");
+        let folder = self.setup.work.join("clusters");
         let [etcd, ours] = self
+            .setup
             .sides
             .each_ref()
             .map(|side| start_cluster(self.tools, side, &folder, load.members));
         let clusters = [etcd?, ours?];
-        let count = if self.quick { 1 } else { 3 };
+        let count = self.setup.rounds;
         let round = |number| {
             eprintln!("bench: {}, round {number} of {count}", load.title);
-            let drive = |cluster| drive(self.tools, cluster, load, "", self.quick);
+            let drive = |cluster| drive(self.tools, cluster, load, "", self.setup.quick);
             let (etcd, limit) = (drive(&clusters[0])?, limit()?);
             Ok(([etcd, drive(&clusters[1])?], limit))
         };
@@ -147,7 +148,8 @@ impl Run<'_> {
     }
 
     fn puts(&mut self) -> Result<(), String> {
-        let write_and_echo = || Ok(machine::synced_write_ms(self.work)? + machine::echo_ms()?);
+        let write_and_echo =
+            || Ok(machine::synced_write_ms(&self.setup.work)? + machine::echo_ms()?);
         let one =
             self.rounds(&PUT_1, || write_and_echo().map_err(|e: std::io::Error| e.to_string()))?;
         let not_slower = Goal::OfEtcd(1.0);
@@ -171,7 +173,8 @@ impl Run<'_> {
 
     fn reads(&mut self) -> Result<(), String> {
         for (load, multiple) in [(&LINEARIZABLE, 1.7), (&SERIALIZABLE, 1.23)] {
-            let rounds = self.rounds(load, || engine::cpu_us(self.tools, load, self.quick))?;
+            let rounds =
+                self.rounds(load, || engine::cpu_us(self.tools, load, self.setup.quick))?;
             self.cpu_row(load, &rounds, rounds.limit(), Goal::OfLimit(multiple));
         }
         let events = self.without_limit(&EVENTS)?;
@@ -188,10 +191,11 @@ impl Run<'_> {
 
     fn keys(&mut self) -> Result<(), String> {
         let (count, name) =
-            if self.quick { (100_000, "100,000") } else { (1_000_000, "a million") };
-        let [etcd, ours, limits] = keys::measure(self.tools, self.sides, self.work, count)?;
+            if self.setup.quick { (100_000, "100,000") } else { (1_000_000, "a million") };
+        let [etcd, ours, limits] =
+            keys::measure(self.tools, &self.setup.sides, &self.setup.work, count)?;
         let mut row = |what: &str, figure: fn(&keys::Figures) -> f64, goal| {
-            let both = [figure(&etcd), figure(&ours)];
+            let both = [vec![figure(&etcd)], vec![figure(&ours)]];
             self.table.row(
                 &format!("{name} keys: {what}"),
                 both,
@@ -213,13 +217,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_has_both_ratios_and_its_verdict() {
+    fn a_row_has_both_ratios_its_verdict_and_its_spread() {
         let mut table = Table(String::new());
-        table.row("put", [8.0, 2.0], Some(1.0), Goal::OfLimit(1.3));
-        table.row("events", [2.0, 8.0], None, Goal::RateOfEtcd(4.0));
+        table.row("put", [vec![9.0, 7.0, 8.0], vec![2.0, 5.0, 1.5]], Some(1.0), Goal::OfLimit(1.3));
+        table.row("events", [vec![2.0], vec![8.0]], None, Goal::RateOfEtcd(4.0));
         let expected = [
-            "| put | 8.00 | 2.00 | 1.00 | 0.250 | 2.0 | 1.3 × limit | no |",
-            "| events | 2.00 | 8.00 |  | 4.00 |  | at least 4 × etcd | yes |",
+            "| put | 8.00 | 2.00 | 1.00 | 0.250 | 2.0 | 1.3 × limit | no | 7.00 to 9.00 | 1.50 to 5.00 |",
+            "| events | 2.00 | 8.00 |  | 4.00 |  | at least 4 × etcd | yes |  |  |",
         ];
         assert_eq!(table.0.lines().collect::<Vec<_>>(), expected);
     }

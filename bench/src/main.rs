@@ -5,7 +5,7 @@
 //! times of a first start and of a restart after SIGKILL. `tls` adds certificates and users, `echo`
 //! compares the front door alone with tonic, `proxy` compares the gRPC proxies, and `limit` puts the limits of the
 //! machine beside both servers. The [`SCENARIOS`] have clients of their own: the load of a Kubernetes cluster, long lists,
-//! heavy neighbours, failing leaders, overload, a large database and many leases.
+//! heavy neighbours, failing leaders, overload, a load that jumps, a large database and many leases.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -15,6 +15,7 @@ mod device;
 mod echo;
 mod failures;
 mod filled;
+mod jumps;
 mod kubernetes;
 mod large;
 mod leases;
@@ -52,12 +53,12 @@ use self::rounds::Setup;
 
 const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--ours PATH] [--etcd PATH] [--markdown FILE] [--only NAME,...]
-with --only kubernetes, nodes, pages, neighbours or failures:
+with --only kubernetes, nodes, pages, neighbours, failures or limit:
   --rounds N   the runs of each server, whose median and spread are printed (3)
 with --only kubernetes or nodes:
   --nodes N    the size of the Kubernetes cluster, or where the search begins (3000)
   --seconds N  the length of a run (45)
-with --only overload or large, which run only our server and take --seconds, too (300, 45):
+with --only overload, jumps or large, which run only our server and take --seconds, too (300, 45, 45):
   --gigabytes N  the size of the large database (30)
 with --only leases, which takes --rounds (1) and --seconds (300), too:
   --leases N   the number of leases (100000)";
@@ -65,8 +66,8 @@ with --only leases, which takes --rounds (1) and --seconds (300), too:
 const PROFILE: &str = "dist";
 const SPREAD_TITLES: [&str; 2] = ["etcd's rounds", "our rounds"];
 
-/// A comparison that returns a table of its own. It gets the tools, the servers, a folder, and whether to be quick.
-type LongRun = fn(&Tools, &[Side; 2], &Path, bool, &mut Outcome) -> Result<String, String>;
+/// A comparison that returns a table of its own.
+type LongRun = fn(&Tools, &Setup, &mut Outcome) -> Result<String, String>;
 
 /// These take many minutes, so they run only if they are named.
 const LONG_RUNS: [(&str, LongRun); 4] = [
@@ -80,13 +81,14 @@ const LONG_RUNS: [(&str, LongRun); 4] = [
 type Scenario = fn(&Setup, &mut Outcome) -> rounds::Result<Vec<Row>>;
 
 /// These, too, run only if they are named.
-const SCENARIOS: [(&str, Scenario); 8] = [
+const SCENARIOS: [(&str, Scenario); 9] = [
     ("kubernetes", kubernetes::run),
     ("nodes", nodes::run),
     ("pages", pages::run),
     ("neighbours", neighbours::run),
     ("failures", failures::run),
     ("overload", overload::run),
+    ("jumps", jumps::run),
     ("large", large::run),
     ("leases", leases::run),
 ];
@@ -260,10 +262,11 @@ fn run(options: Options) -> Result<bool, String> {
         println!("{table}");
         let _ = write!(tables, "\n{table}");
     }
-    for (_, run) in LONG_RUNS.iter().filter(|(name, _)| options.only.iter().any(|it| it == name)) {
-        let (sides, work) = prepare(&tools, &options)?;
-        let table = run(&tools, &sides, &work, options.quick, &mut outcome)?;
-        let _ = fs::remove_dir_all(&work);
+    for (name, run) in LONG_RUNS.iter().filter(|(name, _)| options.only.iter().any(|it| it == name))
+    {
+        let setup = setup(&tools, &options, name)?;
+        let table = run(&tools, &setup, &mut outcome)?;
+        let _ = fs::remove_dir_all(&setup.work);
         println!("{table}");
         let _ = write!(tables, "\n{table}");
     }
@@ -307,7 +310,7 @@ fn prepare(tools: &Tools, options: &Options) -> Result<([Side; 2], PathBuf), Str
     Ok((sides, work))
 }
 
-/// Prepares a scenario. Sizes that the options do not give are those of a full or of a quick run.
+/// Prepares a scenario or a long run. Sizes that the options do not give are those of a full or of a quick run.
 fn setup(tools: &Tools, options: &Options, name: &str) -> Result<Setup, String> {
     let (sides, work) = prepare(tools, options)?;
     let quick = options.quick;

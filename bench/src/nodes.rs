@@ -1,31 +1,44 @@
 //! `--only nodes`: searches for the largest Kubernetes cluster that each server carries.
+//!
+//! Each round is a search of its own. It begins at the result of the round before, so it needs few runs, but takes no bound
+//! from there.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use harness::Outcome;
 
-use crate::kubernetes::{self, NODES};
-use crate::rounds::{Result, Setup};
+use crate::kubernetes::{self, NODES, TooSlow};
+use crate::rounds::{Result, Setup, figure};
 use crate::{Row, Side, digits};
 
 const P99_MAX_MS: f64 = 100.0;
 /// The search ends when its bounds are at most this factor apart.
 const PRECISION: f64 = 1.1;
+const STEP_MAX: f64 = 2.0;
 
-/// Doubles or halves the number of nodes until it has both bounds, and then bisects.
-#[derive(Default)]
+/// Goes up or down in growing steps until it has both bounds, and then bisects.
 struct Search {
+    first: u64,
+    /// The factor from the only bound to the next try.
+    step: f64,
     carried: Option<u64>,
     missed: Option<u64>,
-    /// The results so far at the current number. The majority decides, which is what the median would do.
-    votes: Vec<bool>,
 }
 
 impl Search {
+    /// Begins with small steps at the result of an earlier search, or else with large ones at `guess`.
+    fn new(earlier: Option<u64>, guess: u64) -> Self {
+        let step = if earlier.is_some() { PRECISION } else { STEP_MAX };
+        Self { first: earlier.unwrap_or(guess), step, carried: None, missed: None }
+    }
+
     /// The number of nodes to try next, if any.
-    fn next(&self, first: u64) -> Option<u64> {
+    fn next(&self) -> Option<u64> {
         let nodes = match (self.carried, self.missed) {
-            (None, None) => first,
-            (Some(carried), None) => carried * 2,
-            (None, Some(missed)) => missed / 2,
+            (None, None) => self.first,
+            (Some(carried), None) => (carried as f64 * self.step) as u64,
+            (None, Some(missed)) => (missed as f64 / self.step).ceil() as u64,
             (Some(carried), Some(missed)) if missed as f64 <= carried as f64 * PRECISION => carried,
             (Some(carried), Some(missed)) => carried.midpoint(missed),
         };
@@ -33,55 +46,51 @@ impl Search {
         nodes.filter(|_| nodes != self.carried && nodes != self.missed)
     }
 
-    fn record(&mut self, nodes: u64, is_carried: bool, rounds: usize) {
-        self.votes.push(is_carried);
-        let passed = self.votes.iter().filter(|vote| **vote).count();
-        if passed > rounds / 2 {
-            self.carried = Some(nodes);
-            self.votes.clear();
-        } else if self.votes.len() - passed >= rounds.div_ceil(2) {
-            self.missed = Some(nodes);
-            self.votes.clear();
+    fn record(&mut self, nodes: u64, is_carried: bool) {
+        let bound = if is_carried { &mut self.carried } else { &mut self.missed };
+        if bound.replace(nodes).is_some() {
+            self.step = self.step.powi(2).min(STEP_MAX);
         }
     }
 }
 
 pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
-    let mut searches = [Search::default(), Search::default()];
-    for _ in 0..if setup.quick { 2 } else { usize::MAX } {
-        if searches.iter().all(|search| search.next(setup.nodes).is_none()) {
-            break;
-        }
-        for (side, search) in setup.sides.iter().zip(&mut searches) {
-            let Some(nodes) = search.next(setup.nodes) else { continue };
+    let mut results = BTreeMap::new();
+    setup.alternate("the search for the most nodes", |side| {
+        let earlier = results.get(side.name).copied();
+        let mut search = Search::new(earlier, setup.nodes);
+        for _ in 0..if setup.quick { 2 } else { usize::MAX } {
+            let Some(nodes) = search.next() else { break };
             eprintln!("bench: {nodes} nodes in {}", side.name);
             let verdict = match attempt(setup, side, nodes) {
                 Ok(verdict) => verdict,
-                // A server that has carried fewer nodes may break under more, even before the load begins.
-                Err(err) if search.carried.is_some() => Err(err.to_string()),
-                Err(err) => return Err(setup.explain("nodes", side, &*err).into()),
+                // A server that has carried some nodes may break under too many, even before the load begins.
+                Err(err) if search.carried.or(earlier).is_some() => Err(err.to_string()),
+                Err(err) => return Err(err),
             };
             match &verdict {
                 Ok(()) => eprintln!("bench:   carried"),
                 Err(why) => eprintln!("bench:   not carried: {why}"),
             }
-            search.record(nodes, verdict.is_ok(), setup.rounds);
+            search.record(nodes, verdict.is_ok());
         }
-    }
-    let row = |what: &str, bound: fn(&Search) -> Option<u64>| {
-        let value = |search| bound(search).map_or(f64::NAN, |nodes| nodes as f64);
-        let what = format!("{what} at a p99 of {P99_MAX_MS} ms");
-        Row::new(what, "nodes", value(&searches[0]), value(&searches[1]))
-    };
-    Ok(vec![
-        row("most nodes carried", |search| search.carried),
-        row("fewest nodes not carried", |search| search.missed),
-    ])
+        results.extend(search.carried.map(|nodes| (side.name, nodes)));
+        let row =
+            |what, nodes| figure(format!("{what} at a p99 of {P99_MAX_MS} ms"), "nodes", nodes);
+        Ok(vec![
+            row("most nodes carried", search.carried.unwrap_or(0) as f64),
+            row("fewest nodes not carried", search.missed.map_or(f64::NAN, |nodes| nodes as f64)),
+        ])
+    })
 }
 
 /// Runs the load once. The inner error says why the server has not carried it.
 fn attempt(setup: &Setup, side: &Side, nodes: u64) -> Result<std::result::Result<(), String>> {
-    let run = kubernetes::measure(setup, side, nodes)?;
+    let p99_max = Duration::from_secs_f64(P99_MAX_MS / 1e3);
+    let run = match kubernetes::measure(setup, side, nodes, p99_max) {
+        Err(err) if err.is::<TooSlow>() => return Ok(Err(err.to_string())),
+        run => run?,
+    };
     let p99 = digits(run.write_p99_ms);
     eprintln!("bench:   p99 of writes {p99} ms, lag of watches {} ms", digits(run.lag_p99_ms));
     let is_fast = run.write_p99_ms <= P99_MAX_MS;
@@ -92,16 +101,20 @@ fn attempt(setup: &Setup, side: &Side, nodes: u64) -> Result<std::result::Result
 mod tests {
     use super::*;
 
-    fn bounds(capacity: u64) -> (Option<u64>, Option<u64>) {
-        let mut search = Search::default();
-        while let Some(nodes) = search.next(3000) {
-            search.record(nodes, nodes <= capacity, 3);
+    /// The numbers of nodes that a search tries on a server with this capacity, and its bounds.
+    fn search(earlier: Option<u64>, capacity: u64) -> (Vec<u64>, (Option<u64>, Option<u64>)) {
+        let mut search = Search::new(earlier, 3000);
+        let mut tried = Vec::new();
+        while let Some(nodes) = search.next() {
+            search.record(nodes, nodes <= capacity);
+            tried.push(nodes);
         }
-        (search.carried, search.missed)
+        (tried, (search.carried, search.missed))
     }
 
     #[test]
     fn the_search_encloses_the_capacity_and_ends_at_its_limits() {
+        let bounds = |capacity| search(None, capacity).1;
         assert_eq!(bounds(10_000), (Some(9750), Some(10_500)));
         assert_eq!(bounds(1000), (Some(984), Some(1031)));
         assert_eq!(bounds(0), (None, Some(*NODES.start())));
@@ -109,12 +122,20 @@ mod tests {
     }
 
     #[test]
-    fn one_bad_run_of_three_decides_nothing() {
-        let mut search = Search::default();
-        for is_carried in [false, true, true] {
-            assert_eq!(search.next(3000), Some(3000));
-            search.record(3000, is_carried, 3);
+    fn a_later_round_needs_two_runs_if_little_has_changed() {
+        assert_eq!(search(Some(9750), 10_000).0, [9750, 10_725]);
+        assert_eq!(search(Some(9750), 9000).0, [9750, 8864]);
+    }
+
+    #[test]
+    fn a_later_round_finds_its_own_bounds_from_any_earlier_result() {
+        for earlier in (100..=100_000).step_by(997) {
+            let (tried, (Some(carried), Some(missed))) = search(Some(earlier), 5000) else {
+                panic!("no bounds from {earlier}");
+            };
+            assert!(tried.contains(&carried) && tried.contains(&missed), "{tried:?}");
+            assert!(carried <= 5000 && 5000 < missed && missed * 10 <= carried * 11, "{tried:?}");
+            assert!(tried.len() <= 13, "{tried:?}");
         }
-        assert_eq!(search.next(3000), Some(6000));
     }
 }

@@ -60,18 +60,9 @@ pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
 }
 
 fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figure>> {
-    let cluster = Cluster::plain(side, &setup.work, MEMBERS)?;
-    let puts = (0..COMPARED_KEYS).map(|number| Put::new(key(number), VALUE));
-    block_on(async { write(&cluster.connect(0).await?, puts).await })?;
-    let idle = || {
-        let wait = || {
-            thread::sleep(SAMPLE);
-            Ok(())
-        };
-        steady::during(&cluster, 0, wait).map(|(writes, ())| Summary::of(&writes))
-    };
-    let before = idle()?;
-    let capacity = block_on(async { capacity(connect(&cluster).await?).await })?;
+    let cluster = start(setup, side)?;
+    let before = without_load(&cluster)?;
+    let capacity = block_on(async { saturate(&connect(&cluster).await?, SAMPLE).await })?;
     eprintln!("bench: the cluster carries {capacity:.0} heavy requests a second");
     let term = block_on(cluster.term())?;
 
@@ -84,7 +75,7 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
     let memory = memory.finish("overload")?;
     thread::sleep(RECOVERY.saturating_sub(ended.elapsed()));
     let waited = ended.elapsed();
-    let (during, after) = (Summary::of(&writes), idle()?);
+    let (during, after) = (Summary::of(&writes), without_load(&cluster)?);
     let elections = block_on(cluster.term())? - term;
 
     let mut judge = |name: &str, value: f64, max: f64| {
@@ -123,7 +114,24 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
     Ok(figures)
 }
 
-async fn connect(cluster: &Cluster) -> Result<Vec<Client>> {
+/// Starts a cluster that has the keys which heavy requests compare.
+pub(crate) fn start(setup: &Setup, side: &Side) -> Result<Cluster> {
+    let cluster = Cluster::plain(side, &setup.work, MEMBERS)?;
+    let puts = (0..COMPARED_KEYS).map(|number| Put::new(key(number), VALUE));
+    block_on(async { write(&cluster.connect(0).await?, puts).await })?;
+    Ok(cluster)
+}
+
+/// The latency of the modest client when it is alone.
+pub(crate) fn without_load(cluster: &Cluster) -> Result<Summary> {
+    let wait = || {
+        thread::sleep(SAMPLE);
+        Ok(())
+    };
+    steady::during(cluster, 0, wait).map(|(writes, ())| Summary::of(&writes))
+}
+
+pub(crate) async fn connect(cluster: &Cluster) -> Result<Vec<Client>> {
     let mut clients = Vec::new();
     for number in 0..CONNECTIONS {
         clients.push(cluster.connect(number % MEMBERS).await?);
@@ -139,20 +147,22 @@ fn heavy(clients: &[Client], number: usize) -> impl Future<Output = bool> + use<
     async move { txn.await.is_ok_and(|answer| answer.succeeded) }
 }
 
-/// How many heavy requests succeed in a second if their number in flight is constant.
-async fn capacity(clients: Vec<Client>) -> Result<f64> {
+/// Keeps a constant number of heavy requests in flight, which must all succeed. Returns how many do in a second.
+pub(crate) async fn saturate(clients: &[Client], duration: Duration) -> Result<f64> {
     let begun = Instant::now();
     let mut running = JoinSet::new();
     let mut sent = 0;
-    while begun.elapsed() < SAMPLE {
-        running.spawn_local(heavy(&clients, sent));
-        sent += 1;
-        if running.len() == CALLS_AT_ONCE && running.join_next().await.transpose()? != Some(true) {
-            return Err("a heavy request has failed without overload".into());
+    loop {
+        while running.len() < CALLS_AT_ONCE && begun.elapsed() < duration {
+            running.spawn_local(heavy(clients, sent));
+            sent += 1;
+        }
+        match running.join_next().await.transpose()? {
+            Some(true) => {}
+            Some(false) => return Err("a heavy request has failed without overload".into()),
+            None => return Ok(sent as f64 / begun.elapsed().as_secs_f64()),
         }
     }
-    running.join_all().await;
-    Ok(sent as f64 / begun.elapsed().as_secs_f64())
 }
 
 /// Sends heavy requests on schedule. Each connection also renews a lease and checks the member's health.

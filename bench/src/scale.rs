@@ -12,6 +12,7 @@ use harness::tools::Tools;
 
 use self::fill::Data;
 use self::member::Subject;
+use crate::rounds::Setup;
 use crate::{Side, digits};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -47,12 +48,11 @@ type Figures = Vec<(Quantity, f64)>;
 /// Measures both servers, judges ours, and returns the table as Markdown.
 pub(crate) fn run(
     _: &Tools,
-    sides: &[Side; 2],
-    folder: &Path,
-    quick: bool,
+    setup: &Setup,
     outcome: &mut Outcome,
 ) -> std::result::Result<String, String> {
-    let keys = if quick { 100_000 } else { 1_000_000 };
+    let Setup { sides, work: folder, quick, .. } = setup;
+    let keys = if *quick { 100_000 } else { 1_000_000 };
     let by_keys = [keys, 10 * keys].map(|keys| Data {
         keys,
         long_keys: 0,

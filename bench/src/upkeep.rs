@@ -17,6 +17,7 @@ use tokio::runtime::{Builder, Runtime};
 pub(crate) use self::probe::percentiles;
 pub(crate) use self::work::write;
 use self::work::{Target, Work};
+use crate::rounds::Setup;
 use crate::{Side, digits, median};
 
 pub(crate) const KEY_PREFIX: &str = "/keys/";
@@ -44,15 +45,10 @@ struct Figures {
 }
 
 /// Measures both servers, judges ours, and returns the table as Markdown.
-pub(crate) fn run(
-    _: &Tools,
-    [etcd, ours]: &[Side; 2],
-    folder: &Path,
-    quick: bool,
-    outcome: &mut Outcome,
-) -> Result<String, String> {
+pub(crate) fn run(_: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<String, String> {
+    let Setup { sides: [etcd, ours], work: folder, quick, .. } = setup;
     // Our figures are close to the machine's own pauses, so they need more rounds than etcd's.
-    let [etcd_size, our_size] = if quick { [1, 1] } else { [3, 5] }.map(|rounds| Size {
+    let [etcd_size, our_size] = if *quick { [1, 1] } else { [3, 5] }.map(|rounds| Size {
         keys: 1_000_000,
         rounds,
         duration_min: Duration::from_secs(10),
