@@ -78,6 +78,11 @@ impl Commits {
         self.sends.push((message, Stage::Open));
     }
 
+    /// Whether an operation waits for a view of the file, which may be read when it is handed out.
+    pub(crate) fn has_views(&self) -> bool {
+        !self.views.is_empty() || !self.sends.is_empty()
+    }
+
     /// `compact_revision` is the latest requested compact revision.
     pub(crate) fn wait_for_defragment(&mut self, token: u64, compact_revision: i64) {
         self.defragments.ask(token, self.is_compacting().then_some(compact_revision));

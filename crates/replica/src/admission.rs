@@ -298,12 +298,6 @@ impl<C: Call> Admission<C> {
         }
     }
 
-    /// Whether the turn has proposals to hand over.
-    #[inline]
-    pub fn has_batch(&self) -> bool {
-        !self.batch.is_empty()
-    }
-
     /// How many proposals the turn has.
     #[inline]
     #[must_use]

@@ -144,6 +144,7 @@ impl EventLoop {
     /// One turn: takes answers and requests, handles them, and sends what has come of it.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.core.begin_turn(Instant::now());
+        self.core.is_visited = self.inbox.core.is_visited();
         self.take_messages(cx);
         self.take_task_messages(cx);
         if self.core.pending.has_failures() {

@@ -41,6 +41,8 @@ pub(crate) struct CoreState {
     pub(crate) has_alarm: bool,
     /// Whether the core is shutting down.
     pub(crate) is_draining: bool,
+    /// Whether another thread runs this turn. It must not wait for the database's file, so even short ranges go to a worker.
+    pub(crate) is_visited: bool,
     /// The buffer in which handlers write the response.
     pub(crate) frame: Frame,
     pub(crate) pending: Pending,
@@ -60,6 +62,7 @@ impl CoreState {
             is_capable: false,
             has_alarm: false,
             is_draining: false,
+            is_visited: false,
             frame: Frame::default(),
             pending: Pending::new(ids, &link.state, now),
             tasks,

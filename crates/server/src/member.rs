@@ -271,11 +271,18 @@ impl Member {
             peers: peers.clone(),
             monitor: monitor_queue(),
         };
-        let apply = threads::apply::start(&shared, inputs, applier, publisher, outputs, watchers)?;
+        let (to_apply, apply) =
+            threads::apply::start(&shared, inputs, applier, publisher, outputs, watchers)?;
         // A dry run holds no snapshot back.
         let snapshots = monitor_queue().filter(|_| config.self_heal);
         let consensus = threads::consensus::start(
-            &shared, events, replica, to_disk, wal_dir, &peers, snapshots,
+            &shared,
+            events,
+            replica,
+            (to_disk, wal_dir),
+            to_apply,
+            &peers,
+            snapshots,
         )?;
         let front_door = threads::front_door::start(
             &shared,

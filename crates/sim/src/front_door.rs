@@ -174,7 +174,7 @@ impl World {
         let is_open = self.clients.is_waiting_for(id);
         match self.at_door(site, |door, _, now| door.on_lost(id, is_open, now)).flatten() {
             Some(_) => self.fail(site, id),
-            None if self.sites[site].door.admission.has_batch() => {
+            None if self.sites[site].door.admission.batch_len() > 0 => {
                 self.count_fault("repeated proposal");
             }
             None => {}

@@ -71,13 +71,14 @@ impl Pending {
         if self.proposals.has_waiting() {
             self.proposals.admit_waiting(link, now, observer, &mut self.failures);
         }
-        if self.proposals.has_batch() || self.reads.has_batch() {
-            let requests = self.proposals.batch_len() + self.reads.batch_len();
-            let _visit = (requests <= VISIT_REQUESTS_MAX).then(|| link.consensus_task.visit());
-            if self.proposals.has_batch() {
+        let (proposals, reads) = (self.proposals.batch_len(), self.reads.batch_len());
+        if proposals + reads > 0 {
+            let is_short = proposals + reads <= VISIT_REQUESTS_MAX;
+            let _visit = is_short.then(|| link.consensus_task.visit());
+            if proposals > 0 {
                 self.proposals.hand_over(link, observer, &mut self.failures);
             }
-            if self.reads.has_batch() {
+            if reads > 0 {
                 self.reads.hand_over(link, now, observer, &mut self.failures);
             }
         }

@@ -7,6 +7,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use parking_lot::Mutex;
@@ -17,7 +18,11 @@ use tokio::runtime::Handle;
 pub struct SharedTask(Arc<Place>);
 
 #[derive(Default)]
-struct Place(Mutex<State>);
+struct Place {
+    state: Mutex<State>,
+    /// Whether a visitor runs the present turn. Only the thread that has the task uses this.
+    is_visited: AtomicBool,
+}
 
 #[derive(Default)]
 struct State {
@@ -54,7 +59,7 @@ impl SharedTask {
         let waker = Waker::from(Arc::clone(&self.0));
         let mut next = Some(Task { future, waker, runtime: Handle::current() });
         while let Some(task) = next {
-            if self.0.run_turn(task) {
+            if self.0.run_turn(task, false) {
                 // The sockets get their turn, however busy the task is.
                 tokio::task::yield_now().await;
             }
@@ -65,9 +70,16 @@ impl SharedTask {
     /// Takes the task. `None` if it is running or is about to: news reaches it without a wake-up then.
     #[must_use]
     pub fn visit(&self) -> Option<Visit> {
-        let mut state = self.0.0.lock();
+        let mut state = self.0.state.lock();
         let task = if state.is_woken { None } else { state.waiting.take() }?;
         Some(Visit { place: Arc::clone(&self.0), task: Some(task) })
+    }
+
+    /// Tells the task whether a visitor runs its present turn.
+    #[inline]
+    #[must_use]
+    pub fn is_visited(&self) -> bool {
+        self.0.is_visited.load(Ordering::Relaxed)
     }
 
     /// Makes the task take a turn.
@@ -78,13 +90,14 @@ impl SharedTask {
 
 impl Place {
     /// Polls the task once, and puts it back. Returns whether it was woken meanwhile.
-    fn run_turn(&self, mut task: Task) -> bool {
-        self.0.lock().is_woken = false;
+    fn run_turn(&self, mut task: Task, is_visited: bool) -> bool {
+        self.is_visited.store(is_visited, Ordering::Relaxed);
+        self.state.lock().is_woken = false;
         if task.future.as_mut().poll(&mut Context::from_waker(&task.waker)).is_pending() {
             return self.put_back(task);
         }
         drop(task);
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.has_ended = true;
         let home = state.home.take();
         drop(state);
@@ -94,7 +107,7 @@ impl Place {
 
     /// Lets the task wait, and wakes its home if it was woken meanwhile. Returns whether it was.
     fn put_back(&self, task: Task) -> bool {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if state.has_ended {
             return false;
         }
@@ -113,7 +126,7 @@ impl Wake for Place {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.is_woken = true;
         let is_waiting = state.waiting.is_some();
         let home = state.home.take_if(|_| is_waiting);
@@ -125,10 +138,10 @@ impl Wake for Place {
 impl Drop for Visit {
     fn drop(&mut self) {
         let Some(task) = self.task.take() else { return };
-        if self.place.0.lock().is_woken {
+        if self.place.state.lock().is_woken {
             let runtime = task.runtime.clone();
             let _entered = runtime.enter();
-            self.place.run_turn(task);
+            self.place.run_turn(task, true);
         } else {
             self.place.put_back(task);
         }
@@ -141,7 +154,7 @@ struct Home<'a>(&'a Place);
 impl Home<'_> {
     /// Takes the task once it is woken. `None` if it has ended.
     fn poll_woken(&self, cx: &Context<'_>) -> Poll<Option<Task>> {
-        let mut state = self.0.0.lock();
+        let mut state = self.0.state.lock();
         if state.has_ended || (state.is_woken && state.waiting.is_some()) {
             state.home = None;
             return Poll::Ready(state.waiting.take());
@@ -153,7 +166,7 @@ impl Home<'_> {
 
 impl Drop for Home<'_> {
     fn drop(&mut self) {
-        let mut state = self.0.0.lock();
+        let mut state = self.0.state.lock();
         state.has_ended = true;
         let task = state.waiting.take();
         // Dropping a task can wake it.

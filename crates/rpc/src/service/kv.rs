@@ -52,7 +52,7 @@ fn serve(
     core.users.check_range(call.credentials, range.key, range.range_end)?;
     let args = range_args(range)?;
     core.link.metrics.mvcc_range_total.inc();
-    if !core.link.reader.is_short(&args) {
+    if core.is_visited || !core.link.reader.is_short(&args) {
         return Ok(serve_on_worker(core, call, Bytes::copy_from_slice(request)));
     }
     let begun = Instant::now();

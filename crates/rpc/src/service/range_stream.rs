@@ -169,7 +169,7 @@ impl RangeStream {
         let reader = core.link.reader.clone();
         let header = core.header(0);
         let chunk_bytes = core.link.limits.max_request_bytes;
-        if reader.is_short(&cursor.args()) {
+        if !core.is_visited && reader.is_short(&cursor.args()) {
             return Some(cursor.read(&reader, header, chunk_bytes));
         }
         let (done, pending) = oneshot::channel();

@@ -57,7 +57,7 @@ pub(crate) fn serve_read_only(
     request: &pb::TxnRequest,
 ) -> Result<Next> {
     core.users.check_txn(call.credentials, request)?;
-    if !apply::is_short(&core.link.reader, request) {
+    if core.is_visited || !apply::is_short(&core.link.reader, request) {
         return Ok(serve_on_worker(core, call, request));
     }
     let begun = Instant::now();

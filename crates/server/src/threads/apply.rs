@@ -1,5 +1,8 @@
 //! The apply thread: applies committed entries to the state, and passes the results to the other threads.
+//!
+//! Consensus applies a few short entries itself ([`ApplyOutbox`]). All that reads the database's file or can take long is done here.
 
+mod outbox;
 mod slow_entries;
 
 use std::sync::Arc;
@@ -10,13 +13,15 @@ use std::time::Duration;
 
 use apply::{Applier, Input, Output, UnfinishedReply};
 use mvcc::watch::Response;
-use platform::Clock;
+use parking_lot::Mutex;
+use platform::{Clock, OsClock};
 use replica::Event;
 use replica::lazy::Untold;
 use rpc::{CoreMessage, Inbox, PEER_CORE, RequestIds, SERVER_CORE, SharedTask, Token};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
+pub(crate) use self::outbox::ApplyOutbox;
 use self::slow_entries::Stopwatch;
 use super::commit::CommitInput;
 use super::publisher::Publisher;
@@ -59,8 +64,8 @@ pub(crate) struct Outputs {
     pub(crate) monitor: Option<Sender<MonitorInput>>,
 }
 
-/// Starts the thread. `inputs` is its queue. The thread ends at [`Input::Stop`], after it has written what is still in
-/// memory into the backend's file.
+/// Starts the thread, whose queue is `inputs`. Returns the way of consensus to it. The thread ends at [`Input::Stop`], after it has
+/// written what is still in memory into the backend's file.
 pub(crate) fn start(
     shared: &Shared<'_>,
     inputs: Receiver<Input>,
@@ -68,12 +73,12 @@ pub(crate) fn start(
     publisher: Publisher,
     outputs: Outputs,
     watchers: Watchers,
-) -> Result<JoinHandle<()>, StartError> {
-    let thread = ApplyThread {
+) -> Result<(ApplyOutbox, JoinHandle<()>), StartError> {
+    let stage = Arc::new(Mutex::new(ApplyStage {
         applier,
         clock: shared.clock,
         warning_duration: shared.config.warning_apply_duration,
-        inputs,
+        wakes_at: Duration::ZERO,
         consensus: shared.consensus.clone(),
         consensus_task: shared.consensus_task.clone(),
         applied: Arc::clone(&shared.applied),
@@ -86,16 +91,19 @@ pub(crate) fn start(
         publisher,
         self_heal: shared.self_heal.clone(),
         own_requests: OwnRequestDurations::new(&shared.metrics, shared.config.request_timeout()),
-    };
-    start_thread("apply", move || thread.run())
+    }));
+    let outbox = ApplyOutbox::new(shared.apply.clone(), Arc::downgrade(&stage));
+    Ok((outbox, start_thread("apply", move || run(&inputs, &stage))?))
 }
 
-struct ApplyThread<C> {
+/// The applier, and what connects it with the member. Results are passed on under its lock, so they keep their order.
+struct ApplyStage {
     applier: Applier,
-    clock: C,
+    clock: OsClock,
+    /// When the thread takes its next turn at the latest.
+    wakes_at: Duration,
     /// An entry that takes longer to apply is logged.
     warning_duration: Duration,
-    inputs: Receiver<Input>,
     consensus: mpsc::Sender<Event>,
     consensus_task: SharedTask,
     applied: Arc<AppliedIndex>,
@@ -109,50 +117,65 @@ struct ApplyThread<C> {
     own_requests: OwnRequestDurations,
 }
 
-impl<C: Clock> ApplyThread<C> {
-    fn run(mut self) {
-        let mut out = Output::default();
+fn run(inputs: &Receiver<Input>, stage: &Mutex<ApplyStage>) {
+    let mut out = Output::default();
+    let mut first = None;
+    loop {
+        let waiting = std::iter::from_fn(|| inputs.try_recv().ok());
+        let batch = first.into_iter().chain(waiting).take(APPLY_BATCH_MAX);
+        let Some(idle_time) = stage.lock().run_turn(batch, &mut out) else { break };
+        first = match inputs.recv_timeout(idle_time) {
+            Ok(input) => Some(input),
+            Err(RecvTimeoutError::Timeout) => None,
+            Err(RecvTimeoutError::Disconnected) => break,
+        };
+    }
+    let ApplyStage { applier, outputs, clock, .. } = &mut *stage.lock();
+    close(applier, inputs, &outputs.commit, clock, &mut out);
+    info!("applied-index" = applier.applied_index(), "stopped applying");
+}
+
+impl ApplyStage {
+    /// Handles inputs, and what is due. Returns how long the thread may wait for the next input, or `None` after the last one.
+    fn run_turn(
+        &mut self,
+        inputs: impl Iterator<Item = Input>,
+        out: &mut Output,
+    ) -> Option<Duration> {
         let mut is_stopping = false;
-        while !is_stopping {
-            match self.inputs.recv_timeout(self.idle_time()) {
-                Ok(input) => is_stopping |= self.handle(input, &mut out),
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => break,
-            }
-            let mut taken = 1;
-            while taken < APPLY_BATCH_MAX
-                && let Ok(input) = self.inputs.try_recv()
-            {
-                is_stopping |= self.handle(input, &mut out);
-                taken += 1;
-            }
-            // Replies don't wait for the work of a tick.
-            self.dispatch(&mut out);
-            let now = self.clock.monotonic();
-            if self.applier.next_tick().is_some_and(|at| at <= now) {
-                let is_compacting = self.applier.is_busy();
-                self.applier.tick(now, &mut out);
-                let took = self.clock.monotonic() - now;
-                self.publisher.on_tick(&self.applier, is_compacting, now, took);
-                self.dispatch(&mut out);
-            }
+        for input in inputs {
+            is_stopping |= matches!(input, Input::Stop);
+            self.handle(input, out);
         }
-        close(&mut self.applier, &self.inputs, &self.outputs.commit, &self.clock, &mut out);
-        info!("applied-index" = self.applier.applied_index(), "stopped applying");
+        // Replies don't wait for the work of a tick.
+        self.dispatch(out);
+        let mut now = self.clock.monotonic();
+        self.wakes_at = self.next_turn(now);
+        if self.wakes_at <= now {
+            let is_compacting = self.applier.is_busy();
+            self.applier.tick(now, out);
+            let took = self.clock.monotonic() - now;
+            self.publisher.on_tick(&self.applier, is_compacting, now, took);
+            self.dispatch(out);
+            now = self.clock.monotonic();
+            self.wakes_at = self.next_turn(now);
+        }
+        (!is_stopping).then(|| self.wakes_at.saturating_sub(now))
     }
 
-    /// How long the thread may wait for an input.
-    fn idle_time(&self) -> Duration {
-        let tick = self.applier.next_tick().map(|at| at.saturating_sub(self.clock.monotonic()));
+    /// When the thread must take a turn even without an input.
+    fn next_turn(&self, now: Duration) -> Duration {
         let has_unsent = !self.untold.is_empty() || self.watchers.has_unsent();
         let has_readers = self.publisher.metrics.mvcc_db_open_read_transactions.get() > 1;
-        let times = [tick, has_unsent.then_some(RETRY), has_readers.then_some(READERS_INTERVAL)];
+        let times = [
+            self.applier.next_tick(),
+            has_unsent.then(|| now + RETRY),
+            has_readers.then(|| now + READERS_INTERVAL),
+        ];
         times.into_iter().flatten().min().unwrap_or(Duration::MAX)
     }
 
-    /// Applies one input. Returns whether it is the last one.
-    fn handle(&mut self, input: Input, out: &mut Output) -> bool {
-        let is_last = matches!(input, Input::Stop);
+    fn handle(&mut self, input: Input, out: &mut Output) {
         if let Input::Reconfigure(settings) = &input {
             self.warning_duration = settings.warning_duration;
         }
@@ -183,7 +206,6 @@ impl<C: Clock> ApplyThread<C> {
         }
         // The applier freezes a batch only after the previous one was committed, so there is at most one here.
         self.hand_to_commit(out);
-        is_last
     }
 
     /// Passes work to the commit thread, in this order: when the file is rewritten, it must have the rows of the batch.
@@ -407,5 +429,7 @@ fn reach_input(input: &Input) {
     reach!(beforeWritebackBuf);
 }
 
+#[cfg(test)]
+mod short_tests;
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,6 @@
 //! It is a task on the thread `peers`, so a peer's message wakes no other thread. The disk, apply, the timer and a core with few requests run its
 //! turn themselves when they have news for it ([`SharedTask`]). It must therefore never block.
 
-mod apply_outbox;
 mod heartbeats;
 mod log_reader;
 mod observer;
@@ -29,10 +28,10 @@ use rpc::{CoreMessage, Inbox, LeaderAnswer, PEER_CORE, SharedTask, State, Token}
 use tokio::runtime::Handle;
 use tracing::{debug, error, info, warn};
 
-use self::apply_outbox::ApplyOutbox;
 use self::log_reader::LogReader;
 use self::observer::Observer;
 use self::timer::Timer;
+use super::apply::ApplyOutbox;
 use super::disk::DiskInput;
 use crate::StartError;
 use crate::heal::DamageExit;
@@ -70,13 +69,13 @@ impl ConsensusHandle {
     }
 }
 
-/// Starts the task. `events` is its queue, `disk` that of the disk thread.
+/// Starts the task. `events` is its queue, `disk` that of the disk thread, which writes to `wal_dir`.
 pub(crate) fn start(
     shared: &Shared<'_>,
     events: tokio::sync::mpsc::Receiver<Event>,
     replica: Replica,
-    disk: Sender<DiskInput>,
-    wal_dir: PathBuf,
+    (disk, wal_dir): (Sender<DiskInput>, PathBuf),
+    apply: ApplyOutbox,
     peers: &Peers,
     monitor: Option<Sender<MonitorInput>>,
 ) -> Result<ConsensusHandle, StartError> {
@@ -92,7 +91,7 @@ pub(crate) fn start(
         disk,
         log_reader: LogReader { wal_dir, consensus: shared.consensus.clone() },
         unwritten: Unwritten::default(),
-        apply: ApplyOutbox::new(shared.apply.clone()),
+        apply,
         inboxes: Arc::clone(&shared.inboxes),
         peers: peers.clone(),
         monitor,
@@ -297,6 +296,10 @@ impl<C: Clock> Consensus<C> {
             *given = self.replica.opening();
             record.history.lock().set_opening(*given);
         }
+        // This comes first, so that no client sees an entry applied before it is committed.
+        let committed = self.replica.committed();
+        self.state.committed.store(committed, Ordering::Relaxed);
+        self.metrics.server_proposals_committed_total.set(committed as i64);
         let now = self.clock.monotonic();
         for effect in effects.drain(..) {
             observer.on_effect(&effect, now);
@@ -307,9 +310,6 @@ impl<C: Clock> Consensus<C> {
         }
         self.send_messages();
         reach_in_task!(raftBeforeAdvance);
-        let committed = self.replica.committed();
-        self.state.committed.store(committed, Ordering::Relaxed);
-        self.metrics.server_proposals_committed_total.set(committed as i64);
     }
 
     /// Reaches the failpoints before sending. A leader sends while its disk writes, a follower when its disk has
@@ -344,7 +344,7 @@ impl<C: Clock> Consensus<C> {
                 self.write_unwritten();
                 drop(self.disk.send(DiskInput::SaveSnapshot { snapshot, keep_from }));
             }
-            Effect::Apply(entries) => self.apply.send(apply::Input::Entries(entries)),
+            Effect::Apply(entries) => self.apply.apply(entries),
             Effect::Send(message) => self.messages.push(message),
             Effect::SendSnapshot(message) => match &self.monitor {
                 Some(monitor) => drop(monitor.send(MonitorInput::SendSnapshot(message))),

@@ -309,10 +309,6 @@ impl Proposals {
         }
     }
 
-    pub(super) fn has_batch(&self) -> bool {
-        self.admission.has_batch()
-    }
-
     pub(super) fn batch_len(&self) -> usize {
         self.admission.batch_len()
     }

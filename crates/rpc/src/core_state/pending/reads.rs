@@ -180,10 +180,6 @@ impl Reads {
         Some(&batch.arena)
     }
 
-    pub(super) fn has_batch(&self) -> bool {
-        !self.batch.waiters.is_empty() || !self.batch.pages.is_empty()
-    }
-
     pub(super) fn batch_len(&self) -> usize {
         self.batch.waiters.len() + self.batch.pages.len()
     }

@@ -118,3 +118,22 @@ fn a_task_ends_with_its_runtime_even_during_a_visit() {
         assert!(queue.is_closed());
     }
 }
+
+#[test]
+fn a_task_knows_whether_a_visitor_runs_its_turn() {
+    let task = SharedTask::default();
+    let (turn, turns) = channel();
+    let (own, mut count) = (task.clone(), 0);
+    let run = task.clone().run(poll_fn(move |_| {
+        turn.send(own.is_visited()).expect("the test listens");
+        count += 1;
+        if count == 3 { Poll::Ready(()) } else { Poll::Pending }
+    }));
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    thread::spawn(move || runtime.block_on(run));
+    let visit = visit_when_waiting(&task);
+    task.wake();
+    drop(visit);
+    task.wake();
+    assert_eq!(turns.iter().collect::<Vec<_>>(), [false, true, false]);
+}

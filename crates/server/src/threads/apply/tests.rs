@@ -4,7 +4,7 @@ use std::thread;
 
 use backend::{Backend, Committer};
 use cluster::Cluster;
-use platform::{MemDisk, OsClock};
+use platform::MemDisk;
 use raft::{ConfState, Entry};
 
 use super::*;
