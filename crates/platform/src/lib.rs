@@ -32,6 +32,7 @@ pub mod signals;
 mod socket;
 mod system;
 mod usage;
+mod write_behind;
 mod yielder;
 
 use std::io;
@@ -56,6 +57,7 @@ pub use resources::Resources;
 pub use socket::limit_unsent;
 pub use system::{go_target, is_linux, is_unix, random};
 pub use usage::Usage;
+pub use write_behind::WriteBehind;
 pub use yielder::Yielder;
 
 /// How [`Disk::open`] opens a file.
@@ -187,6 +189,17 @@ pub trait Map: Send + Sync + std::fmt::Debug + 'static {
     fn prefetch(&self, _range: Range<u64>) {}
     /// Takes the pages that were read out of the process's resident memory. Slices stay valid. This is only a hint.
     fn release(&self) {}
+    /// Whether the system's cache has room for this many bytes of the file, and as many of other files. `true` if the system
+    /// does not tell.
+    fn fits_in_cache(&self, _bytes: u64) -> bool {
+        true
+    }
+    /// The parts of these bytes that the system's cache lacks, in order. Empty if the system does not tell.
+    fn uncached(&self, _range: Range<u64>) -> Vec<Range<u64>> {
+        Vec::new()
+    }
+    /// Takes these bytes out of the system's cache, unless they are still to be written. Slices stay valid. This is only a hint.
+    fn evict(&self, _range: Range<u64>) {}
 }
 
 /// Panics unless these bytes lie inside the map. The safety of each [`Map::slice`] depends on this check.

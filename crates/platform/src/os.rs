@@ -3,6 +3,8 @@
 //! Every sync goes through `std`, which uses `F_FULLFSYNC` on macOS. A plain `fsync` leaves the data in the drive's cache there.
 
 #[cfg(target_os = "linux")]
+pub(crate) mod cache;
+#[cfg(target_os = "linux")]
 mod direct;
 mod map;
 mod sharing;
@@ -14,6 +16,7 @@ pub(crate) mod windows;
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 pub use self::map::OsMap;
 #[cfg(unix)]
@@ -29,13 +32,14 @@ pub struct OsDisk;
 /// A file of the operating system.
 #[derive(Debug)]
 pub struct OsFile {
-    file: fs::File,
+    /// Shared with its maps.
+    file: Arc<fs::File>,
 }
 
 /// On Windows, reads and writes move the cursor, which clones of the file share.
 impl From<fs::File> for OsFile {
     fn from(file: fs::File) -> Self {
-        Self { file }
+        Self { file: Arc::new(file) }
     }
 }
 
@@ -57,7 +61,7 @@ impl Disk for OsDisk {
                 options.write(true).create(true).truncate(true).mode(mode);
             }
         }
-        Ok(OsFile { file: options.open(path)? })
+        options.open(path).map(OsFile::from)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

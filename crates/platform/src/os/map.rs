@@ -1,6 +1,7 @@
 //! Files of the operating system, seen as memory.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::{fs, io};
 
 use memmap2::{MmapOptions, MmapRaw};
@@ -10,14 +11,22 @@ use crate::Map;
 
 /// A read-only shared memory map of a file.
 #[derive(Debug)]
-pub struct OsMap(MmapRaw);
+pub struct OsMap {
+    map: MmapRaw,
+    #[cfg(target_os = "linux")]
+    file: Arc<fs::File>,
+}
 
 impl OsMap {
-    pub(super) fn new(file: &fs::File, len: u64) -> io::Result<Self> {
+    pub(super) fn new(file: &Arc<fs::File>, len: u64) -> io::Result<Self> {
         // Windows would have to extend the file to map more.
         let len = if crate::is_unix() { len } else { len.min(file.metadata()?.len()) };
         let len = usize::try_from(len).map_err(|_| io::ErrorKind::OutOfMemory)?;
-        MmapOptions::new().len(len).no_probe_handle().map_raw_read_only(file).map(Self)
+        Ok(Self {
+            map: MmapOptions::new().len(len).no_probe_handle().map_raw_read_only(&**file)?,
+            #[cfg(target_os = "linux")]
+            file: Arc::clone(file),
+        })
     }
 
     /// Reads these bytes of the file, and keeps them in RAM until the map is dropped.
@@ -29,13 +38,13 @@ impl OsMap {
             return Ok(());
         }
         crate::assert_in_map(self, range.start, (range.end - range.start) as usize);
-        native::lock_in_memory(&self.0, range.start as usize..range.end as usize)
+        native::lock_in_memory(&self.map, range.start as usize..range.end as usize)
     }
 }
 
 impl Map for OsMap {
     fn len(&self) -> u64 {
-        self.0.len() as u64
+        self.map.len() as u64
     }
 
     fn slice(&self, offset: u64, len: usize) -> &[u8] {
@@ -43,17 +52,39 @@ impl Map for OsMap {
         // SAFETY: the range is inside the mapping, which lives as long as `self`; the caller only
         // uses ranges that lie inside the file and are not being written, as the contract of
         // `Map::slice` says.
-        unsafe { std::slice::from_raw_parts(self.0.as_ptr().add(offset as usize), len) }
+        unsafe { std::slice::from_raw_parts(self.map.as_ptr().add(offset as usize), len) }
     }
 
     fn prefetch(&self, range: Range<u64>) {
         let end = range.end.min(self.len());
         if range.start < end {
-            native::prefetch(&self.0, range.start as usize..end as usize);
+            native::prefetch(&self.map, range.start as usize..end as usize);
         }
     }
 
     fn release(&self) {
-        native::release(&self.0);
+        native::release(&self.map);
+    }
+
+    #[cfg(target_os = "linux")]
+    fn fits_in_cache(&self, bytes: u64) -> bool {
+        !crate::is_linux() || super::cache::fits(bytes)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn uncached(&self, range: Range<u64>) -> Vec<Range<u64>> {
+        let end = range.end.min(self.len());
+        if crate::is_linux() && range.start < end {
+            return super::cache::uncached(&self.map, range.start as usize..end as usize);
+        }
+        Vec::new()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn evict(&self, range: Range<u64>) {
+        let end = range.end.min(self.len());
+        if crate::is_linux() && range.start < end {
+            super::cache::evict(&self.map, &self.file, range.start as usize..end as usize);
+        }
     }
 }

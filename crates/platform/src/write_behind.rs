@@ -1,0 +1,90 @@
+//! Writes a large file to the disk while it grows.
+
+use std::fs::File;
+use std::io;
+
+/// The disk is given this many bytes at a time, and has at most two such steps to write.
+const STEP_BYTES: u64 = 2 << 20;
+
+/// Keeps a file that is written from its beginning to its end from harming other users of the disk.
+///
+/// Left alone, the system collects gigabytes of such a file in its cache and then writes them at once, while the syncs of
+/// other files wait. This makes nothing durable, and does nothing outside Linux.
+#[derive(Debug)]
+pub struct WriteBehind {
+    /// The length of the file.
+    len: u64,
+    /// Up to where the disk was told to write.
+    begun: u64,
+    keeps_cache: bool,
+}
+
+impl WriteBehind {
+    /// For a file that is not read soon. It leaves the system's cache as it is written.
+    #[must_use]
+    pub const fn uncached() -> Self {
+        Self { len: 0, begun: 0, keeps_cache: false }
+    }
+
+    /// For a file that is read next.
+    #[must_use]
+    pub const fn cached() -> Self {
+        Self { len: 0, begun: 0, keeps_cache: true }
+    }
+
+    /// Notes that `bytes` more bytes were appended to `file`, and waits if the disk is behind.
+    ///
+    /// # Errors
+    /// If the disk has failed to write. A later sync would not report that again.
+    pub fn appended(&mut self, file: &File, bytes: usize) -> io::Result<()> {
+        self.len += bytes as u64;
+        while self.len - self.begun >= STEP_BYTES {
+            step(file, self.begun, self.keeps_cache)?;
+            self.begun += STEP_BYTES;
+        }
+        Ok(())
+    }
+}
+
+/// Begins to write the step at `offset`, and waits for the one before it.
+#[cfg(target_os = "linux")]
+fn step(file: &File, offset: u64, keeps_cache: bool) -> io::Result<()> {
+    use std::os::fd::AsRawFd;
+
+    use libc::{SYNC_FILE_RANGE_WAIT_AFTER, SYNC_FILE_RANGE_WAIT_BEFORE, SYNC_FILE_RANGE_WRITE};
+
+    let write = |offset: u64, flags| {
+        let (offset, len) = (offset.cast_signed(), STEP_BYTES.cast_signed());
+        // SAFETY: the descriptor is open, and the call touches no memory.
+        if unsafe { libc::sync_file_range(file.as_raw_fd(), offset, len, flags) } == 0 {
+            return Ok(());
+        }
+        let error = io::Error::last_os_error();
+        match error.raw_os_error() {
+            // The call is not available, or not for this kind of file.
+            Some(libc::ENOSYS | libc::EPERM | libc::EINVAL | libc::ESPIPE | libc::EOPNOTSUPP) => {
+                Ok(())
+            }
+            _ => Err(error),
+        }
+    };
+    if !crate::is_linux() {
+        return Ok(());
+    }
+    write(offset, SYNC_FILE_RANGE_WRITE)?;
+    let Some(previous) = offset.checked_sub(STEP_BYTES) else { return Ok(()) };
+    write(
+        previous,
+        SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER,
+    )?;
+    if !keeps_cache {
+        crate::os::cache::drop_clean(file, previous..offset);
+    }
+    Ok(())
+}
+
+#[cfg(not(target_os = "linux"))]
+#[expect(clippy::unnecessary_wraps, reason = "as on Linux")]
+fn step(_: &File, _: u64, _: bool) -> io::Result<()> {
+    Ok(())
+}
