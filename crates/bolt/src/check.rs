@@ -1,6 +1,7 @@
 //! Checks a whole database for damage.
 
 use crate::bounds::Bounds;
+use crate::bulk::{BulkRead, Order};
 use crate::layout::{FREELIST_NONE, Page, Pointer, freelist_ids};
 use crate::pages::Pages;
 use crate::walk::{PageSet, bucket_root};
@@ -25,6 +26,10 @@ pub enum Scope {
 struct Ahead<'a> {
     page: Pointer,
     bounds: Bounds<'a>,
+    /// How many pages lie above it.
+    depth: usize,
+    /// The branch and the row that refer to it.
+    parent: Option<(Page<'a>, usize)>,
 }
 
 #[derive(Debug)]
@@ -66,16 +71,20 @@ pub fn check_with(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> V
     let mut checker = Checker {
         pages,
         reached: PageSet::new(meta.high_water),
-        ahead: vec![Ahead { page, bounds: Bounds::ALL }],
+        ahead: vec![Ahead { page, bounds: Bounds::ALL, depth: 0, parent: None }],
         problems: Vec::new(),
     };
     let free =
         (meta.freelist != FREELIST_NONE && scope != Scope::Buckets).then(|| checker.free_pages());
+    let mut bulk = BulkRead::new(pages, Order::Descending);
     while let Some(ahead) = checker.ahead.pop() {
         if checker.problems.len() >= PROBLEMS_MAX {
             break;
         }
         before_page();
+        if let Some((bulk, (branch, index))) = bulk.as_mut().zip(ahead.parent) {
+            bulk.before_child(branch, index, ahead.depth - 1);
+        }
         let result = checker.page(&ahead);
         checker.note(result);
     }
@@ -111,6 +120,7 @@ impl<'a> Checker<'a> {
         }
         let page = Page::new(header.id, bytes).map_err(|what| pages.damaged(header.id, what))?;
         self.keys(page, ahead.bounds)?;
+        let depth = ahead.depth + 1;
         for index in 0..page.count() {
             if page.is_leaf() {
                 let row = pages.leaf_row(page, index)?;
@@ -118,7 +128,12 @@ impl<'a> Checker<'a> {
                     continue;
                 }
                 match bucket_root(pages, page.id, row.value)? {
-                    Some(root) => self.ahead.push(Ahead { page: root, bounds: Bounds::ALL }),
+                    Some(root) => self.ahead.push(Ahead {
+                        page: root,
+                        bounds: Bounds::ALL,
+                        depth,
+                        parent: None,
+                    }),
                     None => {
                         let inline = Page::inline(page.id, row.value)
                             .map_err(|what| pages.damaged(page.id, what))?;
@@ -127,7 +142,7 @@ impl<'a> Checker<'a> {
                 }
             } else {
                 let (child, bounds) = ahead.bounds.child(pages, page, index)?;
-                self.ahead.push(Ahead { page: child, bounds });
+                self.ahead.push(Ahead { page: child, bounds, depth, parent: Some((page, index)) });
             }
         }
         Ok(())

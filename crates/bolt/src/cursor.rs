@@ -1,6 +1,7 @@
 //! Walking a bucket in order.
 
 use crate::Error;
+use crate::bulk::{BulkRead, Order};
 use crate::layout::Page;
 use crate::pages::{DEPTH_MAX, Pages};
 
@@ -27,6 +28,7 @@ pub struct Cursor<'tx> {
     stack: Vec<Frame<'tx>>,
     /// If `stack` is empty: whether the cursor is after the last row, and not before the first one.
     behind: bool,
+    bulk: Option<Box<BulkRead>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +45,14 @@ enum Direction {
 
 impl<'tx> Cursor<'tx> {
     pub(crate) fn new(pages: &'tx Pages, root: Page<'tx>) -> Self {
-        Self { pages, root, stack: Vec::new(), behind: false }
+        Self { pages, root, stack: Vec::new(), behind: false, bulk: None }
+    }
+
+    /// Makes this a cursor for one pass over many rows in ascending order. If the file is too large for the system's cache,
+    /// what it reads does not stay there. A row should be used before the cursor has moved on by megabytes.
+    #[must_use]
+    pub fn in_bulk(self) -> Self {
+        Self { bulk: BulkRead::new(self.pages, Order::Ascending).map(Box::new), ..self }
     }
 
     /// Goes to the first row.
@@ -186,9 +195,12 @@ impl<'tx> Cursor<'tx> {
         }
     }
 
-    fn child(&self, page: Page<'tx>, index: usize) -> Result<Page<'tx>, Error> {
+    fn child(&mut self, page: Page<'tx>, index: usize) -> Result<Page<'tx>, Error> {
         if self.stack.len() > DEPTH_MAX {
             return Err(self.pages.damaged(page.id, "tree too deep"));
+        }
+        if let Some(bulk) = &mut self.bulk {
+            bulk.before_child(page, index, self.stack.len() - 1);
         }
         self.pages.page(self.pages.child(page, index)?.1)
     }

@@ -1,5 +1,6 @@
 //! A committed state as the bytes of a file, which is what a snapshot sends.
 
+use crate::bulk::{BulkRead, Order};
 use crate::scrub::{Medium, Scrub};
 use crate::{Error, ReadTx};
 
@@ -15,13 +16,18 @@ const STEP_BYTES: u64 = 1 << 20;
 pub struct Image {
     tx: ReadTx,
     scrub: Scrub,
+    bulk: Option<BulkRead>,
 }
 
 impl ReadTx {
     /// The bytes of this state.
     #[must_use]
     pub fn image(&self) -> Image {
-        Image { tx: self.clone(), scrub: Scrub::new(Medium::Map) }
+        Image {
+            tx: self.clone(),
+            scrub: Scrub::new(Medium::Map),
+            bulk: BulkRead::new(self.pages(), Order::Ascending),
+        }
     }
 }
 
@@ -34,9 +40,13 @@ impl Image {
 
     /// Fills `buf` with the bytes from `offset` on. Returns how many were read, which is 0 only at the end.
     pub fn read_at(&mut self, offset: u64, buf: &mut [u8]) -> Result<usize, Error> {
-        let left = usize::try_from(self.size().saturating_sub(offset)).unwrap_or(usize::MAX);
+        let offset = offset.min(self.size());
+        let left = usize::try_from(self.size() - offset).unwrap_or(usize::MAX);
         let len = buf.len().min(left);
         self.verify(if len == left { u64::MAX } else { offset + len as u64 })?;
+        if let Some(bulk) = &mut self.bulk {
+            bulk.before_bytes(offset..offset + len as u64);
+        }
         let page_size = u64::from(self.tx.page_size());
         let mut done = 0;
         while done < len {
@@ -60,7 +70,8 @@ impl Image {
     /// Goes on until pages of this many bytes are verified, or all.
     fn verify(&mut self, bytes: u64) -> Result<(), Error> {
         while self.scrub.bytes() < bytes && !self.scrub.is_done() {
-            if let Some(hole) = self.scrub.step(&self.tx, STEP_BYTES).into_iter().next() {
+            let holes = self.scrub.step_with(&self.tx, STEP_BYTES, self.bulk.as_mut());
+            if let Some(hole) = holes.into_iter().next() {
                 // A caller that tries again must meet the damage again.
                 self.scrub = Scrub::from_hole(Medium::Map, &hole);
                 return Err(Error::Damaged(Box::new(hole.damage)));

@@ -22,6 +22,9 @@
 //! write was lost or went elsewhere. bbolt still opens such a file. [`Scrub`] verifies the pages that no one reads,
 //! and [`ReadTx::mend`] writes a damaged leaf again.
 //!
+//! If the file is too large for the system's cache, whatever reads all of it evicts the pages that it has brought in: an
+//! [`Image`], a [`Scrub`], [`check`], the search for free pages, and [`Cursor::in_bulk`].
+//!
 //! For offline tools, [`stats`] measures the buckets, [`raw`] reads single pages of a file that may
 //! not open, and [`surgery`] repairs them.
 //!
@@ -29,6 +32,7 @@
 //! list of free pages.
 
 mod bounds;
+mod bulk;
 mod check;
 mod compact;
 mod cursor;

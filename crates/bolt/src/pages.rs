@@ -122,8 +122,9 @@ impl Pages {
         Self { has_met_damage: Arc::default(), ..self.clone() }
     }
 
-    /// Checks a page as it is on the disk, which may differ from what the system's cache shows.
-    pub(crate) fn verify_on_disk(&self, pointer: Pointer) -> Result<(), Error> {
+    /// Checks a page as it is on the disk, which may differ from what the system's cache shows. Returns its length in
+    /// pages.
+    pub(crate) fn verify_on_disk(&self, pointer: Pointer) -> Result<u64, Error> {
         const PIECE_BYTES: usize = 1 << 20;
         let offset = self.offset(pointer.id)?;
         let read = |piece: &mut [u8], at: usize| {
@@ -132,14 +133,15 @@ impl Pages {
         };
         let mut piece = vec![0; self.meta.page_size as usize];
         read(&mut piece, 0)?;
-        let (_, len) = self.header(pointer.id, &piece)?;
+        let (header, len) = self.header(pointer.id, &piece)?;
         let mut checksum = crc32c::crc32c(&piece);
         for at in (piece.len()..len).step_by(PIECE_BYTES) {
             piece.resize(PIECE_BYTES.min(len - at), 0);
             read(&mut piece, at)?;
             checksum = crc32c::crc32c_append(checksum, &piece);
         }
-        self.verify(pointer, || checksum)
+        self.verify(pointer, || checksum)?;
+        Ok(u64::from(header.overflow) + 1)
     }
 
     fn offset(&self, id: u64) -> Result<u64, Error> {

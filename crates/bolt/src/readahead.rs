@@ -14,7 +14,7 @@ const BATCH_PAGES: usize = 512;
 /// How much of a long page is asked for. Beyond that, the kernel's own reads are as good.
 const LONG_PAGE_BYTES_MAX: usize = 256 << 10;
 /// A gap up to this size between two wanted ranges is read too, because that is cheaper than another request.
-const GAP_BYTES_MAX: u64 = 16 << 10;
+pub(crate) const GAP_BYTES_MAX: u64 = 16 << 10;
 
 /// Runs ahead of a scan that visits all rows of a bucket in order. It only gives hints, so it verifies no checksum, and just
 /// stops at a damaged page, which the scan then reports.
@@ -95,18 +95,23 @@ pub(crate) fn prefetch_pages(pages: &Pages, ids: impl Iterator<Item = u64>) {
     prefetch(pages, ids.map(|id| id * page_size..(id + 1) * page_size).collect());
 }
 
-fn prefetch(pages: &Pages, mut ranges: Vec<Range<u64>>) {
+fn prefetch(pages: &Pages, ranges: Vec<Range<u64>>) {
+    for range in join(ranges, GAP_BYTES_MAX) {
+        pages.source.map().prefetch(range);
+    }
+}
+
+/// Sorts ranges, and joins those that are at most `gap` apart.
+pub(crate) fn join(mut ranges: Vec<Range<u64>>, gap: u64) -> Vec<Range<u64>> {
     ranges.sort_unstable_by_key(|range| range.start);
     ranges.dedup_by(|next, joined| {
-        let is_near = next.start <= joined.end + GAP_BYTES_MAX;
+        let is_near = next.start <= joined.end + gap;
         if is_near {
             joined.end = joined.end.max(next.end);
         }
         is_near
     });
-    for range in ranges {
-        pages.source.map().prefetch(range);
-    }
+    ranges
 }
 
 #[cfg(test)]

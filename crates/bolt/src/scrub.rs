@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use crate::bounds::Bounds;
+use crate::bulk::{BulkRead, Order};
 use crate::layout::{Page, Pointer};
 use crate::pages::{DEPTH_MAX, Pages};
 use crate::readahead::prefetch_pages;
@@ -77,10 +78,21 @@ impl Scrub {
 
     /// Verifies pages of about `bytes` bytes, and at least the next leaf. Returns the holes among them.
     pub fn step(&mut self, tx: &ReadTx, bytes: u64) -> Vec<Hole> {
+        self.step_with(tx, bytes, BulkRead::new(tx.pages(), Order::Ascending).as_mut())
+    }
+
+    /// Like [`Scrub::step`], as a part of a longer pass over the same state.
+    pub(crate) fn step_with(
+        &mut self,
+        tx: &ReadTx,
+        bytes: u64,
+        bulk: Option<&mut BulkRead>,
+    ) -> Vec<Hole> {
         let Some(position) = self.position.take() else { return Vec::new() };
         let mut step = Step {
             pages: tx.pages(),
             on_disk: tx.pages().unobserved(),
+            bulk,
             medium: self.medium,
             bytes_max: bytes,
             bytes: 0,
@@ -109,6 +121,7 @@ impl Scrub {
 struct Step<'a> {
     pages: &'a Pages,
     on_disk: Pages,
+    bulk: Option<&'a mut BulkRead>,
     medium: Medium,
     bytes_max: u64,
     bytes: u64,
@@ -154,7 +167,10 @@ impl<'a> Step<'a> {
         }
         if self.medium == Medium::Disk {
             // This comes first, because a sector that cannot be read ends the process if it is met in the map.
-            self.on_disk.verify_on_disk(at)?;
+            let count = self.on_disk.verify_on_disk(at)?;
+            if let Some(bulk) = &mut self.bulk {
+                bulk.before_pages(at.id..at.id + count);
+            }
         }
         let page = self.pages.page(at)?;
         bounds.require(self.pages, page)?;
@@ -170,11 +186,16 @@ impl<'a> Step<'a> {
         depth: usize,
     ) -> Result<ControlFlow<Position>, Error> {
         let first = resume.first().and_then(|key| branch.search_branch(key)).unwrap_or(0);
-        if resume.is_empty() && self.medium == Medium::Map {
+        if resume.is_empty() && self.medium == Medium::Map && self.bulk.is_none() {
             let children = (0..branch.count()).filter_map(|at| Some(branch.branch_row(at)?.1));
             prefetch_pages(self.pages, children);
         }
         for index in first..branch.count() {
+            if self.medium == Medium::Map
+                && let Some(bulk) = &mut self.bulk
+            {
+                bulk.before_child(branch, index, depth);
+            }
             let (child, bounds) = bounds.child(self.pages, branch, index)?;
             let flow = self.visit(child, bounds, std::mem::take(&mut resume), depth + 1);
             if flow.is_break() {

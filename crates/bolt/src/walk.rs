@@ -1,12 +1,13 @@
 //! Visits every page that a bucket uses, and detects damaged ones.
 
 use crate::Error;
+use crate::bulk::{BulkRead, Order};
 use crate::layout::{Page, Pointer};
 use crate::pages::Pages;
 use crate::readahead::prefetch_pages;
 
 /// A set of page ids.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct PageSet {
     words: Vec<u64>,
 }
@@ -25,6 +26,10 @@ impl PageSet {
         new
     }
 
+    pub(crate) fn remove(&mut self, id: u64) {
+        self.words[(id / 64) as usize] &= !(1 << (id % 64));
+    }
+
     pub(crate) fn contains(&self, id: u64) -> bool {
         self.words[(id / 64) as usize] & (1 << (id % 64)) != 0
     }
@@ -38,14 +43,23 @@ pub(crate) fn walk(
     root: Pointer,
     mut visit: impl FnMut(u64, u64) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let mut ahead = vec![root];
-    while let Some(pointer @ Pointer { id, .. }) = ahead.pop() {
+    let (mut bulk, mut found) = (BulkRead::new(pages, Order::Descending), Vec::new());
+    // Each page with its depth, and with the branch and the row that refer to it.
+    let mut ahead = vec![(root, 0, None)];
+    while let Some((pointer @ Pointer { id, .. }, depth, parent)) = ahead.pop() {
+        if let Some((bulk, (branch, index))) = bulk.as_mut().zip(parent) {
+            bulk.before_child(branch, index, depth - 1);
+        }
         let (header, bytes) = pages.raw(pointer)?;
         visit(id, u64::from(header.overflow) + 1)?;
         let page = Page::new(id, bytes).map_err(|what| pages.damaged(id, what))?;
-        let known = ahead.len();
-        children(pages, page, &mut ahead)?;
-        prefetch_pages(pages, ahead[known..].iter().map(|child| child.id));
+        children(pages, page, &mut found)?;
+        if bulk.is_none() {
+            prefetch_pages(pages, found.iter().map(|child| child.id));
+        }
+        for (index, child) in found.drain(..).enumerate() {
+            ahead.push((child, depth + 1, (!page.is_leaf()).then_some((page, index))));
+        }
     }
     Ok(())
 }

@@ -1,0 +1,256 @@
+//! Reads much of a file without pushing other pages out of the system's cache.
+//!
+//! The system keeps whatever was read last. So a pass over a file that is larger than the cache would evict the pages that
+//! requests need, and each of those would then wait for the disk.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::layout::{FLAG_BRANCH, Page, PageHeader};
+use crate::pages::{Pages, Source};
+use crate::readahead::{GAP_BYTES_MAX, join};
+use crate::walk::PageSet;
+
+/// How many bytes a pass may add to the cache. Beyond that, it evicts the oldest quarter.
+const FETCHED_BYTES_MAX: u64 = 32 << 20;
+/// How many bytes are asked for ahead of the reader. The next sync of the log waits for these.
+const AHEAD_BYTES: u64 = 1 << 20;
+/// How many leaves are asked for together. The first pages of as many again are asked for with them, to learn their lengths.
+const GROUP_LEAVES: usize = 32;
+/// The system is asked what its cache has in parts of this size.
+const PART_BYTES: u64 = 2 << 20;
+/// How far beyond the wanted pages that is asked. The kernel reads ahead by itself, and those pages must not count as cached.
+const SURVEY_BYTES: u64 = 8 << 20;
+
+/// The order in which a pass visits the children of a branch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    Ascending,
+    Descending,
+}
+
+/// Fetches the pages that one pass over one state is about to read, and evicts them afterwards. Pages that the cache had
+/// before are left alone. It only gives hints, so it verifies nothing. All ranges are of page ids.
+#[derive(Clone, Debug)]
+pub(crate) struct BulkRead {
+    order: Order,
+    source: Arc<dyn Source>,
+    page_size: u64,
+    high_water: u64,
+    /// The parts for which `uncached` is known, by number.
+    surveyed: PageSet,
+    /// The pages that the cache lacked before the pass came near them.
+    uncached: PageSet,
+    /// The pages that were fetched and not evicted yet.
+    fetched: PageSet,
+    /// The same pages, oldest first, and their number.
+    runs: VecDeque<Range<u64>>,
+    fetched_count: u64,
+    /// The page after those that were wanted last.
+    last_end: u64,
+    /// For each depth, the id of the branch there and how many of its children were passed or asked for.
+    path: Vec<(u64, usize)>,
+}
+
+impl BulkRead {
+    /// `None` if the whole file fits in the cache, where it then had better stay.
+    pub(crate) fn new(pages: &Pages, order: Order) -> Option<Self> {
+        if pages.source.map().fits_in_cache(pages.meta.size()) {
+            return None;
+        }
+        let (page_size, high_water) = (u64::from(pages.meta.page_size), pages.meta.high_water);
+        Some(Self {
+            order,
+            source: Arc::clone(&pages.source),
+            page_size,
+            high_water,
+            surveyed: PageSet::new(pages.meta.size() / PART_BYTES + 1),
+            uncached: PageSet::new(high_water),
+            fetched: PageSet::new(high_water),
+            runs: VecDeque::new(),
+            fetched_count: 0,
+            last_end: high_water,
+            path: Vec::new(),
+        })
+    }
+
+    /// Prepares for reading the `index`-th child of a branch, and then those after it. `depth` pages lie above the branch.
+    pub(crate) fn before_child(&mut self, branch: Page<'_>, index: usize, depth: usize) {
+        self.path.resize(depth + 1, (0, 0));
+        let (order, count) = (self.order, branch.count());
+        if index >= count {
+            return;
+        }
+        let turn = move |at: usize| if order == Order::Ascending { at } else { count - 1 - at };
+        let passed = turn(index);
+        if self.path[depth].0 == branch.id && passed < self.path[depth].1 {
+            return;
+        }
+        self.make_room();
+        // A branch may have been evicted while the pages below it were read.
+        self.fetch(branch.id..branch.id + branch.bytes().len() as u64 / self.page_size);
+        let high_water = self.high_water;
+        let children = (passed..count)
+            .map_while(|at| Some(branch.branch_row(turn(at))?.1))
+            .take_while(|id| (2..high_water).contains(id));
+        let Some(first) = children.clone().next() else { return };
+        self.fetch(first..first + 1);
+        // The next branch would be evicted again before its turn.
+        let is_branch = self.header(first).is_some_and(|header| header.flags == FLAG_BRANCH);
+        let (heads, whole) = if is_branch { (1, 1) } else { (2 * GROUP_LEAVES, GROUP_LEAVES) };
+        self.fetch_all(children.clone().take(heads).map(|id| id..id + 1).collect());
+        let (mut group, mut bytes) = (Vec::new(), 0);
+        for id in children.take(whole) {
+            let count = self.header(id).map_or(0, |header| u64::from(header.overflow)) + 1;
+            group.push(id..high_water.min(id + count));
+            bytes += count * self.page_size;
+            if bytes >= AHEAD_BYTES {
+                break;
+            }
+        }
+        self.path[depth] = (branch.id, passed + group.len());
+        self.fetch_all(group);
+    }
+
+    /// Prepares for reading these bytes of the file, and then those after them.
+    pub(crate) fn before_bytes(&mut self, bytes: Range<u64>) {
+        // Commits write to the pages that this state does not use, so an early survey of those is out of date.
+        for part in bytes.start.div_ceil(PART_BYTES)..bytes.end.div_ceil(PART_BYTES) {
+            let ahead = part + (AHEAD_BYTES + SURVEY_BYTES).div_ceil(PART_BYTES);
+            if !self.part(ahead).is_empty() {
+                self.survey(ahead);
+            }
+        }
+        let end = (bytes.end + AHEAD_BYTES / 2).next_multiple_of(AHEAD_BYTES / 2);
+        self.before_pages(bytes.start / self.page_size..end / self.page_size);
+        // That may have evicted the branches.
+        self.path.clear();
+    }
+
+    /// Prepares for reading these pages.
+    pub(crate) fn before_pages(&mut self, ids: Range<u64>) {
+        self.make_room();
+        self.fetch(ids);
+    }
+
+    /// Asks the disk for those of these pages that the cache lacks.
+    fn fetch(&mut self, ids: Range<u64>) {
+        let ids = ids.start..ids.end.min(self.high_water);
+        if ids.is_empty() {
+            return;
+        }
+        self.last_end = ids.end;
+        let end = (ids.end * self.page_size + SURVEY_BYTES).min(self.high_water * self.page_size);
+        for part in ids.start * self.page_size / PART_BYTES..end.div_ceil(PART_BYTES) {
+            if !self.surveyed.contains(part) {
+                self.survey(part);
+            }
+        }
+        for run in runs(ids, |id| self.is_missing(id)) {
+            self.source.map().prefetch(self.bytes(&run));
+            for id in run.clone() {
+                self.fetched.insert(id);
+            }
+            self.fetched_count += run.end - run.start;
+            self.runs.push_back(run);
+        }
+    }
+
+    /// Fetches these pages, and short gaps between them.
+    fn fetch_all(&mut self, ranges: Vec<Range<u64>>) {
+        let mut ranges = join(ranges, 0);
+        for wide in join(ranges.clone(), GAP_BYTES_MAX / self.page_size) {
+            // A commit may have written to a gap since the survey.
+            if !ranges.contains(&wide) && wide.clone().any(|id| self.is_missing(id)) {
+                ranges.extend(self.uncached_now(&wide));
+            }
+        }
+        for range in join(ranges, 0) {
+            self.fetch(range);
+        }
+    }
+
+    fn is_missing(&self, id: u64) -> bool {
+        self.uncached.contains(id) && !self.fetched.contains(id)
+    }
+
+    fn make_room(&mut self) {
+        if self.fetched_count * self.page_size > FETCHED_BYTES_MAX {
+            self.evict_down_to(FETCHED_BYTES_MAX / 4 * 3);
+        }
+    }
+
+    fn evict_down_to(&mut self, bytes: u64) {
+        let mut oldest = Vec::new();
+        while self.fetched_count * self.page_size > bytes
+            && let Some(run) = self.runs.pop_front()
+        {
+            run.clone().for_each(|id| self.fetched.remove(id));
+            self.fetched_count -= run.end - run.start;
+            oldest.push(run);
+        }
+        for run in join(oldest, 0) {
+            self.source.map().evict(self.bytes(&run));
+        }
+    }
+
+    /// Notes which pages of a part the cache lacks, or has only for this pass.
+    fn survey(&mut self, part: u64) {
+        let ids = self.part(part);
+        if !self.surveyed.insert(part) {
+            let known = ids.clone().filter(|id| !self.fetched.contains(*id));
+            known.for_each(|id| self.uncached.remove(id));
+        }
+        for id in self.uncached_now(&ids).into_iter().flatten() {
+            self.uncached.insert(id);
+        }
+    }
+
+    fn uncached_now(&self, ids: &Range<u64>) -> Vec<Range<u64>> {
+        let ranges = self.source.map().uncached(self.bytes(ids)).into_iter();
+        ranges.map(|it| it.start / self.page_size..it.end.div_ceil(self.page_size)).collect()
+    }
+
+    fn part(&self, part: u64) -> Range<u64> {
+        let count = PART_BYTES / self.page_size;
+        part * count..self.high_water.min((part + 1) * count)
+    }
+
+    fn bytes(&self, ids: &Range<u64>) -> Range<u64> {
+        ids.start * self.page_size..ids.end * self.page_size
+    }
+
+    fn header(&self, id: u64) -> Option<PageHeader> {
+        PageHeader::decode(self.source.map().slice(id * self.page_size, self.page_size as usize))
+    }
+}
+
+impl Drop for BulkRead {
+    fn drop(&mut self) {
+        self.evict_down_to(0);
+        // What the kernel has read ahead goes too, or the next step of a scrub would take it for cached.
+        let end = self.high_water.min(self.last_end + SURVEY_BYTES / self.page_size);
+        let ahead = self.last_end..end;
+        if ahead.clone().any(|id| self.uncached.contains(id)) {
+            for id in self.uncached_now(&ahead).into_iter().flatten() {
+                self.uncached.remove(id);
+            }
+            for run in runs(ahead, |id| self.uncached.contains(id)) {
+                self.source.map().evict(self.bytes(&run));
+            }
+        }
+    }
+}
+
+/// The runs of wanted ids.
+fn runs(ids: Range<u64>, is_wanted: impl Fn(u64) -> bool) -> Vec<Range<u64>> {
+    let mut runs: Vec<Range<u64>> = Vec::new();
+    for id in ids.filter(|id| is_wanted(*id)) {
+        match runs.last_mut() {
+            Some(run) if run.end == id => run.end += 1,
+            _ => runs.push(id..id + 1),
+        }
+    }
+    runs
+}
