@@ -104,6 +104,26 @@ impl Reader {
         from: &[u8],
         to: &[u8],
         limit: usize,
+        visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
+        self.scan_with(bucket, (from, to), limit, false, visit)
+    }
+
+    /// Like [`Reader::scan`] for all rows of `bucket`, without filling the system's cache; see [`bolt::Cursor::in_bulk`].
+    pub fn scan_in_bulk(
+        &self,
+        bucket: Bucket,
+        visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
+        self.scan_with(bucket, (b"", b""), 0, true, visit)
+    }
+
+    fn scan_with(
+        &self,
+        bucket: Bucket,
+        (from, to): (&[u8], &[u8]),
+        limit: usize,
+        is_bulk: bool,
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Error> {
         let limit = if limit == 0 { usize::MAX } else { limit };
@@ -121,7 +141,9 @@ impl Reader {
             .map(|(key, value)| (key.as_slice(), value.as_deref()))
             .take_while(|(key, _)| is_below(key, to))
             .peekable();
-        let mut file = FileRows::seek(&below.file, bucket, from, to)?;
+        let cursor = below.file.cursor(bucket.name())?;
+        let cursor = if is_bulk { cursor.map(bolt::Cursor::in_bulk) } else { cursor };
+        let mut file = FileRows::seek(cursor, from, to)?;
         let mut left = limit;
         while left > 0 {
             // The next key is the least one of the three layers; if several layers have it, the newest row counts.
@@ -264,12 +286,10 @@ impl Deref for Row<'_> {
 
 impl<'a> FileRows<'a> {
     fn seek(
-        file: &'a bolt::ReadTx,
-        bucket: Bucket,
+        mut cursor: Option<bolt::Cursor<'a>>,
         from: &[u8],
         to: &'a [u8],
     ) -> Result<Self, Error> {
-        let mut cursor = file.cursor(bucket.name())?;
         let head = match &mut cursor {
             Some(cursor) => cursor.seek(from)?,
             None => None,

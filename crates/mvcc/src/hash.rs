@@ -89,7 +89,7 @@ pub(crate) fn hash_kv(view: &View<'_>, revision: i64) -> Result<(KvHash, i64), E
     let mut kept = kept.into_iter().peekable();
     let mut hasher = Hasher::new(compact, revision);
     let mut failed = None;
-    view.backend.scan(Bucket::Key, b"", b"", 0, |key, value| {
+    view.backend.scan_in_bulk(Bucket::Key, |key, value| {
         // Both the rows and `kept` are in revision order.
         let is_kept = |rev| {
             while kept.next_if(|next| *next < rev).is_some() {}
