@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use api::etcdserverpb::{ResponseHeader, SnapshotRequest, SnapshotResponse};
 use bytes::Bytes;
-use platform::{CreateMode as _, Disk as _, OsDisk};
+use platform::{CreateMode as _, Disk as _, OsDisk, WriteBehind};
 use sha2::{Digest as _, Sha256};
 
 use crate::call::{Method, Progress};
@@ -137,6 +137,7 @@ impl Snapshot {
 struct PartFile {
     path: PathBuf,
     file: File,
+    behind: WriteBehind,
     size: u64,
     hash: Sha256,
     /// The last bytes, which are not hashed yet, since they may be the trailer.
@@ -159,11 +160,13 @@ impl PartFile {
         let file = options.write(true).create(true).truncate(true).mode(FILE_MODE).open(&path);
         let file =
             file.map_err(|error| Error::io(format!("could not open {}", path.display()), error))?;
-        Ok(Self { path, file, size: 0, hash: Sha256::new(), tail: Vec::new() })
+        let behind = WriteBehind::uncached();
+        Ok(Self { path, file, behind, size: 0, hash: Sha256::new(), tail: Vec::new() })
     }
 
     fn append(&mut self, bytes: &[u8]) -> Result<()> {
         let written = self.file.write_all(bytes);
+        let written = written.and_then(|()| self.behind.appended(&self.file, bytes.len()));
         written.map_err(|error| Error::io("could not write snapshot", error))?;
         self.size += bytes.len() as u64;
         self.tail.extend_from_slice(bytes);

@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use client::{Client, Snapshot};
+use platform::WriteBehind;
 use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 
@@ -49,6 +50,7 @@ pub(super) async fn on_thread<T: Send + 'static>(
 async fn receive(mut snapshot: Snapshot, mut file: &File) -> Result {
     let (mut hasher, mut remaining) = (Sha256::new(), snapshot.total_bytes);
     let mut progress = Progress::new("receiving a snapshot", remaining);
+    let mut behind = WriteBehind::cached();
     loop {
         let chunk = timeout(STALL_TIMEOUT, snapshot.next()).await.map_err(|_| stalled())??;
         let chunk = chunk.ok_or_else(|| invalid("it is cut short"))?;
@@ -59,6 +61,7 @@ async fn receive(mut snapshot: Snapshot, mut file: &File) -> Result {
         remaining = rest;
         hasher.update(&chunk);
         file.write_all(&chunk)?;
+        behind.appended(file, chunk.len())?;
         progress.advance(chunk.len());
     }
 }
