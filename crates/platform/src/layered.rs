@@ -26,7 +26,7 @@ pub enum Call<'a> {
     SyncDir,
     /// [`File::read_at`] or [`File::read_uncached_at`].
     ReadAt,
-    /// [`File::write_all_at`].
+    /// [`File::write_all_at`] or [`File::append_for_sync`].
     WriteAllAt {
         /// The position in the file.
         offset: u64,
@@ -165,6 +165,11 @@ impl<F: File, L: Layer> File for LayeredFile<F, L> {
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let call = Call::WriteAllAt { offset, len: buf.len() };
         self.around(call, |file| file.write_all_at(buf, offset))
+    }
+
+    fn append_for_sync(&self, buf: &[u8], offset: u64) -> io::Result<()> {
+        let call = Call::WriteAllAt { offset, len: buf.len() };
+        self.around(call, |file| file.append_for_sync(buf, offset))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

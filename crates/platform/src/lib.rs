@@ -151,6 +151,12 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     /// [`File::write_all_at`] show in the map. On Windows the map ends where the file ends now, as [`Map::len`] tells.
     fn map(&self, len: u64) -> io::Result<Self::Map>;
 
+    /// Like [`File::write_all_at`], for a log: the file has only zeros from `offset` on, nothing else writes to it, and the
+    /// next call is [`File::sync_data`]. The bytes may reach the file only during that call, and bypass the system's cache.
+    fn append_for_sync(&self, buf: &[u8], offset: u64) -> io::Result<()> {
+        self.write_all_at(buf, offset)
+    }
+
     /// Like [`File::read_exact_at`], but from the disk itself instead of the system's cache, where the system can do that.
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         self.read_exact_at(buf, offset)

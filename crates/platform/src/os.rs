@@ -3,6 +3,8 @@
 //! Every sync goes through `std`, which uses `F_FULLFSYNC` on macOS. A plain `fsync` leaves the data in the drive's cache there.
 
 #[cfg(target_os = "linux")]
+mod appender;
+#[cfg(target_os = "linux")]
 pub(crate) mod cache;
 #[cfg(target_os = "linux")]
 mod direct;
@@ -34,12 +36,19 @@ pub struct OsDisk;
 pub struct OsFile {
     /// Shared with its maps.
     file: Arc<fs::File>,
+    /// Set from [`File::append_for_sync`] until the file is changed in another way.
+    #[cfg(target_os = "linux")]
+    appender: std::sync::Mutex<Option<Box<appender::Appender>>>,
 }
 
 /// On Windows, reads and writes move the cursor, which clones of the file share.
 impl From<fs::File> for OsFile {
     fn from(file: fs::File) -> Self {
-        Self { file: Arc::new(file) }
+        Self {
+            file: Arc::new(file),
+            #[cfg(target_os = "linux")]
+            appender: std::sync::Mutex::default(),
+        }
     }
 }
 
@@ -121,6 +130,23 @@ fn folder(path: &Path) -> &Path {
     if path.as_os_str().is_empty() { Path::new(".") } else { path }
 }
 
+#[cfg(target_os = "linux")]
+impl OsFile {
+    fn appender(&self) -> std::sync::MutexGuard<'_, Option<Box<appender::Appender>>> {
+        self.appender.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    /// Writes what an append has kept back.
+    fn flush_appends(&self) -> io::Result<()> {
+        self.appender().as_mut().map_or(Ok(()), |appender| appender.flush(&self.file))
+    }
+
+    /// Like [`OsFile::flush_appends`], before a change that would outdate what the appender knows.
+    fn end_appends(&self) -> io::Result<()> {
+        self.appender().take().map_or(Ok(()), |mut appender| appender.flush(&self.file))
+    }
+}
+
 impl File for OsFile {
     type Map = OsMap;
 
@@ -142,6 +168,8 @@ impl File for OsFile {
     }
 
     fn write_all_at(&self, mut buf: &[u8], mut offset: u64) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        self.end_appends()?;
         while !buf.is_empty() {
             match native::write_at(&self.file, buf, offset) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -153,7 +181,25 @@ impl File for OsFile {
         Ok(())
     }
 
+    #[cfg(target_os = "linux")]
+    fn append_for_sync(&self, buf: &[u8], offset: u64) -> io::Result<()> {
+        if !crate::is_linux() {
+            return self.write_all_at(buf, offset);
+        }
+        let mut slot = self.appender();
+        if let Some(mut outdated) = slot.take_if(|appender| appender.end() != offset) {
+            outdated.flush(&self.file)?;
+        }
+        let appender = match &mut *slot {
+            Some(appender) => appender,
+            none => none.insert(Box::new(appender::Appender::new(&self.file, offset)?)),
+        };
+        appender.append(&self.file, buf)
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        self.end_appends()?;
         self.file.set_len(len)
     }
 
@@ -166,10 +212,14 @@ impl File for OsFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        self.flush_appends()?;
         self.file.sync_data()
     }
 
     fn sync_all(&self) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        self.flush_appends()?;
         self.file.sync_all()
     }
 

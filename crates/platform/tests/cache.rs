@@ -1,11 +1,11 @@
-//! Linux's cache gives up the pages that it is told to, and no others.
+//! Linux's cache gives up the pages that it is told to, and readers that use it see the appends that bypass it.
 #![cfg(target_os = "linux")]
 
 use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
 
-use platform::{Disk, File, Map, OsDisk, OsFile, WriteBehind};
+use platform::{Disk, File, Map, Open, OsDisk, OsFile, WriteBehind};
 
 const MIB: u64 = 1 << 20;
 const LEN: u64 = 16 * MIB;
@@ -49,4 +49,40 @@ fn a_file_that_is_written_behind_leaves_the_cache() {
     let map = file.map(LEN).expect("a map");
     assert!(covers(&map.uncached(0..LEN), 0..LEN - 2 * MIB));
     assert_eq!(map.slice(7 * 1024, 1024), [7; 1024]);
+}
+
+#[test]
+fn short_appends_bypass_the_cache() {
+    let Some(file) = write("bypassed", WriteBehind::uncached()) else { return };
+    file.set_len(0).and_then(|()| file.preallocate(MIB)).expect("an empty log");
+    for at in 0..100 {
+        file.append_for_sync(&[1; 3000], at * 3000)
+            .and_then(|()| file.sync_data())
+            .expect("a sync");
+    }
+    assert!(covers(&file.map(MIB).expect("a map").uncached(0..MIB), 0..300_000));
+}
+
+#[test]
+fn appends_leave_the_bytes_and_the_length_that_writes_leave() {
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("log-{}", std::process::id()));
+    let log = OsDisk.open(&path, Open::Truncate(0o600)).expect("a file");
+    let reader = OsDisk.open(&path, Open::Read).expect("the file");
+    OsDisk.remove(&path).expect("a name");
+    let lens = [1, 4094, 1, 4096, 500, 65_536, 65_537, 3000, 200_000, 70_000, 0, 8, 4097];
+    // The last appends go beyond the reserved space, which ends within a block.
+    let (mut expected, mut end) = (vec![0; 1_000_001], 0);
+    log.preallocate(expected.len() as u64).expect("space");
+    for (turn, len) in lens.into_iter().cycle().take(3 * lens.len()).enumerate() {
+        let bytes: Vec<u8> = (0..len).map(|at| ((turn + at) % 251 + 1) as u8).collect();
+        let write = if turn % 9 == 8 { File::write_all_at } else { File::append_for_sync };
+        write(&log, &bytes, end as u64).and_then(|()| log.sync_data()).expect("a sync");
+        expected.resize(expected.len().max(end + len), 0);
+        expected[end..end + len].copy_from_slice(&bytes);
+        end += len;
+        // This reader keeps the old bytes in the cache.
+        let mut found = vec![9; reader.len().expect("a length") as usize];
+        reader.read_exact_at(&mut found, 0).expect("a read");
+        assert!(found == expected, "after {len} bytes in turn {turn}");
+    }
 }

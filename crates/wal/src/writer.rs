@@ -228,10 +228,10 @@ impl<D: Disk> Wal<D> {
             if is_full {
                 return wal.roll();
             }
-            if must_sync || wal.encoder.buf.len() > PENDING_BYTES_MAX {
-                wal.flush()?;
+            if must_sync {
+                return wal.flush_and_sync();
             }
-            if must_sync { wal.sync_data() } else { Ok(()) }
+            if wal.encoder.buf.len() > PENDING_BYTES_MAX { wal.flush() } else { Ok(()) }
         })
     }
 
@@ -246,8 +246,7 @@ impl<D: Disk> Wal<D> {
         self.guarded(|wal| {
             wal.encoder.snapshot(snapshot);
             wal.last_index = wal.last_index.max(snapshot.index);
-            wal.flush()?;
-            wal.sync_data()?;
+            wal.flush_and_sync()?;
             wal.snapshot_index = wal.snapshot_index.max(snapshot.index);
             Ok(())
         })
@@ -258,10 +257,7 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// If the disk fails, after which the log cannot be used.
     pub fn sync(&mut self) -> Result<(), Error> {
-        self.guarded(|wal| {
-            wal.flush()?;
-            wal.sync_data()
-        })
+        self.guarded(Self::flush_and_sync)
     }
 
     /// Creates the next segment's file and reserves its space, unless that is already done, so that switching to it is quick.
@@ -328,11 +324,26 @@ impl<D: Disk> Wal<D> {
 
     /// Writes the encoded records to the last segment, without syncing it.
     fn flush(&mut self) -> Result<(), Error> {
+        self.flush_with(File::write_all_at)
+    }
+
+    fn flush_and_sync(&mut self) -> Result<(), Error> {
+        if self.options.unsafe_no_fsync {
+            return self.flush();
+        }
+        self.flush_with(File::append_for_sync)?;
+        self.sync_data()
+    }
+
+    fn flush_with(
+        &mut self,
+        write: impl FnOnce(&D::File, &[u8], u64) -> std::io::Result<()>,
+    ) -> Result<(), Error> {
         if self.encoder.buf.is_empty() {
             return Ok(());
         }
         let written = self.encoder.buf.len() as u64;
-        let result = self.tail().file.write_all_at(&self.encoder.buf, self.offset);
+        let result = write(&self.tail().file, &self.encoder.buf, self.offset);
         result.map_err(|err| self.io_error("write", err))?;
         self.offset += written;
         self.bytes_written += written;
