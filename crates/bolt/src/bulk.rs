@@ -95,7 +95,7 @@ impl BulkRead {
             .map_while(|at| Some(branch.branch_row(turn(at))?.1))
             .take_while(|id| (2..high_water).contains(id));
         let Some(first) = children.clone().next() else { return };
-        self.fetch(first..first + 1);
+        self.fetch_all(children.clone().take(1).map(|id| id..id + 1).collect());
         // The next branch would be evicted again before its turn.
         let is_branch = self.header(first).is_some_and(|header| header.flags == FLAG_BRANCH);
         let (heads, whole) = if is_branch { (1, 1) } else { (2 * GROUP_LEAVES, GROUP_LEAVES) };
@@ -141,13 +141,8 @@ impl BulkRead {
             return;
         }
         self.last_end = ids.end;
-        let end = (ids.end * self.page_size + SURVEY_BYTES).min(self.high_water * self.page_size);
-        for part in ids.start * self.page_size / PART_BYTES..end.div_ceil(PART_BYTES) {
-            if !self.surveyed.contains(part) {
-                self.survey(part);
-            }
-        }
-        for run in runs(ids, |id| self.is_missing(id)) {
+        self.survey_near(&ids);
+        for run in runs(ids, |id| self.uncached.contains(id) && !self.fetched.contains(id)) {
             self.source.map().prefetch(self.bytes(&run));
             for id in run.clone() {
                 self.fetched.insert(id);
@@ -161,18 +156,19 @@ impl BulkRead {
     fn fetch_all(&mut self, ranges: Vec<Range<u64>>) {
         let mut ranges = join(ranges, 0);
         for wide in join(ranges.clone(), GAP_BYTES_MAX / self.page_size) {
-            // A commit may have written to a gap since the survey.
-            if !ranges.contains(&wide) && wide.clone().any(|id| self.is_missing(id)) {
-                ranges.extend(self.uncached_now(&wide));
+            // Since the survey, the system may have evicted a page, or a commit may have written to a gap. Asking again costs
+            // too much only if all pages are cached.
+            if self.fetched_count > 0 {
+                self.survey_near(&wide);
+                for ids in self.uncached_now(&wide) {
+                    ids.clone().for_each(|id| _ = self.uncached.insert(id));
+                    ranges.push(ids);
+                }
             }
         }
         for range in join(ranges, 0) {
             self.fetch(range);
         }
-    }
-
-    fn is_missing(&self, id: u64) -> bool {
-        self.uncached.contains(id) && !self.fetched.contains(id)
     }
 
     fn make_room(&mut self) {
@@ -192,6 +188,15 @@ impl BulkRead {
         }
         for run in join(oldest, 0) {
             self.source.map().evict(self.bytes(&run));
+        }
+    }
+
+    fn survey_near(&mut self, ids: &Range<u64>) {
+        let end = (ids.end * self.page_size + SURVEY_BYTES).min(self.high_water * self.page_size);
+        for part in ids.start * self.page_size / PART_BYTES..end.div_ceil(PART_BYTES) {
+            if !self.surveyed.contains(part) {
+                self.survey(part);
+            }
         }
     }
 

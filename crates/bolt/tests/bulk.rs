@@ -272,3 +272,13 @@ fn an_image_leaves_the_pages_that_commits_write_meanwhile() {
     assert!(written.len() > 100);
     assert!(written.iter().all(|id| cache.cache().has[*id as usize]));
 }
+
+#[test]
+fn a_scan_asks_for_pages_that_the_system_has_evicted_meanwhile() {
+    let (tx, cache) = open(|page| page % 2 == 0);
+    let mut cursor = tx.cursor(b"rows").expect("no damage").expect("a bucket").in_bulk();
+    cursor.first().expect("no damage");
+    cache.cache().has[1000..2000].fill(false);
+    while cursor.next().expect("no damage").is_some() {}
+    assert_eq!(cache.cache().misses, 0);
+}
