@@ -32,6 +32,7 @@ pub mod signals;
 mod socket;
 mod system;
 mod usage;
+mod write_behind;
 mod yielder;
 
 use std::io;
@@ -56,6 +57,7 @@ pub use resources::Resources;
 pub use socket::limit_unsent;
 pub use system::{go_target, is_linux, is_unix, random};
 pub use usage::Usage;
+pub use write_behind::WriteBehind;
 pub use yielder::Yielder;
 
 /// How [`Disk::open`] opens a file.
@@ -149,6 +151,12 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     /// [`File::write_all_at`] show in the map. On Windows the map ends where the file ends now, as [`Map::len`] tells.
     fn map(&self, len: u64) -> io::Result<Self::Map>;
 
+    /// Like [`File::write_all_at`], for a log: the file has only zeros from `offset` on, nothing else writes to it, and the
+    /// next call is [`File::sync_data`]. The bytes may reach the file only during that call, and bypass the system's cache.
+    fn append_for_sync(&self, buf: &[u8], offset: u64) -> io::Result<()> {
+        self.write_all_at(buf, offset)
+    }
+
     /// Like [`File::read_exact_at`], but from the disk itself instead of the system's cache, where the system can do that.
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         self.read_exact_at(buf, offset)
@@ -187,6 +195,17 @@ pub trait Map: Send + Sync + std::fmt::Debug + 'static {
     fn prefetch(&self, _range: Range<u64>) {}
     /// Takes the pages that were read out of the process's resident memory. Slices stay valid. This is only a hint.
     fn release(&self) {}
+    /// Whether the system's cache has room for this many bytes of the file, and as many of other files. `true` if the system
+    /// does not tell.
+    fn fits_in_cache(&self, _bytes: u64) -> bool {
+        true
+    }
+    /// The parts of these bytes that the system's cache lacks, in order. Empty if the system does not tell.
+    fn uncached(&self, _range: Range<u64>) -> Vec<Range<u64>> {
+        Vec::new()
+    }
+    /// Takes these bytes out of the system's cache, unless they are still to be written. Slices stay valid. This is only a hint.
+    fn evict(&self, _range: Range<u64>) {}
 }
 
 /// Panics unless these bytes lie inside the map. The safety of each [`Map::slice`] depends on this check.
