@@ -4,7 +4,7 @@ mod commands;
 mod own_proposals;
 mod restore;
 
-use std::sync::Arc;
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use backend::Backend;
@@ -18,6 +18,7 @@ use raft::{EntryId, Snapshot, SnapshotMetadata};
 use crate::auto_defrag::AutoDefrag;
 use crate::commit::Commits;
 use crate::compactor::Compactor;
+use crate::deletion::Deleting;
 use crate::entries::Observer;
 use crate::message::{Compacted, Input, Output, SnapshotView};
 use crate::scans::Scans;
@@ -39,6 +40,8 @@ pub struct Options {
     pub snapshot_bytes: usize,
     /// Whether the long ranges of transactions are left to the owner, in [`Output::unfinished`].
     pub defers_long_ranges: bool,
+    /// A deletion or revocation of more keys is done in ticks, so many keys in each. `None` does all of it with its entry.
+    pub deletion_step_keys: Option<NonZeroUsize>,
     /// The shortest TTL that is granted to a lease, in seconds.
     pub lease_ttl_min: i64,
     /// Whether the remaining time of leases, which a leader replicates, is also stored on disk.
@@ -93,6 +96,7 @@ impl Default for Options {
             snapshot_count: 10_000,
             snapshot_bytes: 128 << 20,
             defers_long_ranges: false,
+            deletion_step_keys: None,
             lease_ttl_min: 2,
             lease_checkpoint_persist: false,
             attributes: cluster::Attributes::default(),
@@ -120,6 +124,7 @@ pub struct Applier {
     pub(crate) side_effect: Option<Box<crate::SideEffect>>,
     /// Its ranges that have been put off.
     pub(crate) scans: Option<Box<Scans>>,
+    pub(crate) deleting: Option<Box<Deleting>>,
     compactor: Compactor,
     auto_defrag: AutoDefrag,
     pub(crate) conf_state: raft::ConfState,
@@ -258,13 +263,14 @@ impl Applier {
                 self.handle_leader_change(term, leader, now, out)
             }
             Input::Install(snapshot) => {
+                self.complete_deletion(out);
                 self.installing = Some((snapshot.clone(), Vec::new()));
                 out.install = Some(snapshot);
             }
             Input::Installed(backend) => return self.handle_installed(backend, now, out),
             Input::SendSnapshot(message) => self.commits.wait_for_send(message),
             Input::Reconfigure(settings) => self.reconfigure(&settings, now),
-            Input::Stop => {}
+            Input::Stop => self.complete_deletion(out),
         }
         self.settle(now, out);
     }
@@ -282,7 +288,7 @@ impl Applier {
             self.compaction_batch_at.min(now + settings.compaction_sleep_interval);
     }
 
-    /// Does what is due: continues compactions, and commits a batch that is old enough. Call it at [`Applier::next_tick`].
+    /// Does what is due: continues deletions and compactions, and commits a batch that is old enough. Call it at [`Applier::next_tick`].
     pub fn tick(&mut self, now: Duration, out: &mut Output) {
         self.auto_defrag.tick(now);
         if self.installing.is_some() {
@@ -293,7 +299,12 @@ impl Applier {
             self.propose_compaction(now, out);
         }
         let is_due = now >= self.next_compaction_step() || self.commits.is_compaction_awaited();
-        if is_due && now >= self.compaction_paused_until && !self.backend.is_behind_compaction() {
+        if self.is_deleting() {
+            self.step_deletion(out);
+        } else if is_due
+            && now >= self.compaction_paused_until
+            && !self.backend.is_behind_compaction()
+        {
             if !self.store.is_within_compaction_batch() {
                 self.compaction_batch_at = now + self.options.settings.compaction_sleep_interval;
             }
@@ -311,6 +322,9 @@ impl Applier {
     pub fn next_tick(&self) -> Option<Duration> {
         if self.installing.is_some() {
             return None;
+        }
+        if self.is_deleting() {
+            return Some(Duration::ZERO);
         }
         let may_compact = self.is_busy() && !self.backend.is_behind_compaction();
         let times = [
@@ -376,6 +390,8 @@ impl Applier {
         if self.is_committing() || self.installing.is_some() {
             return None;
         }
+        // Nobody takes replies and events any more.
+        self.complete_deletion(&mut Output::default());
         let batch = self.backend.freeze()?;
         self.commits.handle_frozen(self.applied.index);
         Some(batch)
@@ -450,6 +466,10 @@ impl Applier {
             return;
         }
         self.release(out);
+        if self.is_deleting() && !known_bug!("deletion-committed") {
+            // The open batch has only part of the deletion's revision.
+            return;
+        }
         if self.backend.wants_commit(now) || self.commits.is_waiting() {
             if let Some(batch) = self.backend.freeze() {
                 self.commits.handle_frozen(self.applied.index);
@@ -474,10 +494,5 @@ impl Applier {
             // The next snapshot may have waited for this one. It must not wait for entries, which a full backlog holds up.
             self.propose_snapshot();
         }
-    }
-
-    pub(crate) fn publish(&mut self, batch: mvcc::EventBatch, out: &mut Output) {
-        self.stats.events += batch.events.len() as u64;
-        out.events.push(Arc::new(batch));
     }
 }

@@ -39,6 +39,9 @@ impl Applier {
             self.applied.index + 1,
             "committed entries are applied in order, each once"
         );
+        if self.is_deleting() {
+            self.make_way_for(entry, now, out);
+        }
         if known_bug!("13766") {
             self.backend.set_consistent_index(entry.index, entry.term);
             self.settle(now, out);
@@ -131,7 +134,7 @@ impl Applier {
     }
 
     /// Whether this member has proposed the request with this id.
-    fn is_local(&self, id: u64) -> bool {
+    pub(crate) fn is_local(&self, id: u64) -> bool {
         id >> 48 == self.options.member_id & 0xffff
     }
 

@@ -7,16 +7,17 @@ use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::membershippb;
 use api::request::{DeleteRangeRequestRef, PutRequestRef};
-use api::txn::{CommittedTxn, decode_committed};
+use api::txn::{CommittedOp, CommittedTxn, decode_committed};
 use bytes::Bytes;
 use known_bugs::known_bug;
 use prost::Message;
 
+use crate::deletion::Request;
 use crate::message::{Alarm, Output};
 use crate::quota;
 use crate::scans::Scans;
 use crate::stats::Operations;
-use crate::txn::{self, Writing};
+use crate::txn::{self, Step, Writing};
 use crate::{Applier, Outcome, SideEffect, TxnOutcome, kv, legacy};
 
 /// `AlarmType` as on the wire.
@@ -28,6 +29,9 @@ const CHECKPOINTS_STORED_SINCE: cluster::Version = cluster::Version::new(3, 6, 0
 
 /// The result of a request.
 pub(crate) type Applied = Result<Outcome, api::Error>;
+
+/// The same for a request that may begin a large deletion. Its outcome is `None` then, and comes later.
+type MaybeLater = Result<Option<Outcome>, api::Error>;
 
 /// Why a committed request cannot be read. Such a request is skipped.
 pub(crate) type Undecodable = Box<dyn std::error::Error>;
@@ -67,7 +71,9 @@ impl Applier {
             refused => refused,
         };
         let applied = match permitted {
-            Ok(()) if matches!(op, OpRef::Txn(_)) => Some(self.txn(&txns, is_local, out)),
+            Ok(()) if matches!(op, OpRef::Txn(_)) => {
+                self.txn(request.id, &txns, is_local, out).transpose()
+            }
             Ok(()) => self.dispatch(request.id, op, is_local, out)?,
             Err(err) => Some(Err(err)),
         };
@@ -86,7 +92,7 @@ impl Applier {
         Ok(Some(match op {
             OpRef::Put(message) => self.put(&PutRequestRef::decode(message)?, out),
             OpRef::DeleteRange(message) => {
-                self.delete_range(&DeleteRangeRequestRef::decode(message)?, out)
+                return Ok(self.delete_range(id, &DeleteRangeRequestRef::decode(message)?, out));
             }
             OpRef::Compaction(message) => {
                 let compaction = pb::CompactionRequest::decode(message)?;
@@ -105,9 +111,10 @@ impl Applier {
                 self.lease_grant(&pb::LeaseGrantRequest::decode(message)?, out)
             }
             OpRef::LeaseRevoke(message) => {
-                let applied = self.lease_revoke(pb::LeaseRevokeRequest::decode(message)?.id, out);
+                let lease = pb::LeaseRevokeRequest::decode(message)?.id;
+                let applied = self.lease_revoke(id, lease, out);
                 self.stats.leases_expired += u64::from(applied.is_ok() && self.is_own(id));
-                applied
+                return Ok(applied.transpose());
             }
             OpRef::LeaseCheckpoint(message) => {
                 self.lease_checkpoint(&pb::LeaseCheckpointRequest::decode(message)?)
@@ -258,17 +265,32 @@ impl Applier {
         if fits { Ok(outcome) } else { Err(self.over_quota(outcome, out)) }
     }
 
-    fn delete_range(&mut self, request: &DeleteRangeRequestRef<'_>, out: &mut Output) -> Applied {
+    fn delete_range(
+        &mut self,
+        id: u64,
+        request: &DeleteRangeRequestRef<'_>,
+        out: &mut Output,
+    ) -> Option<Applied> {
         self.stats.count(&Operations::default().delete(request));
+        if self.is_large_delete(request) {
+            self.begin_delete(id, request, Request::DeleteRange);
+            return None;
+        }
         let mut txn = self.store.begin(&mut self.backend, self.want_prev.get());
         let outcome = kv::delete_range(&mut txn, &mut self.lessor, request);
         if let Some(batch) = txn.finish() {
             self.publish(batch, out);
         }
-        Ok(Outcome::DeleteRange(outcome))
+        Some(Ok(Outcome::DeleteRange(outcome)))
     }
 
-    fn txn(&mut self, txns: &[CommittedTxn<'_>], is_local: bool, out: &mut Output) -> Applied {
+    fn txn(
+        &mut self,
+        id: u64,
+        txns: &[CommittedTxn<'_>],
+        is_local: bool,
+        out: &mut Output,
+    ) -> MaybeLater {
         let fits = self.fits(quota::committed_txn_cost(txns));
         let compact_revision = self.store.compact_revision();
         let mut txn = self.store.begin(&mut self.backend, self.want_prev.get());
@@ -288,6 +310,18 @@ impl Applier {
             return Err(err);
         }
         self.stats.count(&plan.operations(is_local));
+        if let [Step::Begin(succeeded), Step::Op(CommittedOp::DeleteRange(delete)), Step::End] =
+            plan.steps[..]
+            && fits
+            && !delete.range_end.is_empty()
+        {
+            drop(txn);
+            if self.is_large_delete(delete) {
+                self.begin_delete(id, delete, Request::Txn { succeeded });
+                return Ok(None);
+            }
+            txn = self.store.begin(&mut self.backend, self.want_prev.get());
+        }
         let mut ranges = Vec::new();
         let scans = (is_local && self.options.defers_long_ranges).then_some(&mut ranges);
         let (succeeded, responses) = txn::execute(
@@ -306,7 +340,7 @@ impl Applier {
             self.scans = Some(Box::new(Scans { store: self.store.reader().pin(), ranges }));
         }
         let outcome = Outcome::Txn(TxnOutcome { revision, succeeded, responses });
-        if fits { Ok(outcome) } else { Err(self.over_quota(outcome, out)) }
+        if fits { Ok(Some(outcome)) } else { Err(self.over_quota(outcome, out)) }
     }
 
     fn compact(&mut self, revision: i64) -> Result<(), api::Error> {
@@ -331,12 +365,20 @@ impl Applier {
     }
 
     /// Deletes the lease and its keys. The keys are deleted in sorted order, at one revision.
-    fn lease_revoke(&mut self, id: i64, out: &mut Output) -> Applied {
+    fn lease_revoke(&mut self, request_id: u64, id: i64, out: &mut Output) -> MaybeLater {
+        let is_large = self.is_large_lease(id);
         let keys =
             self.lessor.revoke(&mut self.backend, id).map_err(|_| api::Error::LeaseNotFound)?;
         self.stats.leases_revoked += 1;
         self.note_tables_change();
         self.stats.count(&Operations { deletes: keys.len() as u64, ..Operations::default() });
+        if is_large {
+            let want_prev = self.want_prev.get();
+            let tombstones = self.store.begin_set_deletion(&mut self.backend, want_prev, keys);
+            self.begin_deleting(request_id, tombstones, Request::LeaseRevoke);
+            return Ok(None);
+        }
+        let keys: Vec<_> = keys.into_iter().map(Bytes::from).collect();
         let mut txn = self.store.begin(&mut self.backend, self.want_prev.get());
         for key in &keys {
             if let Err(err) = txn.delete_range(key, &[], false) {
@@ -349,7 +391,7 @@ impl Applier {
         if !keys.is_empty() {
             self.side_effect = Some(Box::new(SideEffect::DeletedKeys(keys)));
         }
-        Ok(Outcome::LeaseRevoke { revision: self.store.revision() })
+        Ok(Some(Outcome::LeaseRevoke { revision: self.store.revision() }))
     }
 
     fn lease_checkpoint(&mut self, request: &pb::LeaseCheckpointRequest) -> Applied {

@@ -18,6 +18,7 @@ mod commit;
 mod compactor;
 mod defrag_turns;
 mod defragment;
+mod deletion;
 mod entries;
 mod execute;
 mod kv;

@@ -323,6 +323,13 @@ impl Writer<'_> {
         self.layers.open.rows_mut(bucket).set(key, Some(value));
     }
 
+    /// Sets one of many rows with ascending keys. That stays quick although the batch has a few rows with higher keys.
+    pub fn put_ascending(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
+        *self.pending += 1;
+        *self.pending_bytes += value.len();
+        self.layers.open.rows_mut(bucket).set_ascending(key, value);
+    }
+
     /// Makes room for this many rows, and for those that may follow until the batch is frozen.
     pub fn reserve(&mut self, bucket: Bucket, rows: usize) {
         self.layers.open.rows_mut(bucket).reserve(rows + rows / 8);

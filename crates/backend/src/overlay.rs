@@ -24,7 +24,7 @@ pub(crate) struct Overlay {
 ///
 /// Revisions ascend, so nearly every put into bucket `key` comes after all others, and is
 /// simply pushed to `run`. `rest` holds the rows that come out of order: deletions of a
-/// compaction, leases.
+/// compaction, leases, and revisions that have overtaken a large deletion.
 ///
 /// Invariant: `run` ascends strictly, and no key is in both.
 #[derive(Debug, Default)]
@@ -142,6 +142,15 @@ impl Rows {
                 self.rest.insert(Key::new(key), value);
             }
         }
+    }
+
+    /// Like [`Rows::set`], for one of many ascending keys. The few rows after it make way, so that it is pushed to `run`.
+    pub(crate) fn set_ascending(&mut self, key: &[u8], value: Bytes) {
+        while let Some((later, row)) = self.run.pop_if(|(last, _)| last.as_slice() >= key) {
+            self.rest.insert(later, row);
+        }
+        self.rest.remove(key);
+        self.run.push((Key::new(key), Some(value)));
     }
 
     /// Whether `rest` may hold `key`.

@@ -1,10 +1,10 @@
 //! Changes the leases and their keys, in memory and in the backend.
 
+use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Deref};
 
 use api::leasepb;
 use backend::{Backend, Bucket};
-use bytes::Bytes;
 use known_bugs::known_bug;
 use prost::Message;
 
@@ -155,14 +155,22 @@ impl Lessor {
     ///
     /// # Errors
     /// [`Error::NotFound`].
-    pub fn revoke(&mut self, backend: &mut Backend, id: i64) -> Result<Vec<Bytes>, Error> {
+    pub fn revoke(&mut self, backend: &mut Backend, id: i64) -> Result<BTreeSet<Box<[u8]>>, Error> {
         self.reader.0.write().leases.remove(&id).ok_or(Error::NotFound)?;
         backend.delete(Bucket::Lease, &row_key(id));
-        let keys: Vec<_> = self.table().keys(id).map(Bytes::copy_from_slice).collect();
-        for key in &keys {
-            self.detach(id, key);
-        }
-        Ok(keys)
+        Ok(self.reader.0.write().detach_all(id))
+    }
+
+    /// Makes the keys of a range, in the form of etcd's requests, count as detached at once. The caller must detach each of them
+    /// before [`Lessor::end_hiding`], and attach none.
+    pub fn hide(&mut self, key: &[u8], range_end: &[u8]) {
+        let end = (range_end != b"\0").then(|| range_end.into());
+        self.reader.0.write().hidden = Some((key.into(), end));
+    }
+
+    /// Ends [`Lessor::hide`].
+    pub fn end_hiding(&mut self) {
+        self.reader.0.write().hidden = None;
     }
 
     /// Attaches a key to a lease. Returns whether the lease exists; if not, nothing changes.
@@ -170,14 +178,14 @@ impl Lessor {
         let mut table = self.reader.0.write();
         let exists = table.leases.contains_key(&id);
         if exists {
-            table.attachments.insert((id, key.into()));
+            table.attach(id, key);
         }
         exists
     }
 
     /// Detaches a key from a lease. Nothing changes if it is not attached.
     pub fn detach(&mut self, id: i64, key: &[u8]) {
-        self.reader.0.write().attachments.remove(&(id, key.into()));
+        self.reader.0.write().detach(id, key);
     }
 
     /// Applies a checkpoint: a later primary starts the lease with this many seconds, or with its whole TTL if they are 0.

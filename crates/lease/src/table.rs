@@ -1,7 +1,7 @@
 //! The leases and their keys, as all members have them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Bound, Deref};
+use std::ops::{Bound, Deref, RangeBounds};
 use std::sync::Arc;
 
 use parking_lot::RwLock;
@@ -21,9 +21,30 @@ pub struct Lease {
 #[derive(Debug, Default)]
 pub struct Table {
     pub(crate) leases: BTreeMap<i64, Lease>,
-    /// Pairs of lease and key, in one ordered set. Most leases have few keys, so a separate set for each would mostly consist
-    /// of empty nodes. The lease of a key is stored with the key, in mvcc.
-    pub(crate) attachments: BTreeSet<(i64, Box<[u8]>)>,
+    /// The keys of each lease that has some. The lease of a key is stored with the key, in mvcc.
+    attachments: BTreeMap<i64, Keys>,
+    /// The keys from the first one on, and before the second one if there is one, count as detached.
+    pub(crate) hidden: Option<(Key, Option<Key>)>,
+}
+
+type Key = Box<[u8]>;
+
+/// The keys of one lease. Most leases have a single one, for which a set would mostly consist of an empty node.
+#[derive(Debug)]
+enum Keys {
+    One(Key),
+    Many(Box<BTreeSet<Key>>),
+}
+
+impl Keys {
+    fn iter_from<'a>(&'a self, from: Bound<&[u8]>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let bounds = (from, Bound::Unbounded);
+        let (one, many) = match self {
+            Self::One(key) => (RangeBounds::<[u8]>::contains(&bounds, &**key).then_some(key), None),
+            Self::Many(keys) => (None, Some(keys.range::<[u8], _>(bounds))),
+        };
+        one.into_iter().chain(many.into_iter().flatten()).map(AsRef::as_ref)
+    }
 }
 
 impl Table {
@@ -40,26 +61,92 @@ impl Table {
 
     /// The keys attached to a lease, in order.
     pub fn keys(&self, id: i64) -> impl Iterator<Item = &[u8]> {
-        let from: (i64, Box<[u8]>) = (id, Box::default());
-        self.attachments
-            .range(from..)
-            .take_while(move |(lease, _)| *lease == id)
-            .map(|(_, key)| key.as_ref())
+        self.keys_from(id, Bound::Unbounded)
+    }
+
+    /// The number of keys attached to a lease, including hidden ones.
+    #[must_use]
+    pub fn attached(&self, id: i64) -> usize {
+        match self.attachments.get(&id) {
+            None => 0,
+            Some(Keys::One(_)) => 1,
+            Some(Keys::Many(keys)) => keys.len(),
+        }
     }
 
     /// All attached keys with their leases, ordered by lease and then by key. They begin after `after`, if it is given.
     pub fn attachments(&self, after: Option<(i64, &[u8])>) -> impl Iterator<Item = (i64, &[u8])> {
-        let from = after.map_or(Bound::Unbounded, |(id, key)| Bound::Excluded((id, key.into())));
-        let attachments = self.attachments.range::<(i64, Box<[u8]>), _>((from, Bound::Unbounded));
-        attachments.map(|(id, key)| (*id, key.as_ref()))
+        let leases = self.attachments.range(after.map_or(i64::MIN, |(id, _)| id)..);
+        leases.flat_map(move |(&id, _)| {
+            let after = after.filter(|(first, _)| *first == id);
+            let from = after.map_or(Bound::Unbounded, |(_, key)| Bound::Excluded(key));
+            self.keys_from(id, from).map(move |key| (id, key))
+        })
     }
 
     /// The first key at or after `from` that is attached to a lease.
     #[must_use]
     pub fn next_key(&self, id: i64, from: &[u8]) -> Option<&[u8]> {
-        let from: (i64, Box<[u8]>) = (id, from.into());
-        let (lease, key) = self.attachments.range(from..).next()?;
-        (*lease == id).then_some(key)
+        self.keys_from(id, Bound::Included(from)).next()
+    }
+
+    /// The keys of a lease from a bound on. It jumps over the hidden ones.
+    fn keys_from<'a>(
+        &'a self,
+        id: i64,
+        from: Bound<&[u8]>,
+    ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let keys = self.attachments.get(&id);
+        let mut rest = keys.map(|keys| keys.iter_from(from));
+        std::iter::from_fn(move || {
+            let key = rest.as_mut()?.next()?;
+            let Some((_, end)) = self.hidden.as_ref().filter(|_| self.is_hidden(key)) else {
+                return Some(key);
+            };
+            rest = keys.zip(end.as_deref()).map(|(keys, end)| keys.iter_from(Bound::Included(end)));
+            rest.as_mut()?.next()
+        })
+    }
+
+    fn is_hidden(&self, key: &[u8]) -> bool {
+        let hidden = self.hidden.as_ref();
+        hidden
+            .is_some_and(|(from, end)| **from <= *key && end.as_deref().is_none_or(|end| key < end))
+    }
+
+    pub(crate) fn attach(&mut self, id: i64, key: &[u8]) {
+        let keys = self.attachments.entry(id).or_insert_with(|| Keys::One(key.into()));
+        match keys {
+            Keys::One(first) if **first == *key => {}
+            Keys::One(first) => {
+                *keys = Keys::Many(Box::new([std::mem::take(first), key.into()].into()));
+            }
+            Keys::Many(keys) => drop(keys.insert(key.into())),
+        }
+    }
+
+    pub(crate) fn detach(&mut self, id: i64, key: &[u8]) {
+        let is_last = match self.attachments.get_mut(&id) {
+            None => false,
+            Some(Keys::One(only)) => **only == *key,
+            Some(Keys::Many(keys)) => keys.remove(key) && keys.is_empty(),
+        };
+        if is_last {
+            self.attachments.remove(&id);
+        }
+    }
+
+    /// Detaches all keys of a lease, and returns those that are not hidden. If none can be hidden, it visits none of them.
+    pub(crate) fn detach_all(&mut self, id: i64) -> BTreeSet<Key> {
+        let mut keys = match self.attachments.remove(&id) {
+            None => BTreeSet::new(),
+            Some(Keys::One(key)) => [key].into(),
+            Some(Keys::Many(keys)) => *keys,
+        };
+        if self.hidden.is_some() {
+            keys.retain(|key| !self.is_hidden(key));
+        }
+        keys
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::ops::ControlFlow;
 
+use api::key_value::KeyValueRef;
+use api::wire::Encode;
 use backend::Bucket;
 
 use crate::index::{Cursor, Span};
@@ -88,22 +90,48 @@ pub(crate) fn hash_kv(view: &View<'_>, revision: i64) -> Result<(KvHash, i64), E
     }
     let mut kept = kept.into_iter().peekable();
     let mut hasher = Hasher::new(compact, revision);
-    let mut failed = None;
-    view.backend.scan(Bucket::Key, b"", b"", 0, |key, value| {
-        // Both the rows and `kept` are in revision order.
-        let is_kept = |rev| {
-            while kept.next_if(|next| *next < rev).is_some() {}
-            kept.peek() == Some(&rev)
-        };
-        match hasher.write(key, value, is_kept) {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(error) => {
-                failed = Some(error);
-                ControlFlow::Break(())
+    let mut add_rows = |hasher: &mut Hasher, from: &[u8], to: &[u8]| {
+        let mut added = Ok(());
+        view.backend.scan(Bucket::Key, from, to, 0, |key, value| {
+            // Both the rows and `kept` are in revision order.
+            added = hasher.write(key, value, |rev| {
+                while kept.next_if(|next| *next < rev).is_some() {}
+                kept.peek() == Some(&rev)
+            });
+            if added.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        added
+    };
+    if let Some(unfinished) = view.shared.unfinished_revision().filter(|it| *it <= revision) {
+        add_rows(&mut hasher, b"", &Rev::first_of(unfinished).to_key())?;
+        add_tombstones(view, unfinished, &mut hasher)?;
+        add_rows(&mut hasher, &Rev::first_of(unfinished + 1).to_key(), b"")?;
+    } else {
+        add_rows(&mut hasher, b"", b"")?;
+    }
+    Ok((hasher.finish(), view.current))
+}
+
+/// Adds the rows that the deletion under way at `revision` will have: one for each key that it removes, in the order of keys.
+fn add_tombstones(view: &View<'_>, revision: i64, hasher: &mut Hasher) -> Result<(), Error> {
+    let span = Span::new(b"", b"\0").expect("a span without end is never empty");
+    let mut cursor = Cursor::default();
+    let mut rev = Rev::first_of(revision);
+    let mut rows = Vec::new();
+    while !cursor.is_done() {
+        let index = view.shared.index.read();
+        index.walk(&span, &mut cursor, revision - 1, WALK_KEYS, |key, _| {
+            if index.get(key, revision).is_none() {
+                rows.push(KeyValueRef::tombstone(key).encode_to_vec());
             }
+        });
+        drop(index);
+        for row in rows.drain(..) {
+            hasher.write(&rev.to_tombstone_key(), &row, |_| true)?;
+            rev.sub += 1;
         }
-    })?;
-    failed.map_or_else(|| Ok((hasher.finish(), view.current)), Err)
+    }
+    Ok(())
 }
 
 /// Returns whether any key exists at `revision`, and the revisions up to `compact` of the keys that

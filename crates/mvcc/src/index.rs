@@ -6,6 +6,7 @@
 //! says how many remain, and so that a walk can skip deleted keys.
 
 mod builder;
+mod doomed;
 mod history;
 mod leaf;
 mod packed;
@@ -14,7 +15,10 @@ pub(crate) mod varint;
 
 use std::ops::{Bound, ControlFlow, Range};
 
+use known_bugs::known_bug;
+
 pub(crate) use builder::Builder;
+pub(crate) use doomed::{Doomed, Keys};
 pub(crate) use history::{Change, Found, History, Mark, Origin};
 use leaf::Leaf;
 pub(crate) use leaf::shared_len;
@@ -33,6 +37,8 @@ pub(crate) struct Index {
     /// The records that a deletion puts into a leaf, and the key that it is at. Their memory is reused, too.
     records: Leaf,
     key: Vec<u8>,
+    /// The keys of the deletion under way.
+    pub(crate) doomed: Option<Doomed>,
 }
 
 /// The keys of a request: one, or a range.
@@ -170,17 +176,32 @@ impl Index {
 
     /// The number of keys that exist at the current revision.
     pub(crate) fn live(&self) -> usize {
-        self.tree.tally().live
+        self.tree.tally().live.saturating_sub(self.doomed.as_ref().map_or(0, |doomed| doomed.left))
+    }
+
+    /// Whether `span` has keys of the deletion under way.
+    pub(crate) fn is_doomed(&self, span: &Span<'_>) -> bool {
+        self.hidden_in(span, i64::MAX).is_some()
+    }
+
+    /// The deletion under way, if it hides keys of `span` at revision `at`.
+    #[inline]
+    fn hidden_in(&self, span: &Span<'_>, at: i64) -> Option<&Doomed> {
+        self.doomed.as_ref().filter(|doomed| doomed.revision <= at && doomed.overlaps(span))
     }
 
     /// The key as of revision `at`.
     pub(crate) fn get(&self, key: &[u8], at: i64) -> Option<Found> {
+        if self.hidden_in(&Span { from: key, end: End::Single }, at).is_some() {
+            return None;
+        }
         let leaf = self.tree.leaf_of(key);
         self.histories.get(leaf.history(leaf.search(key).ok()?), at)
     }
 
     /// Adds a put; returns the state of the key that it replaces.
     pub(crate) fn put(&mut self, key: &[u8], rev: Rev, leased: bool) -> Option<Found> {
+        assert!(self.doomed.as_ref().is_none_or(|it| !it.contains(key)), "the key is not doomed");
         let change = Change::new(rev, if leased { Mark::PutLeased } else { Mark::Put });
         let mut replaced = None;
         self.tree.change(key, |leaf, tally| {
@@ -224,6 +245,7 @@ impl Index {
         let mut key = Vec::new();
         let is_backward = cursor.is_backward;
         let is_empty = |tally: Tally| tally.is_empty_at(at);
+        let hidden = self.hidden_in(span, at).filter(|_| !known_bug!("deletion-seen"));
         cursor.advance(&self.tree, span, keys_max, is_empty, |leaf, range| {
             leaf.prefix().clone_into(&mut key);
             let shared = key.len();
@@ -233,7 +255,9 @@ impl Index {
                 if let Some(found) = self.histories.get(history, at) {
                     key.truncate(shared);
                     key.extend_from_slice(suffix);
-                    visit(&key, found);
+                    if hidden.is_none_or(|doomed| !doomed.contains(&key)) {
+                        visit(&key, found);
+                    }
                 }
             }
         });
@@ -251,6 +275,11 @@ impl Index {
         let is_backward = cursor.is_backward;
         let is_current = |tally: Tally| tally.since <= at;
         let mut count = 0;
+        if self.hidden_in(span, at).is_some() {
+            // The tallies still include doomed keys.
+            self.walk(span, cursor, at, keys_max, |_, _| count += 1);
+            return count;
+        }
         let mut looked_at = 0;
         cursor.resume(&self.tree, span, is_current, |part| {
             match part {
@@ -282,7 +311,7 @@ impl Index {
         keys_max: usize,
         mut deleted: impl FnMut(&[u8], Found, Rev),
     ) {
-        let Self { tree, histories, packed, records, key } = self;
+        let Self { tree, histories, packed, records, key, .. } = self;
         let mut delete_in = |leaf: &mut Leaf, tally: &mut Tally, range: Range<usize>| {
             records.clear();
             leaf.prefix().clone_into(key);
@@ -297,7 +326,7 @@ impl Index {
                 key.extend_from_slice(suffix);
                 deleted(key, found, rev);
                 rev.sub += 1;
-                *tally = Tally { live: tally.live - 1, since: rev.main };
+                *tally = Tally { live: tally.live - 1, since: tally.since.max(rev.main) };
             }
             leaf.replace(range.start, records);
             None
@@ -312,6 +341,46 @@ impl Index {
         for (first, range) in cursor.take(tree, span, keys_max, |tally| tally.live == 0) {
             tree.change(&first, |leaf, tally| delete_in(leaf, tally, range));
         }
+    }
+
+    /// Like [`Index::delete`], for the next keys of the doomed range `span`.
+    pub(crate) fn delete_doomed_range(
+        &mut self,
+        span: &Span<'_>,
+        cursor: &mut Cursor,
+        rev: Rev,
+        keys_max: usize,
+        mut deleted: impl FnMut(&[u8], Found, Rev),
+    ) {
+        let mut count = 0;
+        self.delete(span, cursor, rev, keys_max, |key, found, rev| {
+            count += 1;
+            deleted(key, found, rev);
+        });
+        self.doomed.as_mut().expect("a deletion is under way").left -= count;
+    }
+
+    /// Like [`Index::delete`], for the next keys of the doomed set. Returns whether these were the last ones.
+    pub(crate) fn delete_doomed_set(
+        &mut self,
+        mut rev: Rev,
+        keys_max: usize,
+        mut deleted: impl FnMut(&[u8], Found, Rev),
+    ) -> bool {
+        let Some(Doomed { keys: Keys::Set(keys), left, .. }) = &mut self.doomed else {
+            unreachable!("a set is being deleted");
+        };
+        let next: Vec<_> = std::iter::from_fn(|| keys.pop_first()).take(keys_max).collect();
+        *left = keys.len();
+        let is_done = keys.is_empty();
+        for key in &next {
+            let span = Span { from: key, end: End::Single };
+            self.delete(&span, &mut Cursor::default(), rev, 1, |key, found, used| {
+                rev.sub += 1;
+                deleted(key, found, used);
+            });
+        }
+        is_done
     }
 
     /// Compacts no more than `keys_max` keys to revision `at`, and calls `removed` for each

@@ -8,6 +8,7 @@
 
 mod bump;
 mod compact;
+mod deletion;
 mod event;
 mod hash;
 mod hole;
@@ -30,6 +31,7 @@ pub mod watch;
 pub use backend::Row;
 pub use bump::{BUMPED_REVISION_MAX, bump_revision, stored_compact_revision, stored_revision};
 pub use compact::CompactionProgress;
+pub use deletion::Deletion;
 pub use event::{Event, EventBatch, EventKind};
 pub use hash::KvHash;
 pub use hole::describe_hole;

@@ -7,7 +7,7 @@ use api::wire::Encode;
 use backend::{Backend, Bucket, Row};
 use bytes::Bytes;
 
-use crate::index::{Cursor, Found, Span};
+use crate::index::{Cursor, Found, Index, Span};
 use crate::shared::WALK_KEYS;
 use crate::view::{View, decode};
 use crate::{Error, Event, EventBatch, EventKind, RangeArgs, RangeResult, Reader, Rev};
@@ -47,7 +47,7 @@ pub struct DeleteRange {
 }
 
 /// A key that has been deleted in the index, and has no row for that yet.
-struct Deletion {
+pub(crate) struct Tombstone {
     rev: Rev,
     /// Its last state.
     found: Found,
@@ -72,6 +72,21 @@ impl<'a> WriteTxn<'a> {
     pub(crate) fn new(reader: &'a Reader, backend: &'a mut Backend, want_prev: bool) -> Self {
         let before = reader.current_revision();
         Self { reader, backend, want_prev, before, events: Vec::new(), encoded: Vec::new() }
+    }
+
+    /// Continues the revision of a [`Deletion`](crate::Deletion), which has these events so far. It must be suspended again.
+    pub(crate) fn resume(
+        reader: &'a Reader,
+        backend: &'a mut Backend,
+        want_prev: bool,
+        revision: i64,
+        events: Vec<Event>,
+    ) -> Self {
+        Self { reader, backend, want_prev, before: revision - 1, events, encoded: Vec::new() }
+    }
+
+    pub(crate) fn suspend(mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events)
     }
 
     /// The revision that reads in this transaction see: its own if it has changes, else the current
@@ -134,24 +149,38 @@ impl<'a> WriteTxn<'a> {
         let mut cursor = Cursor::default();
         let mut changes = Vec::new();
         while !cursor.is_done() {
-            self.encoded.clear();
-            let (first, encoded) = (self.next_rev(), &mut self.encoded);
-            let mut index = self.reader.shared.index.write();
-            index.delete(&span, &mut cursor, first, WALK_KEYS, |key, found, rev| {
-                let start = encoded.len();
-                KeyValueRef::deleted(key, rev.main).encode(encoded);
-                let row_end = start + KeyValueRef::tombstone(key).encoded_len();
-                let (key, kv) = (row_end - key.len()..row_end, start..encoded.len());
-                changes.push(Deletion { rev, found, key, kv, prev_kv: None });
-            });
-            drop(index);
-            if deleted.count == 0 && !cursor.is_done() {
-                self.reserve(changes.len(), &span, cursor.clone());
+            let is_first = deleted.count == 0;
+            self.delete_chunk(&mut changes, prev_kv, &mut deleted, |index, rev, note| {
+                assert!(!index.is_doomed(&span), "the keys are not doomed");
+                index.delete(&span, &mut cursor, rev, WALK_KEYS, note);
+            })?;
+            if is_first && !cursor.is_done() {
+                self.reserve(&span, cursor.clone());
             }
-            self.fetch_prev(&mut changes, prev_kv)?;
-            self.write_deletes(&mut changes, prev_kv, &mut deleted)?;
         }
         Ok(deleted)
+    }
+
+    /// Lets `delete` remove some keys from the index, from the given revision on, and writes their rows and events.
+    /// `changes` is empty before and after; the caller keeps it so that its memory is reused.
+    pub(crate) fn delete_chunk(
+        &mut self,
+        changes: &mut Vec<Tombstone>,
+        prev_kv: bool,
+        deleted: &mut DeleteRange,
+        delete: impl FnOnce(&mut Index, Rev, &mut dyn FnMut(&[u8], Found, Rev)),
+    ) -> Result<(), Error> {
+        self.encoded.clear();
+        let (first, encoded) = (self.next_rev(), &mut self.encoded);
+        delete(&mut self.reader.shared.index.write(), first, &mut |key, found, rev| {
+            let start = encoded.len();
+            KeyValueRef::deleted(key, rev.main).encode(encoded);
+            let row_end = start + KeyValueRef::tombstone(key).encoded_len();
+            let (key, kv) = (row_end - key.len()..row_end, start..encoded.len());
+            changes.push(Tombstone { rev, found, key, kv, prev_kv: None });
+        });
+        self.fetch_prev(changes, prev_kv)?;
+        self.write_deletes(changes, prev_kv, deleted)
     }
 
     /// Reads a range, including the changes of this transaction.
@@ -218,17 +247,15 @@ impl<'a> WriteTxn<'a> {
         }
     }
 
-    /// Makes room for the deletion of `done` keys, and of the rest of `span`. Growing step by step would take as long as
-    /// the deletion itself.
-    fn reserve(&mut self, done: usize, span: &Span<'_>, mut rest: Cursor) {
-        let keys =
-            done + self.reader.shared.index.read().count(span, &mut rest, i64::MAX, usize::MAX);
+    /// Makes room for the deletion of the rest of `span`. Growing step by step would take as long as the deletion itself.
+    fn reserve(&mut self, span: &Span<'_>, mut rest: Cursor) {
+        let keys = self.reader.shared.index.read().count(span, &mut rest, i64::MAX, usize::MAX);
         self.events.reserve(keys);
         self.backend.write().reserve(Bucket::Key, keys);
     }
 
     /// Reads the previous rows that the caller or a watcher wants, and those that have a lease.
-    fn fetch_prev(&self, changes: &mut [Deletion], prev_kv: bool) -> Result<(), Error> {
+    fn fetch_prev(&self, changes: &mut [Tombstone], prev_kv: bool) -> Result<(), Error> {
         let all = prev_kv || self.want_prev;
         let mut wanted: Vec<_> = changes.iter_mut().filter(|it| all || it.found.leased).collect();
         let keys: Vec<_> =
@@ -248,7 +275,7 @@ impl<'a> WriteTxn<'a> {
     /// Turns `changes` into rows and events.
     fn write_deletes(
         &mut self,
-        changes: &mut Vec<Deletion>,
+        changes: &mut Vec<Tombstone>,
         wants_prev_kvs: bool,
         deleted: &mut DeleteRange,
     ) -> Result<(), Error> {
@@ -256,9 +283,10 @@ impl<'a> WriteTxn<'a> {
         let encoded = Bytes::copy_from_slice(&self.encoded);
         let mut writer = self.backend.write();
         deleted.count += changes.len();
-        for Deletion { rev, found, key, kv, prev_kv } in changes.drain(..) {
+        for Tombstone { rev, found, key, kv, prev_kv } in changes.drain(..) {
             // The stored tombstone is the event's `KeyValue` without the revision, which follows the key.
-            writer.put(Bucket::Key, &rev.to_tombstone_key(), encoded.slice(kv.start..key.end));
+            let row = encoded.slice(kv.start..key.end);
+            writer.put_ascending(Bucket::Key, &rev.to_tombstone_key(), row);
             if found.leased {
                 deleted
                     .leased

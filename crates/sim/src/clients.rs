@@ -87,6 +87,8 @@ pub struct Clients {
     /// See [`World::check_service_after_loss`].
     unserved: Unserved,
     large_values: u64,
+    /// Whether clients also delete ranges, which members then do in steps.
+    deletes_ranges: bool,
     keys: u64,
     value_bytes: u64,
     think: u64,
@@ -122,6 +124,7 @@ impl Clients {
             without_effect: Vec::new(),
             unserved: Unserved::default(),
             large_values: plan.large_values,
+            deletes_ranges: plan.settings.deletion_step_keys.is_some(),
             keys: plan.keys,
             value_bytes: plan.value_bytes,
             think: plan.think,

@@ -12,7 +12,7 @@ use crate::{healing, mistakes};
 pub const SEEDS_MANY: u64 = 300;
 
 /// Events other than faults that are counted, and must happen.
-const OTHERS: [&str; 26] = [
+const OTHERS: [&str; 28] = [
     "starved process",
     "slow leader",
     "outranked leader",
@@ -23,6 +23,8 @@ const OTHERS: [&str; 26] = [
     "relayed renewal",
     "leader taken for gone",
     "deferred scan",
+    "deletion in steps",
+    "write during a deletion",
     "lost message",
     "doubled message",
     "blocked message",

@@ -86,6 +86,8 @@ pub struct Observer {
     pub lost: u64,
     /// How many replies were finished after apply had gone on.
     pub deferred_scans: u64,
+    /// The revisions that a member has deleted in steps, and whether later ones were written meanwhile.
+    pub stepped_deletions: BTreeMap<i64, bool>,
     /// How often a leader has read entries from its files for a follower.
     pub log_reads: u64,
     /// The ids of the clients' requests among the noted entries.
@@ -445,6 +447,30 @@ impl Observer {
                 }
             }
         }
+    }
+
+    /// Notes the changes that clients can see while a deletion holds their events back. Those of the deletion are what reads
+    /// no longer find, so the events must confirm that later.
+    pub fn on_deleting(&mut self, id: u64, applier: &Applier) {
+        let Some((revision, later)) = applier.withheld_events() else { return };
+        *self.stepped_deletions.entry(revision).or_default() |= !later.is_empty();
+        let keys_at = |revision| {
+            let all = RangeArgs { range_end: b"\0", keys_only: true, ..RangeArgs::default() };
+            let mut keys = BTreeSet::new();
+            let read = applier.reader().range(&RangeArgs { revision, ..all }, |row| {
+                keys.extend(KeyValueRef::decode(&row).map(|row| row.key.to_vec()));
+            });
+            read.expect("a deletion holds up compactions");
+            keys
+        };
+        let (before, after) = (keys_at(revision - 1), keys_at(revision));
+        let events = before.difference(&after).map(|key| {
+            let kv = api::wire::Encode::encode_to_vec(&KeyValueRef::deleted(key, revision));
+            mvcc::Event { kind: EventKind::Delete, kv: kv.into(), prev_kv: None }
+        });
+        let batch = EventBatch { revision, events: Arc::new(events.collect()), with_prev: false };
+        self.on_events(id, &[Arc::new(batch)]);
+        self.on_events(id, later);
     }
 
     /// The changes of all revisions in a range, in ascending order.

@@ -1,5 +1,6 @@
 //! The plan of a run. All of it is drawn from the seed, so that runs differ as much as they can.
 
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use replica::admission::WINDOW;
@@ -222,6 +223,7 @@ impl Plan {
                 lease_checkpoint: rng.chance(300_000),
                 watch_outstanding: *rng.pick(&[2, 10, 1024]),
                 quota,
+                deletion_step_keys: NonZeroUsize::new(*own.pick(&[0, 1, 1, 2])),
             },
         }
     }

@@ -123,6 +123,7 @@ pub fn run_plan(seed: u64, plan: Plan, rng: Rng, options: &Options) -> Report {
 
 pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
     let mut counts = std::mem::take(&mut world.faults);
+    let deletions = &world.observer.stepped_deletions;
     counts.extend([
         ("lost message", world.net.lost),
         ("doubled message", world.net.doubled),
@@ -133,6 +134,8 @@ pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
         ("outranked leader", world.observer.outranked_leaders),
         ("lost proposal", world.observer.lost),
         ("deferred scan", world.observer.deferred_scans),
+        ("deletion in steps", deletions.len() as u64),
+        ("write during a deletion", deletions.values().filter(|it| **it).count() as u64),
         ("log read from files", world.observer.log_reads),
         ("resumed watch", world.watchers.resumed),
         ("revoked lease", world.observer.revoked.len() as u64),

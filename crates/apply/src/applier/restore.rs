@@ -60,6 +60,7 @@ impl Applier {
             stats: Stats::default(),
             side_effect: None,
             scans: None,
+            deleting: None,
             compactor: Compactor::new(options.settings.auto_compaction),
             auto_defrag: AutoDefrag::new(options.settings.auto_defrag_ratio),
             next_request_id: options.first_request_id,

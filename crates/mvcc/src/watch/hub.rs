@@ -60,7 +60,7 @@ impl Hub {
     /// Creates a hub without watchers, at the reader's current revision.
     #[must_use]
     pub fn new(options: Options, reader: Reader) -> Self {
-        let revision = reader.current_revision();
+        let revision = reader.written_revision();
         Self {
             reserve: Reserve::new(options.reserve_bytes),
             options,

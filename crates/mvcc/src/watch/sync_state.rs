@@ -13,9 +13,9 @@ use crate::Reader;
 const RESUMED_MAX: usize = 128;
 
 impl Hub {
-    /// Handles a gap up to the store's current revision.
+    /// Handles a gap up to the store's current revision, or up to a deletion under way, whose events are still to come.
     pub fn skip_to_store(&mut self) {
-        self.handle_gap(self.reader.current_revision());
+        self.handle_gap(self.reader.written_revision());
     }
 
     /// Handles a gap: events up to `revision` may be missing because the queue from apply was full or a snapshot was
@@ -52,7 +52,7 @@ impl Hub {
             self.revision = self.revision.max(self.reader.current_revision());
             return;
         }
-        self.handle_gap(self.reader.current_revision());
+        self.skip_to_store();
     }
 
     /// Whether there are watchers that are behind and could catch up now.

@@ -93,6 +93,9 @@ pub(crate) fn replica(
     }
 }
 
+/// The keys that a large deletion removes while requests wait: about a millisecond of work.
+const DELETION_STEP_KEYS: usize = 1024;
+
 /// The options of the state machine.
 pub(crate) fn apply(
     config: &Config,
@@ -108,6 +111,7 @@ pub(crate) fn apply(
         snapshot_count: config.snapshot_count,
         snapshot_bytes: log_bytes(resources),
         defers_long_ranges: true,
+        deletion_step_keys: std::num::NonZeroUsize::new(DELETION_STEP_KEYS),
         lease_ttl_min: lease::ttl_min(config.heartbeat_ms, config.election_ms),
         lease_checkpoint_persist: config.feature_gates.lease_checkpoint_persist,
         attributes: cluster::Attributes {

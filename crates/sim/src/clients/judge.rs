@@ -22,6 +22,7 @@ pub(super) fn note_unknown(histories: &mut BTreeMap<u64, Vec<Call>>, pending: &P
             note(*key, Did::Write(Some(*value)));
         }
         Op::Delete(key) => note(*key, Did::Write(None)),
+        Op::DeleteRange(from, to) => (*from..*to).for_each(|key| note(key, Did::Write(None))),
         Op::Swap(key, old, _, new) => note(*key, Did::Swap(*old, Some(*new), None)),
         Op::PutTwo(one, other, value) => {
             note(*one, Did::Write(Some(*value)));
@@ -86,6 +87,15 @@ impl World {
                 self.expect_order(pending, revision, deleted > 0);
                 let did = if deleted > 0 { Did::Write(None) } else { Did::Read(None) };
                 self.note(pending, *key, did);
+            }
+            (Op::DeleteRange(from, to), Outcome::DeleteRange(outcome)) => {
+                let DeleteOutcome { revision, deleted, prev_kvs } = outcome;
+                self.expect_order(pending, revision, deleted > 0);
+                let before = revision - i64::from(deleted > 0);
+                self.expect_rows(&key_of(*from), &key_of(*to), &prev_kvs, before);
+                self.expect_rows(&key_of(*from), &key_of(*to), &[], revision);
+                let did = if deleted > 0 { Did::Write(None) } else { Did::Read(None) };
+                (*from..*to).for_each(|key| self.note(pending, key, did));
             }
             (Op::PutTwo(one, other, value), Outcome::Txn(outcome)) => {
                 self.expect_order(pending, outcome.revision, true);
@@ -173,9 +183,13 @@ impl World {
             found.push(row.key);
         }
         let keys = (0..self.clients.keys).map(key_of);
-        let expected =
-            keys.filter(|other| {
-                if range_end.is_empty() { other == key } else { other.as_slice() < range_end }
+        let expected = keys
+            .filter(|other| {
+                if range_end.is_empty() {
+                    other == key
+                } else {
+                    (key..range_end).contains(&&other[..])
+                }
             })
             .filter(|key| self.observer.value_at(key, revision).is_some())
             .count();

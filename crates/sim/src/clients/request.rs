@@ -28,6 +28,8 @@ pub(super) enum Op {
     Get(u64),
     SerializableGet(u64),
     Delete(u64),
+    /// Deletes the keys from the first on and before the second.
+    DeleteRange(u64, u64),
     Swap(u64, Value, Bytes, u64),
     PutTwo(u64, u64, u64),
     /// Puts a value of this number and size into a key that no client reads.
@@ -72,6 +74,9 @@ impl Clients {
         match kind.unwrap_or(0) {
             1 => Op::Get(key),
             2 => Op::SerializableGet(key),
+            3 if self.deletes_ranges && self.rng.chance(400_000) => {
+                Op::DeleteRange(key, self.keys.min(key + self.rng.between(2, 6)))
+            }
             3 => Op::Delete(key),
             4 => {
                 let (value, bytes) = self.seen.get(&key).cloned().unwrap_or_default();
@@ -156,6 +161,11 @@ impl World {
             Op::Delete(key) => {
                 let request =
                     pb::DeleteRangeRequest { key: key_of(*key).into(), ..Default::default() };
+                encoded(OpRef::DeleteRange(&Message::encode_to_vec(&request)))
+            }
+            Op::DeleteRange(from, to) => {
+                let (key, range_end) = (key_of(*from).into(), key_of(*to).into());
+                let request = pb::DeleteRangeRequest { key, range_end, prev_kv: true };
                 encoded(OpRef::DeleteRange(&Message::encode_to_vec(&request)))
             }
             Op::PutTwo(one, other, value) => {

@@ -140,5 +140,6 @@ pub fn settings(history: &History, rng: &mut Rng) -> Settings {
         lease_checkpoint: false,
         watch_outstanding: 128,
         quota: None,
+        deletion_step_keys: Some(std::num::NonZeroUsize::MIN),
     }
 }

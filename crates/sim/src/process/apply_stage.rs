@@ -30,7 +30,7 @@ impl Process {
             observer.violations.push(format!("{id:x} has not asked for a tick that had work"));
         }
         self.dispatch(output, out, observer)?;
-        let busy = self.applier.is_busy() || !self.untold.is_empty();
+        let busy = self.applier.is_busy() || self.applier.is_deleting() || !self.untold.is_empty();
         Ok(Duration::from_millis(if busy { 10 } else { 100 }))
     }
 
@@ -101,6 +101,7 @@ impl Process {
             observer.on_events(self.id, &output.events);
             self.watch.push_back(WatchInput::Events(std::mem::take(&mut output.events)));
         }
+        observer.on_deleting(self.id, &self.applier);
         self.scans.extend(output.unfinished.drain(..));
         out.extend(output.replies.drain(..).map(Output::Reply));
         out.extend(output.answers.drain(..).map(|(token, answer)| Output::Answer(token, answer)));
@@ -134,6 +135,7 @@ fn has_work_of_tick(output: &apply::Output) -> bool {
         || output.snapshot.is_some()
         || output.defragment
         || !output.snapshots.is_empty()
+        || !output.events.is_empty()
         || !output.replies.is_empty()
         || !output.answers.is_empty()
         || !output.proposals.is_empty()

@@ -1,6 +1,7 @@
 //! Starts a member with what its disk holds.
 
 use std::collections::VecDeque;
+use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Duration;
 
@@ -67,6 +68,8 @@ pub struct Settings {
     pub watch_outstanding: usize,
     /// The most bytes that the database may have.
     pub quota: Option<u64>,
+    /// See [`apply::Options::deletion_step_keys`].
+    pub deletion_step_keys: Option<NonZeroUsize>,
 }
 
 impl Settings {
@@ -273,6 +276,7 @@ fn apply_options(identity: &Identity, settings: &Settings, seed: u64) -> apply::
         },
         snapshot_count: settings.snapshot_count,
         defers_long_ranges: true,
+        deletion_step_keys: settings.deletion_step_keys,
         snapshot_bytes: settings.log_bytes.unwrap_or(apply::Options::default().snapshot_bytes),
         lease_ttl_min: (3 * election_timeout.as_millis()).div_ceil(2 * 1000) as i64,
         lease_checkpoint_persist: settings.lease_checkpoint,

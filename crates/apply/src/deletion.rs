@@ -1,0 +1,217 @@
+//! Large deletions and revocations, which let other requests through.
+//!
+//! Such an entry counts as applied at once: it has its revision, and readers see none of its keys. Ticks then write the
+//! tombstones, see [`mvcc::Deletion`]. Until the last one is written, the entry's reply and all later events are held back, no
+//! batch is frozen, and compactions pause. So neither the file nor a watcher ever has part of the revision.
+//!
+//! A later entry passes if `Applier::may_pass` knows that it is independent. Any other entry first completes the deletion.
+// DIFF(etcd): there all later writes wait for the deletion.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use api::internal::{InternalRequestRef, OpRef};
+use api::request::{DeleteRangeRequestRef, PutRequestRef};
+use api::txn::{CommittedOp, decode_committed};
+use bytes::Bytes;
+use known_bugs::known_bug;
+use mvcc::EventBatch;
+use prost::Message as _;
+use raft::{Entry, EntryType};
+
+use crate::{Applier, DeleteOutcome, OpOutcome, Outcome, Output, Reply, SideEffect, TxnOutcome};
+
+/// So many entries that pass make the next step longer by the keys of a whole step. So a deletion gets most of the time
+/// of a busy member, and its watchers do not wait much longer than those of an idle one.
+const ENTRIES_PER_STEP: usize = 64;
+
+/// The deletion under way.
+#[derive(Debug)]
+pub(crate) struct Deleting {
+    tombstones: mvcc::Deletion,
+    /// The id of the request, if this member answers it.
+    reply_to: Option<u64>,
+    request: Request,
+    /// The previous rows that the client has asked for, or the keys of the revoked lease.
+    collected: Vec<Bytes>,
+    /// The events of later revisions.
+    later: Vec<Arc<EventBatch>>,
+    /// The entries that have passed since the last step.
+    passed: usize,
+}
+
+/// The kind of request that has begun a deletion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Request {
+    DeleteRange,
+    /// A transaction whose branch has no other operation.
+    Txn {
+        succeeded: bool,
+    },
+    LeaseRevoke,
+}
+
+impl Applier {
+    /// Whether a large deletion is under way. [`Applier::tick`] is then always due.
+    #[inline]
+    #[must_use]
+    pub fn is_deleting(&self) -> bool {
+        self.deleting.is_some()
+    }
+
+    /// The revision of the deletion under way, and the events of later revisions, which wait for its end.
+    #[must_use]
+    pub fn withheld_events(&self) -> Option<(i64, &[Arc<EventBatch>])> {
+        self.deleting.as_ref().map(|it| (it.tombstones.revision(), &it.later[..]))
+    }
+
+    pub(crate) fn is_large_delete(&self, delete: &DeleteRangeRequestRef<'_>) -> bool {
+        !delete.range_end.is_empty()
+            && (self.options.deletion_step_keys)
+                .is_some_and(|keys| self.store.count(delete.key, delete.range_end) > keys.get())
+    }
+
+    pub(crate) fn is_large_lease(&self, id: i64) -> bool {
+        (self.options.deletion_step_keys)
+            .is_some_and(|keys| self.lessor.table().attached(id) > keys.get())
+    }
+
+    /// Begins the deletion of a range for the request with this id.
+    pub(crate) fn begin_delete(
+        &mut self,
+        id: u64,
+        delete: &DeleteRangeRequestRef<'_>,
+        request: Request,
+    ) {
+        self.lessor.hide(delete.key, delete.range_end);
+        let tombstones = self.store.begin_range_deletion(
+            &mut self.backend,
+            self.want_prev.get(),
+            (delete.key, delete.range_end),
+            delete.prev_kv,
+        );
+        self.begin_deleting(id, tombstones, request);
+    }
+
+    pub(crate) fn begin_deleting(&mut self, id: u64, tombstones: mvcc::Deletion, request: Request) {
+        let reply_to = self.is_local(id).then_some(id);
+        let (collected, later) = (Vec::new(), Vec::new());
+        let deleting = Deleting { tombstones, reply_to, request, collected, later, passed: 0 };
+        self.deleting = Some(Box::new(deleting));
+    }
+
+    /// Is called before each entry while a deletion is under way. Completes it unless the entry may pass.
+    #[cold]
+    pub(crate) fn make_way_for(&mut self, entry: &Entry, now: Duration, out: &mut Output) {
+        if self.may_pass(entry) == Some(true) {
+            self.deleting.iter_mut().for_each(|deleting| deleting.passed += 1);
+        } else {
+            self.complete_deletion(out);
+            // The entry may begin the next deletion, and a series of them must not keep the batch open.
+            self.settle(now, out);
+        }
+    }
+
+    /// Whether an entry changes none of the doomed keys, and begins no deletion of its own. It may read them, because the store
+    /// and the table of leases hide them. `None` if the entry cannot be read.
+    fn may_pass(&self, entry: &Entry) -> Option<bool> {
+        if entry.entry_type != EntryType::Normal || entry.data.is_empty() {
+            return Some(entry.entry_type == EntryType::Normal);
+        }
+        let may_put = |put: &PutRequestRef<'_>| !self.store.is_doomed(put.key, &[]);
+        let may_delete = |delete: &DeleteRangeRequestRef<'_>| {
+            !self.store.is_doomed(delete.key, delete.range_end) && !self.is_large_delete(delete)
+        };
+        Some(match InternalRequestRef::decode(&entry.data).ok()?.op? {
+            OpRef::Put(message) => may_put(&PutRequestRef::decode(message).ok()?),
+            OpRef::DeleteRange(message) => {
+                may_delete(&DeleteRangeRequestRef::decode(message).ok()?)
+            }
+            OpRef::Txn(message) => {
+                let txns = decode_committed(&entry.data, message).ok()?;
+                let mut ops = txns.iter().flat_map(|txn| txn.success.iter().chain(&txn.failure));
+                ops.all(|op| match op {
+                    CommittedOp::Put(put) => may_put(put),
+                    CommittedOp::DeleteRange(delete) => may_delete(delete),
+                    CommittedOp::Range(_) | CommittedOp::Txn(_) | CommittedOp::Empty => true,
+                })
+            }
+            // No doomed key is among the keys of a lease.
+            OpRef::LeaseRevoke(message) => {
+                !self.is_large_lease(pb::LeaseRevokeRequest::decode(message).ok()?.id)
+            }
+            OpRef::LeaseGrant(_) | OpRef::LeaseCheckpoint(_) | OpRef::Authenticate(_) => true,
+            _ => false,
+        })
+    }
+
+    /// Hands out the events of a revision, or holds them back until the deletion has ended.
+    pub(crate) fn publish(&mut self, batch: EventBatch, out: &mut Output) {
+        self.stats.events += batch.events.len() as u64;
+        match &mut self.deleting {
+            Some(deleting) if !known_bug!("deletion-overtaken") => {
+                deleting.later.push(Arc::new(batch));
+            }
+            _ => out.events.push(Arc::new(batch)),
+        }
+    }
+
+    /// Does the next step of the deletion under way, if there is one.
+    pub(crate) fn step_deletion(&mut self, out: &mut Output) {
+        if let (Some(deleting), Some(keys)) = (&mut self.deleting, self.options.deletion_step_keys)
+        {
+            let extra = std::mem::take(&mut deleting.passed).saturating_mul(keys.get());
+            self.delete_some(keys.get().saturating_add(extra / ENTRIES_PER_STEP), out);
+        }
+    }
+
+    /// Does all remaining steps of the deletion under way, if there is one.
+    pub(crate) fn complete_deletion(&mut self, out: &mut Output) {
+        self.delete_some(usize::MAX, out);
+    }
+
+    fn delete_some(&mut self, keys_max: usize, out: &mut Output) {
+        let Some(deleting) = &mut self.deleting else { return };
+        let deleted = match deleting.tombstones.step(&mut self.store, &mut self.backend, keys_max) {
+            Ok(deleted) => deleted,
+            Err(err) => panic!("deleting keys: {err}"),
+        };
+        let is_revocation = deleting.request == Request::LeaseRevoke;
+        if !is_revocation {
+            deleted.leased.iter().for_each(|(key, lease)| self.lessor.detach(*lease, key));
+        }
+        match deleting.reply_to {
+            Some(_) if is_revocation => {
+                deleting.collected.extend(deleted.leased.into_iter().map(|(key, _)| key));
+            }
+            Some(_) => deleting.collected.extend(deleted.prev_kvs),
+            None => {}
+        }
+        if let Some(done) = self.deleting.take_if(|it| it.tombstones.is_done()) {
+            self.finish_deletion(*done, out);
+        }
+    }
+
+    fn finish_deletion(&mut self, done: Deleting, out: &mut Output) {
+        let Deleting { tombstones, reply_to, request, collected, later, .. } = done;
+        self.lessor.end_hiding();
+        let batch = tombstones.finish(&mut self.store);
+        let (revision, deleted) = (batch.revision, batch.events.len() as i64);
+        self.publish(batch, out);
+        out.events.extend(later);
+        let Some(id) = reply_to else { return };
+        let delete = |prev_kvs| DeleteOutcome { revision, deleted, prev_kvs };
+        out.replies.push(match request {
+            Request::DeleteRange => Reply::new(id, Ok(Outcome::DeleteRange(delete(collected)))),
+            Request::Txn { succeeded } => {
+                let responses = vec![OpOutcome::DeleteRange(delete(collected))];
+                Reply::new(id, Ok(Outcome::Txn(TxnOutcome { revision, succeeded, responses })))
+            }
+            Request::LeaseRevoke => Reply {
+                side_effect: Some(Box::new(SideEffect::DeletedKeys(collected))),
+                ..Reply::new(id, Ok(Outcome::LeaseRevoke { revision }))
+            },
+        });
+    }
+}

@@ -1,0 +1,171 @@
+//! Large deletions, which take their revision at once and write their tombstones in steps.
+//!
+//! From the start, the index hides the keys from reads at that revision or later. Other transactions may run between the
+//! steps if they change none of these keys ([`Store::is_doomed`]). The result is that of [`WriteTxn::delete_range`].
+//!
+//! Until the last step the backend lacks rows of the revision. So the owner must not commit, must not compact, and must
+//! hold back the events of later revisions. The hub and the hash look at `Shared::unfinished_revision` themselves.
+
+use std::collections::BTreeSet;
+
+use backend::{Backend, Bucket};
+
+use crate::index::{Cursor, Doomed, Keys, Span};
+use crate::shared::{Shared, WALK_KEYS};
+use crate::{DeleteRange, Event, EventBatch, Reader, Store, WriteTxn};
+
+/// A deletion under way. A store has at most one.
+#[derive(Debug)]
+pub struct Deletion {
+    revision: i64,
+    /// The `key` and `range_end` of a range, and the position in it. `None` if the keys are a set.
+    range: Option<(Box<[u8]>, Box<[u8]>, Cursor)>,
+    want_prev: bool,
+    prev_kv: bool,
+    events: Vec<Event>,
+    is_done: bool,
+}
+
+impl Store {
+    /// The number of keys that exist in a range. Call it only while no deletion of these keys is under way, or it visits them all.
+    #[must_use]
+    pub fn count(&self, key: &[u8], range_end: &[u8]) -> usize {
+        let index = self.reader.shared.index.read();
+        Span::new(key, range_end)
+            .map_or(0, |span| index.count(&span, &mut Cursor::default(), i64::MAX, usize::MAX))
+    }
+
+    /// Whether a change of a key or a range must wait for the end of the deletion under way.
+    #[must_use]
+    pub fn is_doomed(&self, key: &[u8], range_end: &[u8]) -> bool {
+        let index = self.reader.shared.index.read();
+        Span::new(key, range_end).is_some_and(|span| index.is_doomed(&span))
+    }
+
+    /// Begins to delete a range at the next revision. For the flags, see [`Store::begin`] and [`WriteTxn::delete_range`].
+    ///
+    /// # Panics
+    /// If the range has no keys, or another deletion is under way.
+    pub fn begin_range_deletion(
+        &mut self,
+        backend: &mut Backend,
+        want_prev: bool,
+        (key, range_end): (&[u8], &[u8]),
+        prev_kv: bool,
+    ) -> Deletion {
+        let count = self.count(key, range_end);
+        let keys = Keys::Range(key.into(), range_end.into());
+        let range = Some((key.into(), range_end.into(), Cursor::default()));
+        Deletion { range, prev_kv, ..self.doom(backend, want_prev, keys, count) }
+    }
+
+    /// Begins to delete these keys at the next revision. They must exist.
+    ///
+    /// # Panics
+    /// If there are none, or another deletion is under way.
+    pub fn begin_set_deletion(
+        &mut self,
+        backend: &mut Backend,
+        want_prev: bool,
+        keys: BTreeSet<Box<[u8]>>,
+    ) -> Deletion {
+        let count = keys.len();
+        self.doom(backend, want_prev, Keys::Set(keys), count)
+    }
+
+    fn doom(
+        &mut self,
+        backend: &mut Backend,
+        want_prev: bool,
+        keys: Keys,
+        left: usize,
+    ) -> Deletion {
+        assert!(left > 0, "a revision has changes");
+        let (shared, revision) = (&self.reader.shared, self.revision() + 1);
+        let earlier = shared.index.write().doomed.replace(Doomed { revision, keys, left });
+        assert!(earlier.is_none(), "one deletion at a time");
+        shared.set_current(revision);
+        backend.write().reserve(Bucket::Key, left);
+        let events = Vec::with_capacity(left);
+        Deletion { revision, range: None, want_prev, prev_kv: false, events, is_done: false }
+    }
+}
+
+impl Deletion {
+    /// The revision at which the keys are deleted.
+    #[must_use]
+    pub fn revision(&self) -> i64 {
+        self.revision
+    }
+
+    /// Looks at the next `keys_max` keys, and returns those that it has deleted.
+    ///
+    /// # Errors
+    /// As [`WriteTxn::put`].
+    pub fn step(
+        &mut self,
+        store: &mut Store,
+        backend: &mut Backend,
+        mut keys_max: usize,
+    ) -> Result<DeleteRange, crate::Error> {
+        let events = std::mem::take(&mut self.events);
+        let mut txn =
+            WriteTxn::resume(&store.reader, backend, self.want_prev, self.revision, events);
+        let (mut deleted, mut result) = (DeleteRange::default(), Ok(()));
+        let mut changes = Vec::new();
+        while keys_max > 0 && !self.is_done && result.is_ok() {
+            let chunk = keys_max.min(WALK_KEYS);
+            keys_max -= chunk;
+            result =
+                txn.delete_chunk(&mut changes, self.prev_kv, &mut deleted, |index, rev, note| {
+                    self.is_done = match &mut self.range {
+                        Some((key, range_end, cursor)) => {
+                            let span = Span::new(key, range_end).expect("the range has keys");
+                            index.delete_doomed_range(&span, cursor, rev, chunk, note);
+                            cursor.is_done()
+                        }
+                        None => index.delete_doomed_set(rev, chunk, note),
+                    };
+                });
+        }
+        self.events = txn.suspend();
+        result.map(|()| deleted)
+    }
+
+    /// Whether all tombstones are written.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        self.is_done
+    }
+
+    /// Ends the deletion, and returns its events.
+    ///
+    /// # Panics
+    /// Unless it [is done](Deletion::is_done).
+    #[must_use]
+    pub fn finish(self, store: &mut Store) -> EventBatch {
+        assert!(self.is_done && !self.events.is_empty(), "the deletion has written its revision");
+        store.reader.shared.index.write().doomed = None;
+        EventBatch {
+            revision: self.revision,
+            events: self.events.into(),
+            with_prev: self.want_prev,
+        }
+    }
+}
+
+impl Shared {
+    /// The revision of the deletion under way. Ranges see all of it, but the backend lacks some of its rows.
+    pub(crate) fn unfinished_revision(&self) -> Option<i64> {
+        self.index.read().doomed.as_ref().map(|doomed| doomed.revision)
+    }
+}
+
+impl Reader {
+    /// The revision up to which the backend has all rows.
+    pub(crate) fn written_revision(&self) -> i64 {
+        // In this order, because a deletion is known to the index before its revision is current.
+        let current = self.current_revision();
+        self.shared.unfinished_revision().map_or(current, |unfinished| current.min(unfinished - 1))
+    }
+}
