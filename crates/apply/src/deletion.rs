@@ -26,6 +26,9 @@ use crate::{Applier, DeleteOutcome, OpOutcome, Outcome, Output, Reply, SideEffec
 /// of a busy member, and its watchers do not wait much longer than those of an idle one.
 const ENTRIES_PER_STEP: usize = 64;
 
+/// About the time that a key takes. The client is charged for it, and the owner cannot measure what is spread over ticks.
+const KEY_TIME: Duration = Duration::from_nanos(300);
+
 /// The deletion under way.
 #[derive(Debug)]
 pub(crate) struct Deleting {
@@ -202,16 +205,18 @@ impl Applier {
         out.events.extend(later);
         let Some(id) = reply_to else { return };
         let delete = |prev_kvs| DeleteOutcome { revision, deleted, prev_kvs };
-        out.replies.push(match request {
-            Request::DeleteRange => Reply::new(id, Ok(Outcome::DeleteRange(delete(collected)))),
+        let (outcome, side_effect) = match request {
+            Request::DeleteRange => (Outcome::DeleteRange(delete(collected)), None),
             Request::Txn { succeeded } => {
                 let responses = vec![OpOutcome::DeleteRange(delete(collected))];
-                Reply::new(id, Ok(Outcome::Txn(TxnOutcome { revision, succeeded, responses })))
+                (Outcome::Txn(TxnOutcome { revision, succeeded, responses }), None)
             }
-            Request::LeaseRevoke => Reply {
-                side_effect: Some(Box::new(SideEffect::DeletedKeys(collected))),
-                ..Reply::new(id, Ok(Outcome::LeaseRevoke { revision }))
-            },
-        });
+            Request::LeaseRevoke => {
+                let keys = Box::new(SideEffect::DeletedKeys(collected));
+                (Outcome::LeaseRevoke { revision }, Some(keys))
+            }
+        };
+        let took = KEY_TIME * u32::try_from(deleted).unwrap_or(u32::MAX);
+        out.replies.push(Reply { id, result: Ok(outcome), side_effect, took });
     }
 }

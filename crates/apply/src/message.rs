@@ -194,7 +194,8 @@ pub struct Reply {
     pub result: Result<Outcome, api::Error>,
     /// What the request has changed that `result` does not show.
     pub side_effect: Option<Box<SideEffect>>,
-    /// How long the request took to apply, if that was long. The applier's owner sets it, since it has the clock.
+    /// How long the request took to apply, if that was long. The applier's owner sets it, since it has the clock. A
+    /// deletion in steps comes with an estimate.
     pub took: std::time::Duration,
 }
 

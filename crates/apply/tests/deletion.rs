@@ -398,6 +398,23 @@ fn a_turn_writes_no_more_rows_for_ten_times_the_keys_and_puts_are_answered_in_be
 }
 
 #[test]
+fn tombstones_count_as_unwritten_when_the_file_can_take_them_and_their_client_is_charged() {
+    let [(number, message), ..] = large_requests();
+    let (mut stepping, mut plain) = (filled(10, 4), filled(10, 0));
+    let unwritten = |member: &Member| member.applier.backend().unwritten_bytes();
+    let before = unwritten(&stepping);
+    stepping.apply(number, &message);
+    plain.apply(number, &message);
+    let mut out = Output::default();
+    while stepping.applier.is_deleting() {
+        assert_eq!(unwritten(&stepping), before);
+        stepping.applier.tick(Duration::ZERO, &mut out);
+    }
+    assert_eq!(unwritten(&stepping), unwritten(&plain));
+    assert!(out.replies[0].took > Duration::ZERO);
+}
+
+#[test]
 fn a_view_waits_for_the_deletion_and_has_all_of_it() {
     let mut member = filled(10, 4);
     while member.commit() {}

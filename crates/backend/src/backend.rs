@@ -70,6 +70,8 @@ pub struct Backend {
     /// The bytes of their values, and of those in the frozen batch.
     pending_bytes: usize,
     frozen_bytes: usize,
+    /// See [`Backend::set_unfinished_bytes`].
+    unfinished_bytes: usize,
     /// Whether the open batch removes revisions, as a compaction does.
     removes_revisions: bool,
     /// The bytes of the rows that the commit must write again, because they share pages with removed ones.
@@ -129,6 +131,7 @@ impl Backend {
             pending: missing,
             pending_bytes: 0,
             frozen_bytes: 0,
+            unfinished_bytes: 0,
             removes_revisions: false,
             rewritten_bytes: 0,
             pending_since: None,
@@ -199,7 +202,13 @@ impl Backend {
     /// The bytes of the values that are in memory because the file does not have them yet.
     #[must_use]
     pub fn unwritten_bytes(&self) -> usize {
-        self.pending_bytes + self.frozen_bytes
+        self.pending_bytes.saturating_sub(self.unfinished_bytes) + self.frozen_bytes
+    }
+
+    /// Leaves so many bytes of the open batch out of [`Backend::unwritten_bytes`]. They belong to a change that is not ready for
+    /// the file, so holding other writes back would not get them there sooner.
+    pub fn set_unfinished_bytes(&mut self, bytes: usize) {
+        self.unfinished_bytes = bytes;
     }
 
     /// Whether the open batch is full, already removes revisions, and waits for a commit. A compaction must then pause, or

@@ -23,6 +23,8 @@ pub struct Deletion {
     want_prev: bool,
     prev_kv: bool,
     events: Vec<Event>,
+    /// The size of its rows so far.
+    bytes: usize,
     is_done: bool,
 }
 
@@ -87,7 +89,15 @@ impl Store {
         shared.set_current(revision);
         backend.write().reserve(Bucket::Key, left);
         let events = Vec::with_capacity(left);
-        Deletion { revision, range: None, want_prev, prev_kv: false, events, is_done: false }
+        Deletion {
+            revision,
+            range: None,
+            want_prev,
+            prev_kv: false,
+            events,
+            bytes: 0,
+            is_done: false,
+        }
     }
 }
 
@@ -108,7 +118,7 @@ impl Deletion {
         backend: &mut Backend,
         mut keys_max: usize,
     ) -> Result<DeleteRange, crate::Error> {
-        let events = std::mem::take(&mut self.events);
+        let (events, bytes_before) = (std::mem::take(&mut self.events), backend.unwritten_bytes());
         let mut txn =
             WriteTxn::resume(&store.reader, backend, self.want_prev, self.revision, events);
         let (mut deleted, mut result) = (DeleteRange::default(), Ok(()));
@@ -129,6 +139,8 @@ impl Deletion {
                 });
         }
         self.events = txn.suspend();
+        self.bytes += backend.unwritten_bytes() - bytes_before;
+        backend.set_unfinished_bytes(if self.is_done { 0 } else { self.bytes });
         result.map(|()| deleted)
     }
 
