@@ -99,7 +99,8 @@ impl Applier {
 
     pub(crate) fn begin_deleting(&mut self, id: u64, tombstones: mvcc::Deletion, request: Request) {
         let reply_to = self.is_local(id).then_some(id);
-        let (collected, later) = (Vec::new(), Vec::new());
+        // Growing would copy all that is collected in one step.
+        let (collected, later) = (Vec::with_capacity(tombstones.keys()), Vec::new());
         let deleting = Deleting { tombstones, reply_to, request, collected, later, passed: 0 };
         self.deleting = Some(Box::new(deleting));
     }

@@ -18,6 +18,7 @@ use crate::{DeleteRange, Event, EventBatch, Reader, Store, WriteTxn};
 #[derive(Debug)]
 pub struct Deletion {
     revision: i64,
+    keys: usize,
     /// The `key` and `range_end` of a range, and the position in it. `None` if the keys are a set.
     range: Option<(Box<[u8]>, Box<[u8]>, Cursor)>,
     want_prev: bool,
@@ -91,6 +92,7 @@ impl Store {
         let events = Vec::with_capacity(left);
         Deletion {
             revision,
+            keys: left,
             range: None,
             want_prev,
             prev_kv: false,
@@ -106,6 +108,12 @@ impl Deletion {
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.revision
+    }
+
+    /// The number of keys that it deletes in all.
+    #[must_use]
+    pub fn keys(&self) -> usize {
+        self.keys
     }
 
     /// Looks at the next `keys_max` keys, and returns those that it has deleted.

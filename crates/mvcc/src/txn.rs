@@ -295,6 +295,8 @@ impl<'a> WriteTxn<'a> {
             if wants_prev_kvs {
                 deleted.prev_kvs.extend(prev_kv.clone());
             }
+            // A row that was read only for its lease is freed now, and not with all events at once.
+            let prev_kv = prev_kv.filter(|_| self.want_prev);
             self.events.push(Event { kind: EventKind::Delete, kv: encoded.slice(kv), prev_kv });
         }
         Ok(())
