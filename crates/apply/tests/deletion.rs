@@ -382,6 +382,7 @@ fn a_turn_writes_no_more_rows_for_ten_times_the_keys_and_puts_are_answered_in_be
             member.apply(number, &message);
             let id = LOCAL | member.applier.applied_index();
             assert_eq!(member.applier.reader().keys(), 0);
+            assert!(rows(&member) - before <= 1, "the entry removes only the row of a lease");
             let mut turns = 0;
             while !member.replies.contains_key(&id) {
                 assert_eq!(member.applier.next_tick(), Some(Duration::ZERO));
@@ -412,6 +413,19 @@ fn tombstones_count_as_unwritten_when_the_file_can_take_them_and_their_client_is
     }
     assert_eq!(unwritten(&stepping), unwritten(&plain));
     assert!(out.replies[0].took > Duration::ZERO);
+}
+
+#[test]
+fn a_late_tombstone_does_not_backdate_the_changes_of_its_neighbours() {
+    let mut member = filled(10, 2);
+    for (key, range_end) in [(key(1), key(10)), (key(0), Bytes::new())] {
+        let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
+        member.apply(OpRef::DeleteRange(&[]).number(), &delete.encode_to_vec());
+    }
+    let (revision, _) = member.applier.withheld_events().expect("a deletion");
+    member.handle(Input::Stop);
+    let args = RangeArgs { key: b"k", range_end: b"l", revision, ..RangeArgs::default() };
+    assert_eq!(member.applier.reader().range(&args, |_| ()).expect("a range").count, 1);
 }
 
 #[test]

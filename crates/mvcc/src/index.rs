@@ -326,6 +326,7 @@ impl Index {
                 key.extend_from_slice(suffix);
                 deleted(key, found, rev);
                 rev.sub += 1;
+                // Later revisions may have overtaken a deletion in steps.
                 *tally = Tally { live: tally.live - 1, since: tally.since.max(rev.main) };
             }
             leaf.replace(range.start, records);
