@@ -331,6 +331,7 @@ fn run(seed: u64) -> usize {
 }
 
 #[test]
+#[expect(clippy::print_stdout, reason = "a failure shows the output, which names its seed")]
 fn nobody_can_tell_that_a_member_deletes_in_steps() {
     let passed: usize = (0..50)
         .map(|seed| {

@@ -33,6 +33,7 @@ type Key = Box<[u8]>;
 #[derive(Debug)]
 enum Keys {
     One(Key),
+    #[expect(clippy::box_collection, reason = "so a single key takes no more room than its box")]
     Many(Box<BTreeSet<Key>>),
 }
 

@@ -20,7 +20,7 @@ pub struct Deletion {
     revision: i64,
     keys: usize,
     /// The `key` and `range_end` of a range, and the position in it. `None` if the keys are a set.
-    range: Option<(Box<[u8]>, Box<[u8]>, Cursor)>,
+    range: Option<(Vec<u8>, Vec<u8>, Cursor)>,
     want_prev: bool,
     prev_kv: bool,
     events: Vec<Event>,

@@ -364,8 +364,11 @@ impl Scene {
         let id = number as i64 + 1;
         let grant = pb::LeaseGrantRequest { id, ttl: 100 };
         self.ask(OpRef::LeaseGrant(&grant.encode_to_vec()))?;
-        let put = pb::PutRequest { lease: id, ..self.put_request(5) };
-        self.ask(OpRef::Put(&put.encode_to_vec()))?;
+        // A lease with two keys is revoked in steps.
+        for _ in 0..2 {
+            let put = pb::PutRequest { lease: id, ..self.put_request(5) };
+            self.ask(OpRef::Put(&put.encode_to_vec()))?;
+        }
         if number.is_multiple_of(2) {
             let revoke = pb::LeaseRevokeRequest { id };
             self.ask(OpRef::LeaseRevoke(&revoke.encode_to_vec()))?;
