@@ -23,6 +23,7 @@ impl Applier {
         entries.len() <= ENTRIES_MAX
             && entries.first().is_some_and(|first| first.index == self.applied.index + 1)
             && self.installing.is_none()
+            && !self.is_deleting()
             && !self.commits.has_views()
             && entries.iter().all(|entry| self.is_entry_short(entry))
     }

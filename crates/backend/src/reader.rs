@@ -109,13 +109,15 @@ impl Reader {
         self.scan_with(bucket, (from, to), limit, false, visit)
     }
 
-    /// Like [`Reader::scan`] for all rows of `bucket`, without filling the system's cache; see [`bolt::Cursor::in_bulk`].
+    /// Like [`Reader::scan`] without a limit, and without filling the system's cache; see [`bolt::Cursor::in_bulk`].
     pub fn scan_in_bulk(
         &self,
         bucket: Bucket,
+        from: &[u8],
+        to: &[u8],
         visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Error> {
-        self.scan_with(bucket, (b"", b""), 0, true, visit)
+        self.scan_with(bucket, (from, to), 0, true, visit)
     }
 
     fn scan_with(

@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
-/// The alignment of memory that and of offsets that suits direct access to all common disks.
+/// The alignment of memory and of offsets that suits direct access to all common disks.
 pub(super) const ALIGNMENT: usize = 4096;
 
 /// Opens a file again, without the cache, since the flag would hold for all users of its descriptor. It need not have its name
