@@ -81,7 +81,7 @@ impl<C: Clock> Stopwatch<'_, C> {
         self.costly.sort_unstable();
         for reply in replies {
             if let Ok(at) = self.costly.binary_search_by_key(&reply.id, |(id, _)| *id) {
-                reply.took = self.costly[at].1;
+                reply.took = reply.took.max(self.costly[at].1);
             }
         }
     }
