@@ -1,4 +1,5 @@
 //! Whatever reads all of a file that is too large for the system's cache leaves that cache as it was.
+#![expect(clippy::disallowed_types, reason = "a file and its map share the model of the cache")]
 
 use std::io;
 use std::ops::Range;
