@@ -200,7 +200,8 @@ pub trait Map: Send + Sync + std::fmt::Debug + 'static {
     fn fits_in_cache(&self, _bytes: u64) -> bool {
         true
     }
-    /// The parts of these bytes that the system's cache lacks, in order. Empty if the system does not tell.
+    /// The parts of these bytes that the system's cache lacks, in order. Empty if the system does not tell. Ask only if
+    /// [`Map::fits_in_cache`] has said no: a sandbox may forbid the question.
     fn uncached(&self, _range: Range<u64>) -> Vec<Range<u64>> {
         Vec::new()
     }

@@ -16,8 +16,19 @@ pub(super) fn fits(bytes: u64) -> bool {
     if bytes <= SMALL_BYTES {
         return true;
     }
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    if may_be_killed_for_asking(std::env::var_os("INVOCATION_ID").is_some(), &status) {
+        return true;
+    }
     let host = available_bytes(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default());
     [host, crate::Resources::read().memory_bytes].into_iter().flatten().all(|it| bytes <= it / 2)
+}
+
+/// Whether systemd filters the calls of this process, by the text of `/proc/self/status`. Its usual list, `@system-service`, lacks
+/// `mincore`, and it ends a process that makes another call. Container runtimes only refuse one.
+fn may_be_killed_for_asking(is_unit: bool, status: &str) -> bool {
+    let mode = status.lines().find_map(|line| line.strip_prefix("Seccomp:"));
+    is_unit && mode.is_none_or(|mode| mode.trim() != "0")
 }
 
 /// The memory that is free or a cache, by the text of `/proc/meminfo`.
@@ -72,6 +83,18 @@ mod tests {
     fn a_file_larger_than_the_memory_does_not_fit() {
         let text = "MemFree:  10 kB\nMemAvailable:   2048 kB\nBuffers: 3 kB\n";
         assert_eq!((available_bytes(text), available_bytes("")), (Some(2 << 20), None));
-        assert!(fits(SMALL_BYTES) && !fits(1 << 60));
+        let status = std::fs::read_to_string("/proc/self/status").expect("the status");
+        let is_unit = std::env::var_os("INVOCATION_ID").is_some();
+        assert_eq!(fits(1 << 60), may_be_killed_for_asking(is_unit, &status));
+        assert!(fits(SMALL_BYTES));
+    }
+
+    #[test]
+    fn a_unit_with_a_filter_does_not_ask() {
+        let [plain, filtered] =
+            [0, 2].map(|mode| format!("Seccomp:\t{mode}\nSeccomp_filters:\t0\n"));
+        assert!(may_be_killed_for_asking(true, &filtered) && may_be_killed_for_asking(true, ""));
+        assert!(!may_be_killed_for_asking(true, &plain));
+        assert!(!may_be_killed_for_asking(false, &filtered));
     }
 }
