@@ -390,7 +390,7 @@ impl Applier {
         if self.is_committing() || self.installing.is_some() {
             return None;
         }
-        // Nobody takes replies and events any more.
+        // The front door and the watch hub have stopped, so the reply and the events are dropped.
         self.complete_deletion(&mut Output::default());
         let batch = self.backend.freeze()?;
         self.commits.handle_frozen(self.applied.index);
