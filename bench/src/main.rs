@@ -377,12 +377,24 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             }
             Long("markdown") => options.markdown = Some(args.value()?.into()),
             Long("only") => {
-                options.only = args.value()?.string()?.split(',').map(str::to_owned).collect();
+                options.only = names(&args.value()?.string()?)?;
             }
             _ => return Err(arg.unexpected()),
         }
     }
     Ok(options)
+}
+
+/// Reads the value of `--only`. A wrong name is refused before anything is built.
+fn names(list: &str) -> Result<Vec<String>, String> {
+    let mut known: Vec<_> = LOADS.iter().map(|load| load.name).collect();
+    known.extend(["start", "keys", "tls", "proxy", "echo"]);
+    known.extend(LONG_RUNS.map(|(name, _)| name));
+    known.extend(SCENARIOS.map(|(name, _)| name));
+    match list.split(',').find(|name| !known.contains(name)) {
+        Some(name) => Err(format!("--only has no {name:?}; choose from {}", known.join(", "))),
+        None => Ok(list.split(',').map(str::to_owned).collect()),
+    }
 }
 
 /// Reads the value of the option `name`, which must lie in `range`.
@@ -665,7 +677,13 @@ fn digits(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::read_report;
+    use super::{names, read_report};
+
+    #[test]
+    fn a_wrong_name_is_refused_with_the_right_ones() {
+        assert_eq!(names("put1,tls,limit,jumps").map(|names| names.len()), Ok(4));
+        assert!(names("put1,node").is_err_and(|text| text.contains(" nodes,")));
+    }
 
     #[test]
     fn the_last_report_counts() {
