@@ -23,8 +23,12 @@ fn filled(name: &str, flags: &[&'static str]) -> (Cluster, [u64; 3]) {
     (cluster, ids)
 }
 
+/// Stops the leader last. Its hand-over would add entries, and a member that has missed them may need a snapshot, which it does
+/// not get during a tie.
 fn stop_all(cluster: &mut Cluster) {
-    cluster.running().into_iter().for_each(|number| cluster.stop(number));
+    let (leader, mut numbers) = (cluster.leader(), cluster.running());
+    numbers.sort_by_key(|number| *number == leader);
+    numbers.into_iter().for_each(|number| cluster.stop(number));
 }
 
 fn repairs(server: &Server, kind: &str) -> f64 {
