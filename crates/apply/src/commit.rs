@@ -242,6 +242,12 @@ impl Commits {
         data: impl Fn() -> Bytes,
         out: &mut Output,
     ) {
+        if self.is_snapshot_durable() {
+            out.snapshot = self.snapshot.take();
+        }
+        if !self.has_views() && self.compacted.is_empty() {
+            return;
+        }
         let is_durable = |waiting: &mut Waiting| waiting.stage == Stage::Durable;
         for waiting in self.views.extract_if(.., is_durable) {
             out.answers.push((waiting.token, Answer::View(view())));
@@ -256,9 +262,6 @@ impl Commits {
             let revision = view().revision;
             let result = Ok(Outcome::Compact { revision });
             out.replies.push(Reply::new(waiting.token, result));
-        }
-        if self.is_snapshot_durable() {
-            out.snapshot = self.snapshot.take();
         }
     }
 }

@@ -137,7 +137,11 @@ impl Replica {
         }
         match &mut self.backlog {
             None => self.held.clear(),
-            Some(backlog) => self.held.drain(..count).for_each(|it| backlog.release(it.data.len())),
+            Some(backlog) => {
+                for proposal in std::iter::from_fn(|| self.held.pop_front()).take(count) {
+                    backlog.release(proposal.data.len());
+                }
+            }
         }
     }
 
