@@ -112,14 +112,15 @@ fn play(
     Ok(answers)
 }
 
-/// Waits until the server reports a cluster version. This works with any settings for hosts and origins.
+/// Waits until the server reports its version for the cluster and for the storage, which etcd sets some time later.
+/// Unlike [`Server::wait_version`], this works with any settings for hosts and origins.
 fn wait_serving(server: &Server) -> Result<(), String> {
     let version = b"GET /version HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".to_vec();
     let case = Case { request: version, ..Case::default() };
     let port = server.member.client_port;
     let has_version = || {
         let answer = ask(port, &case).ok()?;
-        (answer.contains("3.7.0") && !answer.contains("not_decided")).then_some(())
+        answer.contains(r#""etcdcluster":"3.7.0","storage":"3.7.0""#).then_some(())
     };
     wait_for(Duration::from_secs(40), Duration::from_millis(20), has_version)
         .ok_or_else(|| format!("server does not serve: {}", server.log_tail()))
