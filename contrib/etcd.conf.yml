@@ -5,7 +5,7 @@
 # With the Debian package, set DAEMON_ARGS="--config-file /etc/etcd/etcd.conf.yml" in /etc/default/etcd, and set data-dir below.
 #
 # The file replaces ALL flags and ETCD_* variables. An unknown key only causes a warning, so read the log after a change.
-# docs/configuration.md lists every key. With the "#" before each key removed, this is the member m1 of docs/cluster.md.
+# docs/reference/configuration.md lists every key. With the "#" before each key removed, this is the member m1 of docs/getting-started/cluster.md.
 #
 # [live]  `etcdctl settings reload` applies a change without a restart.
 # [ours]  etcd does not have this setting.
@@ -64,7 +64,7 @@ heartbeat-interval: 100
 election-timeout: 1000
 # The healthy member with the highest number leads. The default is 0. [ours]
 #leader-priority: 1
-# Repair damaged or lost data with that of the other members. Read docs/self-healing.md first. [ours]
+# Repair damaged or lost data with that of the other members. Read docs/tasks/self-healing.md first. [ours]
 #self-heal: true
 
 # --- Monitoring

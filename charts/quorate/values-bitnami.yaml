@@ -1,4 +1,4 @@
-# Takes over a release of Bitnami's etcd chart with its defaults; see docs/helm.md in the repository.
+# Takes over a release of Bitnami's etcd chart with its defaults; see docs/tasks/helm.md in the repository.
 # Also set replicas, persistence and tls as that release has them.
 
 # This gives the same names, selector and peer URLs.

@@ -1,4 +1,4 @@
-# docs/helm.md in the repository explains how these work together.
+# docs/tasks/helm.md in the repository explains how these work together.
 
 # The number of members: 1, 3, 5 or 7. The default is 3. Change it with `helm upgrade`, never with `kubectl scale`.
 replicas:
@@ -85,7 +85,7 @@ backup:
   extraArgs: []
   resources: {}
 
-# The job that restores pod 0. These are only for `helm template --is-upgrade`; see "Restore" in docs/helm.md.
+# The job that restores pod 0. These are only for `helm template --is-upgrade`; see "Restore" in docs/tasks/helm.md.
 restore:
   # Set one of these three: a point of the backup (latest, a revision or a time), the path of a snapshot within `claim`, or
   # the name of a pod that still has its data.

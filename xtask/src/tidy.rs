@@ -71,7 +71,7 @@ pub(crate) fn run(root: &Path) -> io::Result<Vec<Finding>> {
         code.add(&text.path, &text.content);
     }
     code.check_flows(&mut findings);
-    let differences = texts.iter().find(|text| text.path == "docs/differences.md");
+    let differences = texts.iter().find(|text| text.path == "docs/reference/differences.md");
     code.check_differences(differences.map_or("", |text| &text.content), &mut findings);
     for text in &texts {
         rules::check_text(&text.path, &text.content, &mut findings);

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Under writes, three members of our last release are replaced one at a time, and then put back, as docs/upgrade.md says.
+# Under writes, three members of our last release are replaced one at a time, and then put back, as docs/tasks/upgrade.md says.
 # Not with etcd: it is about quorate's own releases.
 . "$(dirname "$0")/../lib.sh"
 released=$official/quorate-released

@@ -1,7 +1,7 @@
 //! Examines a cluster of etcd 3.4 to 3.7 or of this server, for `etcdctl doctor` and the web page. It only reads.
 //!
 //! [`examine`] has two steps. `gather` asks the members and returns `facts`, without drawing conclusions. `judge` turns
-//! the facts into a [`Report`], without a network or a clock. `docs/doctor.md` lists the checks with their thresholds.
+//! the facts into a [`Report`], without a network or a clock. `docs/reference/doctor.md` lists the checks with their thresholds.
 
 mod check;
 mod facts;

@@ -2,7 +2,7 @@
 //!
 //! A row of [`table`] gives a setting its name, type, default and help, says whether it can change while the member
 //! runs, and where its value goes. The flags, the variables, the configuration file, `/debug/settings`, the help, the
-//! man page and `docs/configuration.md` all come from these rows.
+//! man page and `docs/reference/configuration.md` all come from these rows.
 //!
 //! The program `etcd` collects what its user gives as [`Values`]. These become a `server::Config` and
 //! [`ExtraSettings`]. `Config` cannot gain fields, so new settings go to `ExtraSettings`, which the front door

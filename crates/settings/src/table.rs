@@ -17,7 +17,7 @@
 //! | `program(part)` | is read by the program `etcd`: at its `start`, in its `checks`, for its `log` or its `debug_pages` |
 //! | `nowhere(reason)` | has no effect, and causes a warning |
 //!
-//! After a change, `UPDATE=1 cargo test -p settings` writes `docs/configuration.md` anew.
+//! After a change, `UPDATE=1 cargo test -p settings` writes `docs/reference/configuration.md` anew.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! Tests the table as a whole, and writes `docs/configuration.md` from it.
+//! Tests the table as a whole, and writes `docs/reference/configuration.md` from it.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -6,7 +6,7 @@ use std::{env, fs};
 
 use settings::{Declaration, Kind, Sources};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
 
 const INTRODUCTION: &str = "\
 # Settings of the server
@@ -19,7 +19,7 @@ A setting can be given in three ways:
 |---|---|---|
 | a flag | `--data-dir=one` | Of several values, the last one counts. Feature gates add up. |
 | a variable | `ETCD_DATA_DIR=one` | The name is that of the flag, in capitals after `ETCD_`. A member does not start if both are given. |
-| a key of `--config-file` | `data-dir: one` | The file is YAML or JSON, and replaces all flags and variables but [`max-cluster-version`](migration.md#the-held-version). A key like `a.b` stands for `a: {b: ...}`. |
+| a key of `--config-file` | `data-dir: one` | The file is YAML or JSON, and replaces all flags and variables but [`max-cluster-version`](../tasks/migration.md#the-held-version). A key like `a.b` stands for `a: {b: ...}`. |
 
 Durations are written like `100ms` or `1h30m`. The entries of lists are separated by commas. A setting whose name ends in `-bytes` takes a
 unit, such as `8GiB`, in the file and in `etcdctl settings set`, but not as a flag or variable. An unknown flag stops the start; an unknown variable or key
@@ -48,7 +48,7 @@ fn the_reference_page_is_current() {
     }
     assert!(
         fs::read_to_string(PAGE).is_ok_and(|written| written == page),
-        "docs/configuration.md differs from the table; run `UPDATE=1 cargo test -p settings`"
+        "docs/reference/configuration.md differs from the table; run `UPDATE=1 cargo test -p settings`"
     );
 }
 

@@ -18,7 +18,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 /// A reason to refuse what Go accepts.
 struct Difference {
-    /// Words of its row in `docs/differences.md`.
+    /// Words of its row in `docs/reference/differences.md`.
     row: &'static str,
     /// The most of 10,000 chains that it may explain, so that a fault cannot hide behind it.
     share_max: usize,
@@ -203,8 +203,9 @@ fn generated_chains_get_gos_verdict() {
 
 #[test]
 fn each_difference_is_documented() {
-    let page = std::fs::read_to_string(format!("{ROOT}/docs/differences.md")).expect("the page");
+    let page =
+        std::fs::read_to_string(format!("{ROOT}/docs/reference/differences.md")).expect("the page");
     for Difference { row, .. } in DIFFERENCES {
-        assert!(page.contains(row), "docs/differences.md has no row about {row:?}");
+        assert!(page.contains(row), "docs/reference/differences.md has no row about {row:?}");
     }
 }

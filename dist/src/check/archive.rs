@@ -21,7 +21,7 @@ pub(super) fn content(release: &Release, binaries: &Binaries) -> Result {
     for (file, text) in [
         ("README-etcdctl.md", "## etcdctl lease grant"),
         ("README-etcdutl.md", "--bump-revision"),
-        ("Documentation/install.md", CHECKSUMS),
+        ("Documentation/getting-started/install.md", CHECKSUMS),
         ("THIRD-PARTY-LICENSES", "rustls@"),
         ("sbom.cdx.json", "pkg:cargo/rustls@"),
     ] {

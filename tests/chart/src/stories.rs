@@ -19,7 +19,7 @@ use crate::clients::{Access, Writer};
 use crate::namespace::{IMAGE, Namespace};
 use crate::{Options, Result};
 
-/// The page is docs/helm.md.
+/// The page is docs/tasks/helm.md.
 type Story = fn(&Namespace, &mut Page, &Options) -> Result;
 
 /// The stories that leave the node alone. The longest come first.
@@ -38,7 +38,7 @@ pub(crate) const SIDE_BY_SIDE: [(&str, Story); 8] = [
 const NAME: &str = "demo-quorate";
 /// The name of the backup's Deployment and claim.
 const BACKUP: &str = "demo-quorate-backup";
-/// The headings of docs/helm.md whose commands run in other stories than `manual`.
+/// The headings of docs/tasks/helm.md whose commands run in other stories than `manual`.
 const UNDO: &str = "Undo an upgrade";
 const REPAIR: &str = "Upgrade to repair a pod";
 const TAKE_OVER: &str = "Take over a release of Bitnami's chart";
@@ -57,7 +57,7 @@ pub(crate) fn perform(part: &str, options: &Options) -> Result {
         _ => SIDE_BY_SIDE.into_iter().find(|(name, _)| *name == part).ok_or("no such story")?,
     };
     let it = Namespace::open(name, options.ours.as_deref().ok_or("--inside needs --ours")?)?;
-    let result = story(&it, &mut Page::open("helm.md")?, options);
+    let result = story(&it, &mut Page::open("tasks/helm.md")?, options);
     let result = result.map_err(|error| format!("{name}: {error}\n{}", it.describe()));
     // This frees the processors for the other stories.
     it.shell("kubectl delete statefulsets,deployments,jobs --all --wait=false")?;

@@ -1,6 +1,6 @@
 //! Part `migrate`: `etcdctl migrate` and `--max-cluster-version`, with clusters of etcd's own servers.
 //!
-//! [`journey`] goes from etcd 3.5 and 3.6 to ours and back, as docs/migration.md describes it. [`shadows`] gives the shadow
+//! [`journey`] goes from etcd 3.5 and 3.6 to ours and back, as docs/tasks/migration.md describes it. [`shadows`] gives the shadow
 //! changed data, TLS and users, and [`mistakes`] gives both commands clusters that they must leave as they are.
 //! [`releases`] has members whose release is not safe beside ours.
 

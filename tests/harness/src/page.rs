@@ -42,7 +42,7 @@ pub struct Page {
 }
 
 impl Page {
-    /// Reads the page of this file name in `docs`.
+    /// Reads the page at this path below `docs`.
     ///
     /// # Errors
     /// The page cannot be read, or has a block of an unknown kind.

@@ -29,13 +29,13 @@ type Result<T = ()> = std::result::Result<T, String>;
 const USAGE: &str = "usage: cargo xtask manual [--ours PATH]";
 /// The pages in `docs` whose shell blocks must all be run, or marked.
 const PAGES: [&str; 7] = [
-    "cluster.md",
-    "runbooks.md",
-    "monitoring.md",
-    "api.md",
-    "recipes.md",
-    "activity.md",
-    "migration.md",
+    "getting-started/cluster.md",
+    "tasks/runbooks.md",
+    "tasks/monitoring.md",
+    "getting-started/api.md",
+    "tasks/recipes.md",
+    "reference/activity.md",
+    "tasks/migration.md",
 ];
 /// What the machines need of this one, besides the base system of Debian.
 const NEEDED: [&str; 5] =

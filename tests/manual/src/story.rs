@@ -47,7 +47,7 @@ fn set_up(reader: &mut Reader<'_>, machines: &Machines) -> Result {
 
 /// Follows the tutorial on machines that have the package.
 fn found_cluster(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    reader.follow("cluster.md", "Three machines with TLS")?;
+    reader.follow("getting-started/cluster.md", "Three machines with TLS")?;
     machines.admin(&format!("for n in $(seq {KEPT}); do etcdctl put /kept/$n $n; done"))?;
     check_whole(machines)
 }
@@ -70,11 +70,11 @@ fn check_ports(_: &mut Reader<'_>, machines: &Machines) -> Result {
 }
 
 fn monitor(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    reader.follow("monitoring.md", "Probes")?;
+    reader.follow("tasks/monitoring.md", "Probes")?;
     machines.admin(
         "setsid --fork etcdutl backup follow backups --listen-metrics-urls http://10.0.0.9:2382 > backup.log 2>&1",
     )?;
-    prometheus::start(machines, reader.yaml("monitoring.md", "Prometheus")?)?;
+    prometheus::start(machines, reader.yaml("tasks/monitoring.md", "Prometheus")?)?;
     // Alerts about latency depend on this machine's load.
     prometheus::await_no_alert(machines, "Etcd([^S]|Self).*")
 }

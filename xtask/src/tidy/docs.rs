@@ -68,7 +68,8 @@ impl<'a> Code<'a> {
         for (path, line) in &self.differences {
             if !document.contains(&format!("`{path}`")) {
                 let what =
-                    "a difference from etcd that docs/differences.md does not list".to_owned();
+                    "a difference from etcd that docs/reference/differences.md does not list"
+                        .to_owned();
                 findings.push(Finding::new(path, *line, what));
             }
         }
@@ -215,7 +216,7 @@ mod tests {
         code.check_differences("in `b.rs`", &mut findings);
         assert_eq!(
             findings[0].to_string(),
-            "a.rs:2: a difference from etcd that docs/differences.md does not list"
+            "a.rs:2: a difference from etcd that docs/reference/differences.md does not list"
         );
     }
 

@@ -67,8 +67,8 @@ fn damaged_pages(
             !other.member.entry.is_learner && damaged.unwrap_or(0) == 0
         });
         let last_resort = match others.count() > cluster.voters().count() / 2 {
-            true => format!("# If that fails, replace {}, as the section 'Replace a member' in docs/runbooks.md says.", seen.name()),
-            false => "# If that fails, stop it and run etcdutl backup repair, or see docs/checksums.md. Remove no member: too few sound ones would be left.".to_owned(),
+            true => format!("# If that fails, replace {}, as the section 'Replace a member' in docs/tasks/runbooks.md says.", seen.name()),
+            false => "# If that fails, stop it and run etcdutl backup repair, or see docs/tasks/checksums.md. Remove no member: too few sound ones would be left.".to_owned(),
         };
         sheet.find(
             Critical,

@@ -17,8 +17,8 @@ use crate::{damage, progress};
 const ADVICE: &str = "The file was not changed, and no member serves it. If it is a backup, use another one.\n\
     If the other members have --self-heal, start this one with it, too. If you have a backup store, run `etcdutl backup repair`.\n\
     If the other members are sound, you can replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
-    Otherwise restore a backup, with `etcdutl snapshot restore`. Without one, see \"Save the only copy\" in docs/checksums.md.";
-const MISSING: &str = "Name the folder that holds `member`, or a database file. If the database is gone, see \"Repair\" in docs/checksums.md.";
+    Otherwise restore a backup, with `etcdutl snapshot restore`. Without one, see \"Save the only copy\" in docs/tasks/checksums.md.";
+const MISSING: &str = "Name the folder that holds `member`, or a database file. If the database is gone, see \"Repair\" in docs/tasks/checksums.md.";
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let (path, timeout) = (db_path(input), LockTimeout::of(input));

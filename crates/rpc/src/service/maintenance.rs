@@ -80,7 +80,8 @@ pub(crate) fn status(core: &mut CoreState, request: &[u8]) -> Result<Next> {
     errors.extend(alarm.map(|alarm| format!("self-heal: {alarm}")));
     if core.link.reader.has_met_damage() {
         errors.push(
-            "a read has met damage in this member's database; see docs/checksums.md".to_owned(),
+            "a read has met damage in this member's database; see docs/tasks/checksums.md"
+                .to_owned(),
         );
     }
     let cluster = state.cluster();

@@ -1,4 +1,4 @@
-//! The commands of docs/recipes.md replace the etcd of the node's own API server by quorate, and put it back.
+//! The commands of docs/tasks/recipes.md replace the etcd of the node's own API server by quorate, and put it back.
 
 use harness::page::Page;
 
@@ -7,7 +7,7 @@ use crate::{Options, Result, expect_text};
 
 pub(crate) const REPLACE: &str = "kubeadm: replace";
 pub(crate) const PUT_BACK: &str = "kubeadm: put back";
-const PAGE: &str = "recipes.md";
+const PAGE: &str = "tasks/recipes.md";
 
 /// The section `etcd` for `kubeadm init`: with etcd's image, or as the recipe has it for a new cluster.
 pub(crate) fn first_etcd(is_replaced_later: bool) -> Result<String> {

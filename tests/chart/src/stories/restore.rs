@@ -1,4 +1,4 @@
-//! The steps of "Restore" in docs/helm.md, for the stories that follow them.
+//! The steps of "Restore" in docs/tasks/helm.md, for the stories that follow them.
 
 use std::collections::BTreeSet;
 

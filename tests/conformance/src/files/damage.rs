@@ -82,7 +82,7 @@ pub(super) const DAMAGES: &[(&str, Target, Harm)] = &[
 ];
 
 impl Harm {
-    /// Whether etcd takes the damage for a torn write, and starts without the records after it. See docs/differences.md.
+    /// Whether etcd takes the damage for a torn write, and starts without the records after it. See docs/reference/differences.md.
     pub(super) fn is_missed_by_etcd(self) -> bool {
         matches!(self, Self::FlipEntryLength(_))
     }

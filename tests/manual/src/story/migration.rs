@@ -5,7 +5,7 @@ use crate::Result;
 use crate::machines::{MEMBERS, Machines, WORKSTATION, contains};
 use crate::reader::Reader;
 
-const PAGE: &str = "migration.md";
+const PAGE: &str = "tasks/migration.md";
 const OURS: &str = "/usr/bin/etcd";
 const ETCD_35: &str = "/usr/bin/etcd-3.5";
 

@@ -6,7 +6,7 @@ use crate::machines::{MEMBERS, Machines, contains};
 use crate::prometheus::{await_alert, await_no_alert};
 use crate::reader::Reader;
 
-const PAGE: &str = "runbooks.md";
+const PAGE: &str = "tasks/runbooks.md";
 const BEGIN: &str = "Before you begin";
 /// The steps that bring a member into the cluster.
 const JOIN: [&str; 3] = ["2. Prepare the machine", "3. Add it as a learner", "4. Promote it"];
@@ -24,7 +24,7 @@ pub(super) fn replace_member(reader: &mut Reader<'_>, machines: &Machines) -> Re
     reader.follow(PAGE, "1. Remove the old member")?;
     machines.install_package("m3")?;
     let only_m3 = [("< members", "< <(grep m3 members)"), ("m1, m2, m3", "m3")];
-    reader.follow_with("cluster.md", "5. Install the files", &only_m3)?;
+    reader.follow_with("getting-started/cluster.md", "5. Install the files", &only_m3)?;
     for step in JOIN {
         machines.eventually("etcdctl put /written meanwhile")?;
         reader.follow(PAGE, step)?;
@@ -167,12 +167,12 @@ pub(super) fn renew_certificates(reader: &mut Reader<'_>, machines: &Machines) -
     const FILES: &str = "4. Make each member's files";
     let processes = || MEMBERS.map(|name| machines.run(name, "cat /run/etcd.pid"));
     let before = processes();
-    reader.follow_with("cluster.md", FILES, &[("-days 365", "-days 1")])?;
+    reader.follow_with("getting-started/cluster.md", FILES, &[("-days 365", "-days 1")])?;
     reader.follow(PAGE, "Renew certificates")?;
     await_alert(machines, "EtcdCertificateExpires")?;
 
-    reader.follow("cluster.md", FILES)?;
-    reader.follow("cluster.md", "A client certificate")?;
+    reader.follow("getting-started/cluster.md", FILES)?;
+    reader.follow("getting-started/cluster.md", "A client certificate")?;
     reader.follow(PAGE, "Renew certificates")?;
 
     machines.admin(

@@ -28,7 +28,7 @@ pub(super) struct Check {
 }
 
 /// What to do about members that differ.
-const REPAIR: &str = "The members differ, a restart does not repair that, and the majority can be wrong. If they differ only about a learner, remove it. Otherwise save a snapshot of each member, compare their keys, and restore the cluster from the right one: see \"When members differ\" in docs/migration.md, and docs/runbooks.md.";
+const REPAIR: &str = "The members differ, a restart does not repair that, and the majority can be wrong. If they differ only about a learner, remove it. Otherwise save a snapshot of each member, compare their keys, and restore the cluster from the right one: see \"When members differ\" in docs/tasks/migration.md, and docs/tasks/runbooks.md.";
 
 impl Check {
     pub(super) fn new(name: &'static str, problems: impl IntoIterator<Item = String>) -> Self {

@@ -29,7 +29,7 @@ pub(super) async fn flag(
         [&options.peer_url, &options.listen_url].into_iter().find(|it| !it.is_secure())
     {
         return Err(failure(format!(
-            "all members use TLS among themselves, and {url} would admit everyone; use https, with a certificate as in docs/migration.md"
+            "all members use TLS among themselves, and {url} would admit everyone; use https, with a certificate as in docs/tasks/migration.md"
         )));
     }
     let has = |start: &str| options.server_flags.iter().any(|flag| flag.starts_with(start));
