@@ -23,14 +23,13 @@ mod reconfiguration;
 mod redundancy;
 pub mod releases;
 mod repair;
-mod url;
 mod v2store;
 mod version;
 
 pub use alarm::Alarms;
 pub use cluster::{Cluster, Downgrade, MEMBERS_REMOVED_VALUE};
 pub use conf_change::{ConfChangeError, MembershipChange};
-pub use initial::{InitialCluster, InitialError, parse_urls};
+pub use initial::{InitialCluster, parse_urls};
 pub use member::{
     Attributes, JsonError, Member, SHADOW_NAME, cluster_id, hex, member_id, members_from_json,
     members_to_json, promote_context,
@@ -44,5 +43,5 @@ pub use proposal::{PeerRelease, ProposalError, check_room_for_learner, learner_l
 pub use reconfiguration::{Connected, ReconfigurationError};
 pub use redundancy::Partner;
 pub use repair::{Correction, LoggedMembers};
-pub use url::Url;
+pub use urls::{InitialError, Url};
 pub use version::Version;

@@ -4,7 +4,7 @@
 use core::net::{IpAddr, SocketAddr};
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::url::Url;
+use urls::Url;
 
 /// The addresses for the names in URLs. The caller resolves the names before it compares URLs.
 #[derive(Clone, Debug, Default)]

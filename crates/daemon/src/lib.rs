@@ -7,4 +7,4 @@ pub mod bind;
 pub mod log;
 pub mod systemd;
 
-pub use cluster::Url;
+pub use urls::Url;

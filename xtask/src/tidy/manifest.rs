@@ -4,13 +4,13 @@ use super::Finding;
 
 /// Our crates, from the lowest rank to the highest. A crate may only depend on those of lower ranks.
 const RANKS: &[&[&str]] = &[
-    &["platform", "failpoints", "gotext", "hotspots", "known-bugs", "stdio"],
+    &["platform", "failpoints", "gotext", "hotspots", "known-bugs", "stdio", "urls"],
     &["api", "cobra", "dial", "http2", "raft", "settings", "x509"],
-    &["bolt", "env", "grpc", "http2-fuzz", "jwt", "raft-node", "tls", "wal"],
+    &["bolt", "daemon", "env", "grpc", "http2-fuzz", "jwt", "raft-node", "tls", "wal"],
     &["backend"],
     &["auth"],
     &["mvcc", "lease", "cluster"],
-    &["apply", "daemon"],
+    &["apply"],
     &["replica"],
     &["client", "metrics", "sim", "transport"],
     &["doctor", "proxy", "rpc"],
@@ -39,7 +39,7 @@ const RANKS: &[&[&str]] = &[
 /// Crates that always do the same with the same input: they use no threads, clocks or random numbers.
 pub(crate) const DETERMINISTIC: &[&str] = &[
     "http2", "grpc", "raft", "wal", "bolt", "backend", "auth", "mvcc", "lease", "cluster", "apply",
-    "replica", "settings",
+    "replica", "settings", "urls",
 ];
 
 /// The external crates that a deterministic crate may use. None of them starts threads, reads clocks or

@@ -5,7 +5,6 @@ mod membership;
 mod proposal;
 mod repair;
 mod stored;
-mod url;
 
 use std::path::Path;
 

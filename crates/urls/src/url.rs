@@ -7,7 +7,7 @@
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::fmt;
 
-use crate::initial::InitialError;
+use crate::InitialError;
 
 /// A URL of a listener or of a member: `http` or `https` with a host and a port, or `unix` or `unixs` with the path of a
 /// socket. URLs are ordered by their text.

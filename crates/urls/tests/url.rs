@@ -1,6 +1,6 @@
 //! URLs, with a table of what `types.NewURLs` of etcd 3.7.4 returns for each text.
 
-use cluster::Url;
+use urls::Url;
 
 /// Texts, and the URL with its address or the error that etcd makes of each.
 #[rustfmt::skip]

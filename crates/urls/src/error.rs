@@ -1,0 +1,74 @@
+//! The error of lists of URLs, which is also that of the first members of a cluster.
+
+/// Why an initial cluster cannot be used. The texts are etcd's.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InitialError {
+    /// A member has no URL.
+    #[error("no valid URLs given")]
+    NoUrls,
+    /// A URL is not valid; the text is that of [`Url::parse`](crate::Url::parse).
+    #[error("{0}")]
+    Url(String),
+    /// This member is not in the list.
+    #[error("couldn't find local name {0:?} in the initial cluster configuration")]
+    LocalName(String),
+    /// Two members have the same URL.
+    #[error("initial cluster {0} has duplicate url")]
+    DuplicateUrl(String),
+    /// There is neither a list of members nor discovery.
+    #[error("initial cluster unset and no discovery endpoints found")]
+    Unset,
+    /// The list has URLs for this member that it does not advertise.
+    #[error(
+        "--initial-cluster has {missing} but missing from --initial-advertise-peer-urls={advertised} ({reason})"
+    )]
+    NotAdvertised {
+        /// What is missing, as `name=url,...`.
+        missing: String,
+        /// What is advertised.
+        advertised: String,
+        /// How the URLs differ.
+        reason: String,
+    },
+    /// This member advertises URLs that the list does not have for it.
+    #[error(
+        "--initial-advertise-peer-urls has {missing} but missing from --initial-cluster={initial}"
+    )]
+    NotInCluster {
+        /// What is missing.
+        missing: String,
+        /// What is advertised, as `name=url,...`.
+        initial: String,
+    },
+    /// The URLs in the two lists do not resolve to the same addresses.
+    #[error("failed to resolve {advertised} to match --initial-cluster={initial} ({reason})")]
+    Unresolved {
+        /// What is advertised.
+        advertised: String,
+        /// What is advertised, as `name=url,...`.
+        initial: String,
+        /// How the addresses differ, or why a name could not be resolved.
+        reason: String,
+    },
+    /// Two members would get the same id.
+    #[error("member exists with identical ID {0:x}")]
+    IdenticalId(u64),
+    /// A member would get the id 0, which raft uses for "none".
+    #[error("cannot use 0 as member id")]
+    NoId,
+    /// The running cluster has another number of members.
+    #[error("member count is unequal")]
+    UnequalCount,
+    /// A member of the running cluster is not in the list.
+    #[error(
+        "PeerURLs: no match found for existing member ({id:x}, [{urls}]), last resolver error ({reason})"
+    )]
+    NoMatch {
+        /// The member.
+        id: u64,
+        /// Its URLs.
+        urls: String,
+        /// How the URLs differ from those of the member that was compared last.
+        reason: String,
+    },
+}

@@ -1,0 +1,10 @@
+//! The URLs of etcd's listeners and members.
+//!
+//! [`Url::parse`] reads one as etcd does. The crate stands below `cluster`, so that a proxy needs neither storage nor raft to
+//! read its flags.
+
+mod error;
+mod url;
+
+pub use error::InitialError;
+pub use url::Url;
