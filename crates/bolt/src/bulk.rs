@@ -227,7 +227,7 @@ impl BulkRead {
     }
 
     fn header(&self, id: u64) -> Option<PageHeader> {
-        PageHeader::decode(self.source.map().slice(id * self.page_size, self.page_size as usize))
+        PageHeader::decode(self.source.mapped(id * self.page_size, self.page_size as usize))
     }
 }
 

@@ -28,6 +28,18 @@ pub(crate) trait Source: Send + Sync + std::fmt::Debug {
     fn sync_data(&self) -> io::Result<()>;
 }
 
+impl dyn Source {
+    /// The bytes at `offset` of the map. They must belong to a state that the caller keeps, or to a file that it has locked.
+    #[expect(unsafe_code, reason = "the one place that reads the map")]
+    #[inline]
+    pub(crate) fn mapped(&self, offset: u64, len: usize) -> &[u8] {
+        // SAFETY: a transaction writes only pages that no kept state has, the file does not shrink below such a state, and
+        // the file's lock keeps other databases out. Only a page that damage has changed is written in place, and that
+        // gets the bytes that it had before.
+        unsafe { self.map().slice_unchecked(offset, len) }
+    }
+}
+
 /// A [`Source`] on a disk's file.
 #[derive(Debug)]
 pub(crate) struct Mapped<F: File> {
@@ -107,11 +119,11 @@ impl Pages {
 
     /// Returns a page with its overflow pages. Checks its checksum and, of the header, the id and the number of overflow pages.
     pub(crate) fn raw(&self, pointer: Pointer) -> Result<(PageHeader, &[u8]), Error> {
-        let (map, offset) = (self.source.map(), self.offset(pointer.id)?);
-        let mut bytes = map.slice(offset, self.meta.page_size as usize);
+        let offset = self.offset(pointer.id)?;
+        let mut bytes = self.source.mapped(offset, self.meta.page_size as usize);
         let (header, len) = self.header(pointer.id, bytes)?;
         if header.overflow > 0 {
-            bytes = map.slice(offset, len);
+            bytes = self.source.mapped(offset, len);
         }
         self.verify(pointer, || crc32c::crc32c(bytes))?;
         Ok((header, bytes))
@@ -204,10 +216,10 @@ impl Pages {
     pub(crate) fn prefetch(&self, ids: impl Iterator<Item = u64>) {
         const CACHE_LINE_BYTES: usize = 64;
         const LINES: usize = 3;
-        let (map, page_size) = (self.source.map(), u64::from(self.meta.page_size));
+        let page_size = u64::from(self.meta.page_size);
         let heads: Vec<_> = ids
             .filter(|id| (2..self.meta.high_water).contains(id))
-            .map(|id| map.slice(id * page_size, LINES * CACHE_LINE_BYTES))
+            .map(|id| self.source.mapped(id * page_size, LINES * CACHE_LINE_BYTES))
             .collect();
         let bytes = heads.iter().flat_map(|head| head.iter().step_by(CACHE_LINE_BYTES));
         std::hint::black_box(bytes.fold(0, |sum, byte| sum ^ byte));

@@ -110,7 +110,7 @@ impl RawFile {
     /// The whole file.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
-        self.source.map().slice(0, self.len)
+        self.source.mapped(0, self.len)
     }
 
     /// The page size in bytes.

@@ -94,7 +94,7 @@ impl ReadTx {
     /// A value that does not lie in the map is copied, which may be one of a small bucket.
     #[must_use]
     pub fn lend(&self, value: &[u8]) -> Bytes {
-        let map = self.pages().source.map().slice(0, 0);
+        let map = self.pages().source.mapped(0, 0);
         let offset = value.as_ptr().addr().checked_sub(map.as_ptr().addr());
         let Some(offset) = offset.map(|it| it as u64).filter(|it| *it < self.size()) else {
             return Bytes::copy_from_slice(value);
@@ -163,7 +163,7 @@ struct Lent {
 
 impl AsRef<[u8]> for Lent {
     fn as_ref(&self) -> &[u8] {
-        self.snapshot.pages.source.map().slice(self.offset, self.len)
+        self.snapshot.pages.source.mapped(self.offset, self.len)
     }
 }
 

@@ -159,7 +159,7 @@ mod tests {
         }
 
         fn slice(&self, offset: u64, len: usize) -> &[u8] {
-            self.0.map().slice(offset, len)
+            self.0.mapped(offset, len)
         }
 
         fn prefetch(&self, range: Range<u64>) {
@@ -185,7 +185,7 @@ mod tests {
         pages.source = file.clone();
         let tx = ReadTx::new(Arc::new(Snapshot { pages, free_pages: 0 }), Arc::default());
         let is_asked = |bytes: &[u8]| {
-            let offset = bytes.as_ptr().addr() - file.slice(0, 0).as_ptr().addr();
+            let offset = bytes.as_ptr().addr() - file.0.mapped(0, 0).as_ptr().addr();
             file.1[offset / 4096].load(Ordering::Relaxed)
         };
 

@@ -145,8 +145,14 @@ impl Map for Cached<MemMap> {
     }
 
     fn slice(&self, offset: u64, len: usize) -> &[u8] {
+        unreachable!("bolt has asked for a copy of {len} bytes at {offset}")
+    }
+
+    #[expect(unsafe_code, reason = "the trait's method is unsafe")]
+    unsafe fn slice_unchecked(&self, offset: u64, len: usize) -> &[u8] {
         self.cache().read(offset..offset + len as u64);
-        self.0.slice(offset, len)
+        // SAFETY: the caller keeps the same contract.
+        unsafe { self.0.slice_unchecked(offset, len) }
     }
 
     fn prefetch(&self, range: Range<u64>) {

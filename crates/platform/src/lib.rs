@@ -18,6 +18,7 @@
 #[cfg(unix)]
 mod bus_error;
 mod clock;
+mod copies;
 pub mod default_host;
 mod files;
 mod heap;
@@ -184,13 +185,24 @@ pub trait Map: Send + Sync + std::fmt::Debug + 'static {
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
-    /// The bytes at `offset`. The caller must only ask for ranges that lie inside the file, and
-    /// that are not written while the slice exists: bolt's copy-on-write ensures both. Only a page that damage has changed
-    /// is written again, with the bytes that it had before.
+    /// The bytes that are at `offset` now, which must lie inside the file. Later writes do not change them: the maps of this
+    /// crate return a copy, and keep it until they are dropped.
     ///
     /// # Panics
     /// If the range is outside the map.
+    #[deprecated = "each range that is read stays in memory; use `File::read_exact_at` or `Map::slice_unchecked`"]
     fn slice(&self, offset: u64, len: usize) -> &[u8];
+    /// The bytes at `offset`, without a copy. A map that wraps another should forward this method.
+    ///
+    /// # Safety
+    /// While the slice exists, the range lies inside the file and is not written.
+    ///
+    /// # Panics
+    /// If the range is outside the map.
+    unsafe fn slice_unchecked(&self, offset: u64, len: usize) -> &[u8] {
+        #[expect(deprecated, reason = "a map that has only that method keeps working")]
+        self.slice(offset, len)
+    }
     /// Begins to read these bytes from the disk, without waiting for them. This is only a hint.
     fn prefetch(&self, _range: Range<u64>) {}
     /// Takes the pages that were read out of the process's resident memory. Slices stay valid. This is only a hint.
@@ -209,7 +221,7 @@ pub trait Map: Send + Sync + std::fmt::Debug + 'static {
     fn evict(&self, _range: Range<u64>) {}
 }
 
-/// Panics unless these bytes lie inside the map. The safety of each [`Map::slice`] depends on this check.
+/// Panics unless these bytes lie inside the map. The safety of each slice of a map depends on this check.
 #[inline]
 fn assert_in_map(map: &impl Map, offset: u64, len: usize) {
     let end = offset.checked_add(len as u64).expect("map range overflows");

@@ -1,4 +1,5 @@
 //! Both disks behave alike, and a crash of the one in memory loses what was not synced.
+#![expect(deprecated, reason = "`Map::slice` must keep working")]
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -82,6 +83,28 @@ fn check_behaviour<D: Disk>(disk: &D, root: &Path, passes_locks: bool) {
 #[test]
 fn os_disk_behaves() {
     check_behaviour(&OsDisk, &scratch("os_disk"), platform::is_linux());
+}
+
+fn check_that_a_live_slice_never_changes<D: Disk>(disk: &D, dir: &Path) {
+    disk.create_dir_all(dir, 0o700).expect("create folder");
+    let file = disk.open(&dir.join("file"), Open::Create(0o600)).expect("create");
+    file.write_all_at(b"before", 0).expect("write");
+    let map = file.map(6).expect("map");
+    let first = map.slice(0, 6);
+    assert_eq!(map.slice(0, 6).as_ptr(), first.as_ptr(), "the same bytes are copied once");
+    file.write_all_at(b"after!", 0).expect("overwrite");
+    let second = map.slice(0, 6);
+    if platform::is_unix() {
+        file.set_len(0).expect("truncate");
+    }
+    assert_eq!(std::hint::black_box(first), b"before");
+    assert_eq!(std::hint::black_box(second), b"after!");
+}
+
+#[test]
+fn safe_code_cannot_change_the_bytes_behind_a_slice() {
+    check_that_a_live_slice_never_changes(&OsDisk, &scratch("live_slice"));
+    check_that_a_live_slice_never_changes(&MemDisk::new(), Path::new("/live_slice"));
 }
 
 #[test]

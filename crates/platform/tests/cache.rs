@@ -1,5 +1,6 @@
 //! Linux's cache gives up the pages that it is told to, and readers that use it see the appends that bypass it.
 #![cfg(target_os = "linux")]
+#![expect(unsafe_code, reason = "the maps themselves are read, not copies")]
 
 use std::io::Write;
 use std::ops::Range;
@@ -34,7 +35,8 @@ fn covers(ranges: &[Range<u64>], wanted: Range<u64>) -> bool {
 fn evicted_pages_leave_the_cache_and_their_slices_stay_valid() {
     let Some(file) = write("evicted", WriteBehind::cached()) else { return };
     let map = file.map(LEN).expect("a map");
-    let slice = map.slice(5 * MIB + 7 * 1024, 1024);
+    // SAFETY: the range is inside the file, which is not written again.
+    let slice = unsafe { map.slice_unchecked(5 * MIB + 7 * 1024, 1024) };
     assert_eq!(slice, [7; 1024]);
     map.evict(4 * MIB..8 * MIB);
     assert!(covers(&map.uncached(1..2 * LEN), 4 * MIB..8 * MIB));
@@ -48,7 +50,8 @@ fn a_file_that_is_written_behind_leaves_the_cache() {
     let Some(file) = write("behind", WriteBehind::uncached()) else { return };
     let map = file.map(LEN).expect("a map");
     assert!(covers(&map.uncached(0..LEN), 0..LEN - 2 * MIB));
-    assert_eq!(map.slice(7 * 1024, 1024), [7; 1024]);
+    // SAFETY: the range is inside the file, which is not written again.
+    assert_eq!(unsafe { map.slice_unchecked(7 * 1024, 1024) }, [7; 1024]);
 }
 
 #[test]

@@ -4,8 +4,10 @@ use std::io;
 use std::sync::Arc;
 
 use memmap2::{MmapOptions, MmapRaw};
+use parking_lot::Mutex;
 
 use crate::Map;
+use crate::copies::Copies;
 
 /// The largest file that [`MemFile::map`] can map. Address space is reserved, not memory.
 pub(super) const MAP_BYTES_MAX: usize = 1 << 30;
@@ -36,18 +38,24 @@ pub(super) enum Change {
 
 /// Reserved address space that holds a mapped file; never moves.
 #[derive(Debug)]
-pub(super) struct Region(MmapRaw);
+pub(super) struct Region {
+    memory: MmapRaw,
+    /// Held while the memory is written, and while a map copies from it.
+    access: Mutex<()>,
+}
 
 /// A map of a [`MemFile`](crate::MemFile).
 #[derive(Debug)]
 pub struct MemMap {
     pub(super) region: Arc<Region>,
     pub(super) len: u64,
+    pub(super) copies: Copies,
 }
 
 impl Region {
     fn reserve() -> io::Result<Self> {
-        Ok(Self(MmapOptions::new().len(MAP_BYTES_MAX).no_reserve_swap().map_anon()?.into()))
+        let memory = MmapOptions::new().len(MAP_BYTES_MAX).no_reserve_swap().map_anon()?;
+        Ok(Self { memory: memory.into(), access: Mutex::new(()) })
     }
 }
 
@@ -58,9 +66,17 @@ impl Map for MemMap {
 
     fn slice(&self, offset: u64, len: usize) -> &[u8] {
         crate::assert_in_map(self, offset, len);
-        // SAFETY: inside the region, which lives as long as `self`; the caller only uses ranges
-        // that are not being written, as the contract of `Map::slice` demands.
-        unsafe { std::slice::from_raw_parts(self.region.0.as_mut_ptr().add(offset as usize), len) }
+        let _access = self.region.access.lock();
+        // SAFETY: inside the region, which is not written while the lock is held.
+        unsafe { self.copies.copy(self.region.memory.as_ptr(), offset, len) }
+    }
+
+    unsafe fn slice_unchecked(&self, offset: u64, len: usize) -> &[u8] {
+        crate::assert_in_map(self, offset, len);
+        // SAFETY: inside the region, which lives as long as `self`; the caller does not let the range change.
+        unsafe {
+            std::slice::from_raw_parts(self.region.memory.as_mut_ptr().add(offset as usize), len)
+        }
     }
 }
 
@@ -76,7 +92,7 @@ impl Content {
             // SAFETY: the first `len` bytes of the region are the file; the lock of this content is
             // held, so they are not written at the same time.
             Some((region, len)) => unsafe {
-                std::slice::from_raw_parts(region.0.as_mut_ptr(), *len)
+                std::slice::from_raw_parts(region.memory.as_mut_ptr(), *len)
             },
         }
     }
@@ -87,9 +103,10 @@ impl Content {
             Some((region, old)) => {
                 assert!(len <= MAP_BYTES_MAX, "mapped file in memory too large");
                 if len < *old {
-                    // SAFETY: inside the region; by the contract of `Map::slice`, no bytes past the
+                    let _access = region.access.lock();
+                    // SAFETY: inside the region; by the contract of `Map::slice_unchecked`, no bytes past the
                     // new end are borrowed.
-                    unsafe { region.0.as_mut_ptr().add(len).write_bytes(0, *old - len) };
+                    unsafe { region.memory.as_mut_ptr().add(len).write_bytes(0, *old - len) };
                 }
                 *old = len;
             }
@@ -120,11 +137,15 @@ impl Content {
         }
         match &self.region {
             None => Arc::make_mut(&mut self.heap)[offset..end].copy_from_slice(buf),
-            // SAFETY: inside the file's part of the region (grown above); readers of maps do not
-            // use ranges that are being written.
-            Some((region, _)) => unsafe {
-                region.0.as_mut_ptr().add(offset).copy_from_nonoverlapping(buf.as_ptr(), buf.len());
-            },
+            Some((region, _)) => {
+                let _access = region.access.lock();
+                // SAFETY: inside the file's part of the region (grown above); by the contract of `Map::slice_unchecked`,
+                // the range is not borrowed.
+                unsafe {
+                    let place = region.memory.as_mut_ptr().add(offset);
+                    place.copy_from_nonoverlapping(buf.as_ptr(), buf.len());
+                }
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! Open files of a [`MemDisk`](crate::MemDisk)(super::MemDisk).
+//! Open files of a [`MemDisk`](crate::MemDisk).
 
 use std::io;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use super::content::{Change, Content, MAP_BYTES_MAX, MemMap};
 use super::{Operation, State};
 use crate::File;
+use crate::copies::Copies;
 
 /// The size of a page. The system copies the data of a write page by page, so that a failing write ends with a whole page.
 const PAGE_BYTES: u64 = 4096;
@@ -132,7 +133,7 @@ impl File for MemFile {
         if len > MAP_BYTES_MAX as u64 {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
-        Ok(MemMap { region: self.content.lock().mapped()?, len })
+        Ok(MemMap { region: self.content.lock().mapped()?, len, copies: Copies::default() })
     }
 }
 

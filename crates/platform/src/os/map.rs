@@ -8,11 +8,13 @@ use memmap2::{MmapOptions, MmapRaw};
 
 use super::native;
 use crate::Map;
+use crate::copies::Copies;
 
 /// A read-only shared memory map of a file.
 #[derive(Debug)]
 pub struct OsMap {
     map: MmapRaw,
+    copies: Copies,
     #[cfg(target_os = "linux")]
     file: Arc<fs::File>,
 }
@@ -24,6 +26,7 @@ impl OsMap {
         let len = usize::try_from(len).map_err(|_| io::ErrorKind::OutOfMemory)?;
         Ok(Self {
             map: MmapOptions::new().len(len).no_probe_handle().map_raw_read_only(&**file)?,
+            copies: Copies::default(),
             #[cfg(target_os = "linux")]
             file: Arc::clone(file),
         })
@@ -49,9 +52,13 @@ impl Map for OsMap {
 
     fn slice(&self, offset: u64, len: usize) -> &[u8] {
         crate::assert_in_map(self, offset, len);
-        // SAFETY: the range is inside the mapping, which lives as long as `self`; the caller only
-        // uses ranges that lie inside the file and are not being written, as the contract of
-        // `Map::slice` says.
+        // SAFETY: the range is inside the mapping, which is read-only.
+        unsafe { self.copies.copy(self.map.as_ptr(), offset, len) }
+    }
+
+    unsafe fn slice_unchecked(&self, offset: u64, len: usize) -> &[u8] {
+        crate::assert_in_map(self, offset, len);
+        // SAFETY: the range is inside the mapping, which lives as long as `self`; the caller does not let it change.
         unsafe { std::slice::from_raw_parts(self.map.as_ptr().add(offset as usize), len) }
     }
 

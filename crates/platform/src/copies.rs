@@ -1,0 +1,45 @@
+//! The copies behind [`Map::slice`](crate::Map::slice).
+//!
+//! That method is safe and returns a borrow, so the bytes must not change when the file is written. It therefore lends
+//! copies, which the map keeps until it is dropped.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+/// Each content that a range has had when it was asked for, by the range's offset and length.
+type Contents = BTreeMap<(u64, usize), Vec<Arc<[u8]>>>;
+
+/// Copies of parts of a file. None is changed or freed before all are.
+#[derive(Default)]
+pub(crate) struct Copies(Mutex<Contents>);
+
+impl Copies {
+    /// Copies the `len` bytes at `offset` of the memory that begins at `base`. If that range has had the same content
+    /// before, the earlier copy is returned, so that reading it again takes no more memory.
+    ///
+    /// # Safety
+    /// The range is mapped, and no thread of this process stores into it during the call.
+    pub(crate) unsafe fn copy(&self, base: *const u8, offset: u64, len: usize) -> &[u8] {
+        let mut bytes = vec![0; len];
+        // SAFETY: the caller vouches for the source; `bytes` is new, and has `len` bytes.
+        unsafe { base.add(offset as usize).copy_to_nonoverlapping(bytes.as_mut_ptr(), len) };
+        let mut contents = self.0.lock();
+        let known = contents.entry((offset, len)).or_default();
+        let index = known.iter().rposition(|copy| **copy == *bytes).unwrap_or_else(|| {
+            known.push(bytes.into());
+            known.len() - 1
+        });
+        // SAFETY: the content of an `Arc` never moves, and this one is neither changed nor freed while `self` lives.
+        unsafe { &*Arc::as_ptr(&known[index]) }
+    }
+}
+
+impl fmt::Debug for Copies {
+    /// Leaves out the bytes, which are users' data.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Copies").finish_non_exhaustive()
+    }
+}
