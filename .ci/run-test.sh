@@ -39,6 +39,8 @@ step untidy 1m 'leaves a child in another process group'
 step_untidy() { set -m; exec 3>lock; flock 3; sleep 600 & }
 step interrupted 1m 'ends the run as Ctrl-C does'
 step_interrupted() { exec 3>lock; flock 3; kill -INT "$(<runner)"; sleep 600; }
+step skipping 1m 'leaves something out'
+step_skipping() { printf '%s\n' 'skipped: IPv6' 'nothing skipped: here' 'skipped: IPv6'; }
 step signals 1m 'can be interrupted'
 step_signals() { ! bash -c 'kill -INT $$'; }
 STEPS
@@ -77,6 +79,7 @@ expect unbuilt 1 '*Not run: unbuilt?0 passed, 1 failed'
 expect few 1 '*only 4 passed, the floor is 5*?4 passed, 1 failed'
 expect some-fail 1 '*?4 passed, 3 failed'
 expect 'check nothing' 2 'There is no step nothing.*'
+expect skipping 0 '*total* s?!! skipping has skipped: IPv6?1 passed, 0 failed'
 expect signals 0 '*'
 expect 'endless check' 1 '*not ended within 1s*?1 passed, 1 failed'
 # The processes of these steps hold a lock as long as they live.

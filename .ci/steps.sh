@@ -2,7 +2,8 @@
 # The steps of .ci/run. They need Rust, a C compiler, Go, Python, Node and a JDK with Maven, and install the smaller tools.
 #
 # No step runs beside another, since many tests have deadlines. A step's time limit is about three times what it takes on a
-# fresh machine with two cores, downloads included. A line of output that begins with "!! " is repeated at the end of the run.
+# fresh machine with two cores, downloads included. A line of output that begins with "!! " or "skipped: " is repeated at the
+# end of the run.
 
 readonly DEFAULT_MINUTES_MAX=30
 # The cheapest come first.

@@ -16,9 +16,8 @@ const LINES: [(&str, &[&str]); 9] = [
     ("etcdctl lease nope", &[]),
 ];
 
-#[expect(clippy::print_stderr, reason = "who runs the tests should know what was not tried")]
 fn skipped(what: &str) {
-    eprintln!("skipped: completion in {what}");
+    testkit::skip(&format!("completion in {what}"));
 }
 
 /// Makes a command for a shell that finds this crate's program as `etcdctl`.

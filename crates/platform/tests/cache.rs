@@ -24,7 +24,11 @@ fn write(name: &str, mut behind: WriteBehind) -> Option<OsFile> {
     file.sync_all().expect("a sync");
     let kind = rustix::fs::fstatfs(&file).expect("a file system").f_type;
     let is_known = [libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC].contains(&kind);
-    (platform::is_linux() && is_known).then(|| file.into())
+    if !platform::is_linux() || !is_known {
+        testkit::skip("the page cache, since the file system is neither ext4 nor XFS");
+        return None;
+    }
+    Some(file.into())
 }
 
 fn covers(ranges: &[Range<u64>], wanted: Range<u64>) -> bool {

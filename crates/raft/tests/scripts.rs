@@ -1,12 +1,11 @@
 //! Replays etcd's own scripts and compares the output byte for byte.
-#![expect(clippy::print_stderr, reason = "a test that is skipped says so")]
 
 #[test]
 fn every_script_prints_what_it_says() {
     let scripts = match raft_scripts::read(None) {
         Ok(scripts) => scripts,
         Err(why) => {
-            eprintln!("skipped: no script was replayed: {why}");
+            testkit::skip(&format!("no script was replayed: {why}"));
             return;
         }
     };

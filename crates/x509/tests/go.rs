@@ -176,7 +176,7 @@ fn generated_chains_get_gos_verdict() {
     go.args(["run", "./cmd/chains", "-seed", &setting("CHAINS_SEED", "1"), "-count", &count]);
     let mut go = match go.spawn() {
         Err(error) if error.kind() == ErrorKind::NotFound && env::var_os("CI").is_none() => {
-            println!("skipped: Go is not installed");
+            testkit::skip("Go is not installed");
             return;
         }
         spawned => spawned.expect("go runs"),

@@ -15,6 +15,7 @@ pub mod fuzz;
 mod process;
 mod request;
 pub mod script;
+mod skip;
 pub mod txn;
 mod wait;
 
@@ -23,4 +24,5 @@ pub use cluster::{Cluster, Member, Place};
 pub use files::{Scratch, copy_dir, program};
 pub use process::{End, KillOnDrop, Process};
 pub use request::{http, http_with};
+pub use skip::skip;
 pub use wait::{PATIENCE, eventually, eventually_within};

@@ -119,9 +119,9 @@ fn twenty_thousand_connections() {
     let limit = descriptors();
     let room = limit - RESERVED;
     if room < CROWD {
-        eprintln!(
-            "skipped: {CROWD} connections at a time, since a process has {limit} descriptors here: {room}, and the others wait"
-        );
+        testkit::skip(&format!(
+            "{CROWD} connections at a time, since a process has {limit} descriptors here: {room}, and the others wait"
+        ));
     }
     let scratch = Scratch::new("crowd");
     let server = Launch::new(&scratch.data()).start();

@@ -2,7 +2,7 @@
 //! served meanwhile. This is a test program of its own because cargo runs test programs one after
 //! another: members in other tests would lose their leaders if they ran at the same time.
 
-#![expect(clippy::print_stderr, reason = "tells of what is skipped, and what attacks cost")]
+#![expect(clippy::print_stderr, reason = "tells what attacks cost")]
 
 mod attacks;
 mod crowd;

@@ -467,7 +467,7 @@ pub(crate) fn has_strace() -> bool {
 #[test]
 fn a_failing_disk_ends_the_member_and_loses_nothing() {
     if !has_strace() {
-        eprintln!("skipped: no strace, so that no system call can be made to fail");
+        testkit::skip("no strace, so that no system call can be made to fail");
         return;
     }
     for (call, error) in [

@@ -1,7 +1,5 @@
 //! Tests of the `etcd` binary as a process, as its clients, its operators and its disk see it.
 
-#![expect(clippy::print_stderr, reason = "tells of what is skipped")]
-
 mod activity;
 mod advice;
 mod auth;

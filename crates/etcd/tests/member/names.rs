@@ -28,7 +28,7 @@ fn run_in_namespaces(test: &str) {
         command
     };
     if !inside().arg("true").output().is_ok_and(|trial| trial.status.success()) {
-        return eprintln!("skipped: this user can't make a network with `unshare` and `ip`");
+        return testkit::skip("this user can't make a network with `unshare` and `ip`");
     }
     let program = std::env::current_exe().expect("the path of the tests");
     let output = inside().arg(program).args(["--exact", test]).output().expect("the test runs");

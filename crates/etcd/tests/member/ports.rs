@@ -146,7 +146,7 @@ fn proxy_checks_probes_and_scrapes_get_the_expected_responses() {
 #[test]
 fn clients_of_ipv6_are_served() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {
-        eprintln!("skipped: no IPv6 here");
+        testkit::skip("no IPv6 here");
         return;
     }
     let scratch = Scratch::new("ipv6");

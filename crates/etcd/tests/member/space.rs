@@ -163,7 +163,6 @@ fn compact_until_defragmented(cluster: &Cluster, numbers: &[usize]) {
 }
 
 #[test]
-#[expect(clippy::print_stdout, reason = "says that the test was skipped")]
 fn a_defragmentation_gives_up_before_it_fills_the_disk() {
     let scratch = Scratch::new("full-disk");
     std::fs::create_dir(scratch.data()).expect("a mount point");
@@ -173,7 +172,7 @@ fn a_defragmentation_gives_up_before_it_fills_the_disk() {
     let wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", mount, &data];
     let trial = std::process::Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").status();
     if !trial.is_ok_and(|status| status.success()) {
-        return println!("skipped: this user can't mount a small file system");
+        return testkit::skip("this user can't mount a small file system");
     }
     let server = Launch::new(&scratch.data()).under(&wrapper).start();
     let client = server.client();

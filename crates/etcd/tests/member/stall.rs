@@ -24,7 +24,7 @@ fn stall_syncs(pid: u32) -> KillOnDrop {
 #[test]
 fn a_leader_whose_disk_stalls_gives_way() {
     if !has_strace() {
-        eprintln!("skipped: no strace, so that no disk can be made to stall");
+        testkit::skip("no strace, so that no disk can be made to stall");
         return;
     }
     let mut cluster = Cluster::start("stall", 3, &[]);

@@ -290,11 +290,10 @@ fn newer_entries_in_the_log_prevent_a_migration() {
 }
 
 #[test]
-#[expect(clippy::print_stderr, reason = "reports that the test is skipped")]
 fn a_defragmentation_keeps_the_owner_of_the_database() {
     let folder = Folder::new("owner");
     if chown(folder.0.join(DB), Some(1234), Some(5678)).is_err() {
-        return eprintln!("skipped: only root can give a file to another user");
+        return testkit::skip("only root can give a file to another user");
     }
     folder.succeeds(COMMANDS[3]);
     let file = fs::metadata(folder.0.join(DB)).expect("the database");
