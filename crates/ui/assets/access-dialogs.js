@@ -10,12 +10,24 @@ import { fromText } from './keyname.js';
 import { ACCESS, scope } from './permissions.js';
 import { choice, field, note } from './widgets.js';
 
-const SCOPES = { prefix: 'All with a prefix', key: 'One key', range: 'A range', from: 'All from a key on', all: 'All keys' };
+const SCOPES = {
+  prefix: 'All with a prefix',
+  key: 'One key',
+  range: 'A range',
+  from: 'All from a key on',
+  all: 'All keys',
+};
 // The most bytes that bcrypt, and so the cluster, takes.
 const PASSWORD_MAX = 72;
 
-const textInput = () => h('input', { type: 'text', required: true, spellcheck: 'false', autocomplete: 'off' });
-const menu = (options) => h('select', null, Object.entries(options).map(([value, text]) => h('option', { value }, text)));
+const textInput = () =>
+  h('input', { type: 'text', required: true, spellcheck: 'false', autocomplete: 'off' });
+const menu = (options) =>
+  h(
+    'select',
+    null,
+    Object.entries(options).map(([value, text]) => h('option', { value }, text)),
+  );
 
 // A menu in which nothing is chosen at first. `read` returns the chosen item.
 function picker(label, items, describe) {
@@ -25,10 +37,13 @@ function picker(label, items, describe) {
 }
 
 function passwordInputs(hint) {
-  const [first, second] = [0, 1].map(() => h('input', { type: 'password', required: true, autocomplete: 'new-password' }));
+  const [first, second] = [0, 1].map(() =>
+    h('input', { type: 'password', required: true, autocomplete: 'new-password' }),
+  );
   function read() {
     if (first.value !== second.value) throw new Error('The two passwords differ.');
-    if (new TextEncoder().encode(first.value).length > PASSWORD_MAX) throw new Error(`A password can have at most ${PASSWORD_MAX} bytes.`);
+    if (new TextEncoder().encode(first.value).length > PASSWORD_MAX)
+      throw new Error(`A password can have at most ${PASSWORD_MAX} bytes.`);
     return first.value;
   }
   return { elements: [field('Password', first, hint), field('Repeat the password', second)], read };
@@ -41,22 +56,31 @@ function withoutSpaces(input, complaint) {
 }
 
 const newName = (input) => withoutSpaces(input, 'The name begins or ends with a space. Remove it.');
-const newKey = (input) => btoa(fromText(withoutSpaces(input, 'The key begins or ends with a space. Remove it, or write it as \\x20.')));
+const newKey = (input) =>
+  btoa(
+    fromText(
+      withoutSpaces(input, 'The key begins or ends with a space. Remove it, or write it as \\x20.'),
+    ),
+  );
 
 // Closing the dialog does not take a change back, so its outcome is announced.
 function offer({ app, onchange }, dialog, { label, style, request, outcome }) {
-  dialog.offer(label, async () => {
-    try {
-      await app.api.call('change-auth', request());
-    } catch (error) {
-      if (dialog.signal.aborted) app.announce(error.message);
-      throw error;
-    } finally {
-      onchange();
-    }
-    dialog.close();
-    app.announce(outcome);
-  }, style);
+  dialog.offer(
+    label,
+    async () => {
+      try {
+        await app.api.call('change-auth', request());
+      } catch (error) {
+        if (dialog.signal.aborted) app.announce(error.message);
+        throw error;
+      } finally {
+        onchange();
+      }
+      dialog.close();
+      app.announce(outcome);
+    },
+    style,
+  );
 }
 
 // Opens a dialog with one of several steps, by their titles. Steps that are false are left out.
@@ -64,7 +88,9 @@ function offerChoice(context, title, allSteps, remark) {
   const steps = Object.fromEntries(Object.entries(allSteps).filter(([, step]) => step));
   const titles = Object.keys(steps);
   const area = h('div.stack');
-  const actions = titles.length > 1 && choice('Action', Object.fromEntries(titles.map((it) => [it, it])), titles[0], show, 'options');
+  const actions =
+    titles.length > 1 &&
+    choice('Action', Object.fromEntries(titles.map((it) => [it, it])), titles[0], show, 'options');
   const dialog = new Dialog(title, remark, actions, area);
   function show(chosen) {
     fill(area, steps[chosen].content);
@@ -80,12 +106,31 @@ export function addUser(context) {
   let hasPassword = true;
   function onchoose(login) {
     hasPassword = login === 'password';
-    fill(area, hasPassword ? password.elements : h('p.hint', null, 'The name must be the common name of the certificate. This user cannot get a password later.'));
+    fill(
+      area,
+      hasPassword
+        ? password.elements
+        : h(
+            'p.hint',
+            null,
+            'The name must be the common name of the certificate. This user cannot get a password later.',
+          ),
+    );
   }
-  const login = choice('Login', { password: 'With a password', certificate: 'With a client certificate' }, 'password', onchoose, 'options');
+  const login = choice(
+    'Login',
+    { password: 'With a password', certificate: 'With a client certificate' },
+    'password',
+    onchoose,
+    'options',
+  );
   offer(context, new Dialog('Add a user', field('Name', name), login, area), {
     label: 'Add',
-    request: () => ({ action: 'add_user', user: newName(name), password: hasPassword ? password.read() : undefined }),
+    request: () => ({
+      action: 'add_user',
+      user: newName(name),
+      password: hasPassword ? password.read() : undefined,
+    }),
     outcome: 'The user was added. It has no roles yet.',
   });
 }
@@ -102,7 +147,9 @@ export function addRole(context) {
 export function changeUser(context, name) {
   const user = context.listing.users.find((it) => it.name === name);
   // The cluster grants the role root also if it was never added.
-  const others = [...new Set([...context.listing.roles.map((role) => role.name), 'root'])].filter((role) => !user.roles.includes(role));
+  const others = [...new Set([...context.listing.roles.map((role) => role.name), 'root'])].filter(
+    (role) => !user.roles.includes(role),
+  );
   const steps = {
     'Grant a role': others.length > 0 && grantRole(name, others),
     'Revoke a role': !user.protected && user.roles.length > 0 && revokeRole(user),
@@ -115,23 +162,47 @@ export function changeUser(context, name) {
       outcome: 'The user was deleted.',
     },
   };
-  const remark = user.protected && note('plain', 'The page takes nothing from root or from its own user, so that it cannot lock you out. To change the password, revoke a role or delete this user, run etcdctl user.');
+  const remark =
+    user.protected &&
+    note(
+      'plain',
+      'The page takes nothing from root or from its own user, so that it cannot lock you out. To change the password, revoke a role or delete this user, run etcdctl user.',
+    );
   offerChoice(context, `User ${visible(name)}`, steps, remark);
 }
 
 function grantRole(user, roles) {
   const [role, warning] = [picker('Role', roles, visible), h('div', { role: 'status' })];
-  role.select.addEventListener('change', () => fill(warning, role.read() === 'root' && note('warn', 'This role may do everything, also change users and members.')));
-  return { content: [role.element, warning], label: 'Grant', request: () => ({ action: 'grant_role', user, role: role.read() }), outcome: 'The role was granted.' };
+  role.select.addEventListener('change', () =>
+    fill(
+      warning,
+      role.read() === 'root' &&
+        note('warn', 'This role may do everything, also change users and members.'),
+    ),
+  );
+  return {
+    content: [role.element, warning],
+    label: 'Grant',
+    request: () => ({ action: 'grant_role', user, role: role.read() }),
+    outcome: 'The role was granted.',
+  };
 }
 
 function revokeRole({ name, roles }) {
   const role = picker('Role', roles, visible);
-  return { content: role.element, label: 'Revoke', style: 'destroy', request: () => ({ action: 'revoke_role', user: name, role: role.read() }), outcome: 'The role was revoked.' };
+  return {
+    content: role.element,
+    label: 'Revoke',
+    style: 'destroy',
+    request: () => ({ action: 'revoke_role', user: name, role: role.read() }),
+    outcome: 'The role was revoked.',
+  };
 }
 
 function changePassword(user) {
-  const password = passwordInputs('Clients with the old one are locked out. A user that was added for a certificate gets no password, and the cluster does not say so.');
+  const password = passwordInputs(
+    'Clients with the old one are locked out. A user that was added for a certificate gets no password, and the cluster does not say so.',
+  );
   return {
     content: password.elements,
     label: 'Change',
@@ -148,7 +219,10 @@ export function changeRole(context, name) {
     'Grant a permission': grantPermission(role),
     'Revoke a permission': role.permissions.length > 0 && revokePermission(role),
     'Delete the role': {
-      content: note('warn', `It is taken from ${context.listing.cut ? 'at least ' : ''}${plural(holders, 'user')}.`),
+      content: note(
+        'warn',
+        `It is taken from ${context.listing.cut ? 'at least ' : ''}${plural(holders, 'user')}.`,
+      ),
       label: 'Delete',
       style: 'destroy',
       request: () => ({ action: 'delete_role', role: name }),
@@ -158,14 +232,32 @@ export function changeRole(context, name) {
 }
 
 function grantPermission({ name, permissions }) {
-  const [access, kind, key, end, area] = [menu(ACCESS), menu(SCOPES), textInput(), textInput(), h('div.stack')];
-  const drawInputs = () => fill(area, {
-    prefix: () => field('Prefix', key, 'A star is an ordinary character here. End a folder with its slash: /app also covers /apple.'),
-    key: () => field('Key', key),
-    range: () => [field('First key', key), field('End', end, 'This key is no longer in the range.')],
-    from: () => field('First key', key),
-    all: () => null,
-  }[kind.value]());
+  const [access, kind, key, end, area] = [
+    menu(ACCESS),
+    menu(SCOPES),
+    textInput(),
+    textInput(),
+    h('div.stack'),
+  ];
+  const drawInputs = () =>
+    fill(
+      area,
+      {
+        prefix: () =>
+          field(
+            'Prefix',
+            key,
+            'A star is an ordinary character here. End a folder with its slash: /app also covers /apple.',
+          ),
+        key: () => field('Key', key),
+        range: () => [
+          field('First key', key),
+          field('End', end, 'This key is no longer in the range.'),
+        ],
+        from: () => field('First key', key),
+        all: () => null,
+      }[kind.value](),
+    );
   kind.addEventListener('change', drawInputs);
   drawInputs();
   const keys = () => ({ scope: kind.value, key: newKey(key), end: newKey(end) });
@@ -173,12 +265,30 @@ function grantPermission({ name, permissions }) {
   const warning = h('div', { role: 'status' });
   function warn() {
     const [first, last] = [key, end].map((input) => btoa(fromText(input.value)));
-    const isSame = (it) => it.scope === kind.value && (it.scope === 'all' || it.key === first) && (it.scope !== 'range' || it.end.key === last);
+    const isSame = (it) =>
+      it.scope === kind.value &&
+      (it.scope === 'all' || it.key === first) &&
+      (it.scope !== 'range' || it.end.key === last);
     const old = permissions.find(isSame);
-    fill(warning, old && old.access !== access.value && note('warn', `This replaces the access “${ACCESS[old.access]}” that the role has to these keys.`));
+    fill(
+      warning,
+      old &&
+        old.access !== access.value &&
+        note(
+          'warn',
+          `This replaces the access “${ACCESS[old.access]}” that the role has to these keys.`,
+        ),
+    );
   }
   return {
-    content: h('div.stack', { oninput: warn }, field('Access', access), field('Keys', kind), area, warning),
+    content: h(
+      'div.stack',
+      { oninput: warn },
+      field('Access', access),
+      field('Keys', kind),
+      area,
+      warning,
+    ),
     label: 'Grant',
     request: () => ({ action: 'grant_permission', role: name, access: access.value, keys: keys() }),
     outcome: 'The permission was granted.',
@@ -186,12 +296,21 @@ function grantPermission({ name, permissions }) {
 }
 
 function revokePermission({ name, permissions }) {
-  const permission = picker('Permission', permissions, (it) => `${ACCESS[it.access]}: ${h('span', null, scope(it)).textContent}`);
+  const permission = picker(
+    'Permission',
+    permissions,
+    (it) => `${ACCESS[it.access]}: ${h('span', null, scope(it)).textContent}`,
+  );
   return {
     content: permission.element,
     label: 'Revoke',
     style: 'destroy',
-    request: () => ({ action: 'revoke_permission', role: name, key: permission.read().key, range_end: permission.read().range_end }),
+    request: () => ({
+      action: 'revoke_permission',
+      role: name,
+      key: permission.read().key,
+      range_end: permission.read().range_end,
+    }),
     outcome: 'The permission was revoked.',
   };
 }

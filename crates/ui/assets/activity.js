@@ -7,35 +7,67 @@ import { badge, bar, card, choice, empty, mono, note, table } from './widgets.js
 
 const ROWS = 10;
 const SLOW_ROWS = 20;
-const RANGES = 'A range counts for the key at which it begins, which need not exist: a range over all keys begins at \\x00. The requests of this page count too.';
+const RANGES =
+  'A range counts for the key at which it begins, which need not exist: a range over all keys begins at \\x00. The requests of this page count too.';
 // For each ranking: its title, the field that it sorts by, and how that is written.
-const MEASURES = { by_requests: ['Requests', 'requests', number], by_bytes: ['Bytes', 'bytes', bytes], by_time: ['Time', 'seconds', latency] };
+const MEASURES = {
+  by_requests: ['Requests', 'requests', number],
+  by_bytes: ['Bytes', 'bytes', bytes],
+  by_time: ['Time', 'seconds', latency],
+};
 
 export function activityScreen(app, signal) {
   let measure = 'by_requests';
   const member = h('select', { 'aria-label': 'Member', onchange: () => view.redraw() });
-  const titles = Object.fromEntries(Object.entries(MEASURES).map(([name, [title]]) => [name, title]));
-  const controls = h('div.row', { hidden: true }, member, choice('Rank by', titles, measure, (name) => {
-    measure = name;
-    view.redraw();
-  }));
+  const titles = Object.fromEntries(
+    Object.entries(MEASURES).map(([name, [title]]) => [name, title]),
+  );
+  const controls = h(
+    'div.row',
+    { hidden: true },
+    member,
+    choice('Rank by', titles, measure, (name) => {
+      measure = name;
+      view.redraw();
+    }),
+  );
 
   function draw({ members }) {
     const reporting = members.filter(({ busy }) => busy);
     const chosen = reporting.find(({ id }) => id === member.value);
-    refill(member, h('option', { value: '' }, 'All members'), reporting.map((other) => h('option', { value: other.id }, memberName(other))));
+    refill(
+      member,
+      h('option', { value: '' }, 'All members'),
+      reporting.map((other) => h('option', { value: other.id }, memberName(other))),
+    );
     if (member.value !== (chosen?.id ?? '')) member.value = chosen?.id ?? '';
     controls.hidden = reporting.length === 0;
     const lacking = members.filter(({ supported, error }) => !supported && !error);
-    const notes = members.filter(({ error }) => error).map((other) => note('warn', h('strong', null, `${memberName(other)}: `), other.error));
-    if (reporting.length === 0) return [notes, lacking.length > 0 && h('div.card', null, unsupported())];
+    const notes = members
+      .filter(({ error }) => error)
+      .map((other) => note('warn', h('strong', null, `${memberName(other)}: `), other.error));
+    if (reporting.length === 0)
+      return [notes, lacking.length > 0 && h('div.card', null, unsupported())];
     return [
       notes,
-      lacking.length > 0 && note('plain', `Members that run Go’s etcd, or with --enable-debug-pages=false, do not report hot spots: ${lacking.map(memberName).join(', ')}.`),
+      lacking.length > 0 &&
+        note(
+          'plain',
+          `Members that run Go’s etcd, or with --enable-debug-pages=false, do not report hot spots: ${lacking.map(memberName).join(', ')}.`,
+        ),
       report(chosen ? [chosen] : reporting, measure),
     ];
   }
-  const view = screen({ title: 'Hot spots', controls, pause: 2000, ask: () => app.api.call('busy', {}, signal), draw }, signal);
+  const view = screen(
+    {
+      title: 'Hot spots',
+      controls,
+      pause: 2000,
+      ask: () => app.api.call('busy', {}, signal),
+      draw,
+    },
+    signal,
+  );
   return view.element;
 }
 
@@ -52,61 +84,143 @@ function merge(rows, name, combine = (a, b) => a + b) {
   for (const row of rows) {
     const known = merged.get(row[name]);
     if (!known) merged.set(row[name], { ...row });
-    else for (const field of Object.keys(row)) if (field !== name) known[field] = combine(known[field], row[field]);
+    else
+      for (const field of Object.keys(row))
+        if (field !== name) known[field] = combine(known[field], row[field]);
   }
   return [...merged.values()];
 }
 
-const largest = (rows, field, count) => rows.toSorted((a, b) => b[field] - a[field]).slice(0, count);
-const nameCell = (text) => (text === '' ? h('span.muted', null, '(no prefix)') : mono(visible(text)));
-const listed = (label, columns, rows, nothing) => (rows.length > 0 ? table(label, columns, rows) : h('p.state', null, nothing));
+const largest = (rows, field, count) =>
+  rows.toSorted((a, b) => b[field] - a[field]).slice(0, count);
+const nameCell = (text) =>
+  text === '' ? h('span.muted', null, '(no prefix)') : mono(visible(text));
+const listed = (label, columns, rows, nothing) =>
+  rows.length > 0 ? table(label, columns, rows) : h('p.state', null, nothing);
 
 function report(members, measure) {
   const all = (pick) => members.flatMap(({ busy }) => pick(busy));
   const total = (field) => all((busy) => busy.total[field]).reduce((a, b) => a + b, 0);
-  const perSecond = (field) => all((busy) => busy.total[field] / Math.max(1, busy.window_seconds)).reduce((a, b) => a + b, 0);
-  const ranking = (title, part, column) => rankingCard(title, column, merge(all((busy) => busy[part][measure]), 'name'), MEASURES[measure]);
-  const slowest = members.flatMap((member) => member.busy.slowest.map((request) => ({ ...request, member })));
-  const watchers = largest(merge(all((busy) => busy.watchers), 'prefix'), 'watchers', ROWS);
+  const perSecond = (field) =>
+    all((busy) => busy.total[field] / Math.max(1, busy.window_seconds)).reduce((a, b) => a + b, 0);
+  const ranking = (title, part, column) =>
+    rankingCard(
+      title,
+      column,
+      merge(
+        all((busy) => busy[part][measure]),
+        'name',
+      ),
+      MEASURES[measure],
+    );
+  const slowest = members.flatMap((member) =>
+    member.busy.slowest.map((request) => ({ ...request, member })),
+  );
+  const watchers = largest(
+    merge(
+      all((busy) => busy.watchers),
+      'prefix',
+    ),
+    'watchers',
+    ROWS,
+  );
   // Every member knows all leases, so their counts are not added.
-  const leases = largest(merge(all((busy) => busy.leases), 'prefix', Math.max), 'leases', ROWS);
+  const leases = largest(
+    merge(
+      all((busy) => busy.leases),
+      'prefix',
+      Math.max,
+    ),
+    'leases',
+    ROWS,
+  );
   const prefix = ['Prefix', (row) => nameCell(row.prefix)];
   const count = (title, field) => [title, (row) => number(row[field]), 'number'];
   return [
     h(
       'dl.tiles',
       null,
-      tile('Requests a second', number(Math.round(perSecond('requests') * 10) / 10), `${plural(total('requests'), 'request')} in the last minute`),
-      tile('Traffic a second', bytes(perSecond('bytes')), `${bytes(total('bytes'))} in the last minute`),
-      tile('Mean duration', latency(total('seconds') / Math.max(1, total('requests'))), `${latency(total('seconds'))} in all`),
+      tile(
+        'Requests a second',
+        number(Math.round(perSecond('requests') * 10) / 10),
+        `${plural(total('requests'), 'request')} in the last minute`,
+      ),
+      tile(
+        'Traffic a second',
+        bytes(perSecond('bytes')),
+        `${bytes(total('bytes'))} in the last minute`,
+      ),
+      tile(
+        'Mean duration',
+        latency(total('seconds') / Math.max(1, total('requests'))),
+        `${latency(total('seconds'))} in all`,
+      ),
     ),
-    h('div.columns', null, ranking('Busiest keys', 'keys', 'Key'), ranking('Busiest prefixes', 'prefixes', 'Prefix'), ranking('Busiest clients', 'clients', 'Client')),
-    h('p.hint', null, RANGES),
-    card('Slowest requests', h('span.hint', null, 'Last hour'), slowTable(largest(slowest, 'seconds', SLOW_ROWS))),
     h(
       'div.columns',
       null,
-      card('Watchers by prefix', null, listed('Watchers', [prefix, count('Watchers', 'watchers')], watchers, 'No watchers.')),
-      card('Leases by prefix', null, listed('Leases', [prefix, count('Leases', 'leases'), count('Keys', 'keys')], leases, 'No keys with leases.')),
+      ranking('Busiest keys', 'keys', 'Key'),
+      ranking('Busiest prefixes', 'prefixes', 'Prefix'),
+      ranking('Busiest clients', 'clients', 'Client'),
+    ),
+    h('p.hint', null, RANGES),
+    card(
+      'Slowest requests',
+      h('span.hint', null, 'Last hour'),
+      slowTable(largest(slowest, 'seconds', SLOW_ROWS)),
+    ),
+    h(
+      'div.columns',
+      null,
+      card(
+        'Watchers by prefix',
+        null,
+        listed('Watchers', [prefix, count('Watchers', 'watchers')], watchers, 'No watchers.'),
+      ),
+      card(
+        'Leases by prefix',
+        null,
+        listed(
+          'Leases',
+          [prefix, count('Leases', 'leases'), count('Keys', 'keys')],
+          leases,
+          'No keys with leases.',
+        ),
+      ),
     ),
   ];
 }
 
 function rankingCard(title, column, entries, [heading, field, write]) {
   const rows = largest(entries, field, ROWS);
-  const columns = [[column, (row) => [nameCell(row.name), bar('accent', row[field] / rows[0][field])]], [heading, (row) => write(row[field]), 'number tight']];
-  return card(title, h('span.hint', null, 'Last minute'), h('div.ranking', null, listed(title, columns, rows, 'No requests.')));
+  const columns = [
+    [column, (row) => [nameCell(row.name), bar('accent', row[field] / rows[0][field])]],
+    [heading, (row) => write(row[field]), 'number tight'],
+  ];
+  return card(
+    title,
+    h('span.hint', null, 'Last minute'),
+    h('div.ranking', null, listed(title, columns, rows, 'No requests.')),
+  );
 }
 
 function slowTable(requests) {
-  const range = ({ key, range_end: end }) => [mono(visible(key)), end && [h('span.muted', null, ' to '), mono(visible(end))]];
-  return listed('Slowest requests', [
-    ['Duration', (request) => latency(request.seconds), 'number tight'],
-    ['Method', (request) => request.method, 'tight'],
-    ['Key', (request) => h('span', null, range(request))],
-    ['Client', ({ user, client }) => mono(visible(user ? `${user}@${client}` : client))],
-    ['Member', (request) => h('bdi', null, memberName(request.member))],
-    ['Result', ({ result }) => badge(result, result === 'OK' ? 'plain' : 'bad'), 'tight'],
-    ['At', (request) => new Date(request.time).toLocaleTimeString('en-GB'), 'number tight'],
-  ], requests, 'No requests.');
+  const range = ({ key, range_end: end }) => [
+    mono(visible(key)),
+    end && [h('span.muted', null, ' to '), mono(visible(end))],
+  ];
+  return listed(
+    'Slowest requests',
+    [
+      ['Duration', (request) => latency(request.seconds), 'number tight'],
+      ['Method', (request) => request.method, 'tight'],
+      ['Key', (request) => h('span', null, range(request))],
+      ['Client', ({ user, client }) => mono(visible(user ? `${user}@${client}` : client))],
+      ['Member', (request) => h('bdi', null, memberName(request.member))],
+      ['Result', ({ result }) => badge(result, result === 'OK' ? 'plain' : 'bad'), 'tight'],
+      ['At', (request) => new Date(request.time).toLocaleTimeString('en-GB'), 'number tight'],
+    ],
+    requests,
+    'No requests.',
+  );
 }

@@ -7,8 +7,14 @@ export class ApiError extends Error {
   }
 }
 
-const GONE = { code: 'gone', message: 'etcdctl ui does not answer. If it has stopped, start it again and open its new link.' };
-const BROKEN = { code: 'broken', message: 'The connection to etcdctl ui broke before its answer was complete.' };
+const GONE = {
+  code: 'gone',
+  message: 'etcdctl ui does not answer. If it has stopped, start it again and open its new link.',
+};
+const BROKEN = {
+  code: 'broken',
+  message: 'The connection to etcdctl ui broke before its answer was complete.',
+};
 
 // Gives the errors of the network a sentence for the user. An abort stays what it is.
 async function explained(promise, explanation) {
@@ -31,7 +37,11 @@ export class Api {
     const isFile = body instanceof Blob;
     const request = fetch(`api/${route}`, {
       method: 'POST',
-      headers: { 'Authorization': `Bearer ${this.#token}`, 'Content-Type': isFile ? 'application/octet-stream' : 'application/json', ...headers },
+      headers: {
+        'Authorization': `Bearer ${this.#token}`,
+        'Content-Type': isFile ? 'application/octet-stream' : 'application/json',
+        ...headers,
+      },
       body: isFile ? body : JSON.stringify(body),
       signal,
     });
@@ -47,7 +57,7 @@ export class Api {
   }
 
   // Yields the objects of a stream, and throws its error.
-  async* stream(route, body, options) {
+  async *stream(route, body, options) {
     const response = await this.#post(route, body, options);
     let rest = '';
     for await (const text of chunks(response.body.pipeThrough(new TextDecoderStream()))) {

@@ -9,8 +9,10 @@ import { disarm } from './upkeep.js';
 import { badge, card, mono, note, table } from './widgets.js';
 
 const ALARMS = {
-  NOSPACE: 'The database has reached its quota, and the cluster refuses new data. Compact and defragment it or raise the quota, then disarm the alarm with etcdctl alarm disarm. The screen Usage shows what fills it.',
-  CORRUPT: 'The member’s data differs from that of the others. Replace the member, then run etcdctl alarm disarm.',
+  NOSPACE:
+    'The database has reached its quota, and the cluster refuses new data. Compact and defragment it or raise the quota, then disarm the alarm with etcdctl alarm disarm. The screen Usage shows what fills it.',
+  CORRUPT:
+    'The member’s data differs from that of the others. Replace the member, then run etcdctl alarm disarm.',
 };
 
 const answering = ({ members }) => members.filter((member) => member.status);
@@ -22,15 +24,25 @@ export function clusterScreen(app, signal) {
     const [word] = health(cluster);
     if (spoken.textContent !== `Cluster: ${word}`) spoken.textContent = `Cluster: ${word}`;
     return [
-      cluster.error && note('bad', answering(cluster).length === 0 && h('strong', null, 'No member answers. '), cluster.error),
+      cluster.error &&
+        note(
+          'bad',
+          answering(cluster).length === 0 && h('strong', null, 'No member answers. '),
+          cluster.error,
+        ),
       cluster.alarms.map((alarm) => alarmNote(app, alarm, cluster)),
       tiles(cluster),
-      card('Members', cluster.cluster_id && h('span.hint', null, 'Cluster ', mono(cluster.cluster_id)), membersTable(cluster, traffic)),
+      card(
+        'Members',
+        cluster.cluster_id && h('span.hint', null, 'Cluster ', mono(cluster.cluster_id)),
+        membersTable(cluster, traffic),
+      ),
       trafficCard(traffic),
       cluster.database && databaseCard(app, cluster.database),
     ];
   }
-  const ask = () => Promise.all(['cluster', 'traffic'].map((route) => app.api.call(route, {}, signal)));
+  const ask = () =>
+    Promise.all(['cluster', 'traffic'].map((route) => app.api.call(route, {}, signal)));
   return screen({ title: 'Cluster', controls: spoken, pause: 1000, ask, draw }, signal).element;
 }
 
@@ -48,8 +60,19 @@ function nameOf(id, { members }) {
 }
 
 function alarmNote(app, { member, alarm }, cluster) {
-  const element = note('bad', h('strong', null, `Alarm ${alarm} on `, h('bdi', null, nameOf(member, cluster)), '. '), ALARMS[alarm]);
-  if (app.canWrite && alarm === 'NOSPACE') element.append(h('button', { type: 'button', 'data-id': `disarm ${member}`, onclick: () => disarm(app, member) }, 'Disarm'));
+  const element = note(
+    'bad',
+    h('strong', null, `Alarm ${alarm} on `, h('bdi', null, nameOf(member, cluster)), '. '),
+    ALARMS[alarm],
+  );
+  if (app.canWrite && alarm === 'NOSPACE')
+    element.append(
+      h(
+        'button',
+        { type: 'button', 'data-id': `disarm ${member}`, onclick: () => disarm(app, member) },
+        'Disarm',
+      ),
+    );
   return element;
 }
 
@@ -60,10 +83,22 @@ function tiles(cluster) {
   return h(
     'dl.tiles',
     null,
-    tile('Health', h(`span.toned.${tone}`, null, word), `${answering(cluster).length} of ${members.length} answering`),
-    tile('Leader', leader ? h('bdi', null, nameOf(leader, cluster)) : 'None', term && `Term ${number(term)}`),
+    tile(
+      'Health',
+      h(`span.toned.${tone}`, null, word),
+      `${answering(cluster).length} of ${members.length} answering`,
+    ),
+    tile(
+      'Leader',
+      leader ? h('bdi', null, nameOf(leader, cluster)) : 'None',
+      term && `Term ${number(term)}`,
+    ),
     tile('Revision', revision ? number(revision) : 'Unknown', 'Rises with each write'),
-    tile('Alarms', alarms.length || (answering(cluster).length === 0 ? 'Unknown' : 'None'), [...new Set(alarms.map(({ alarm }) => alarm))].join(', ')),
+    tile(
+      'Alarms',
+      alarms.length || (answering(cluster).length === 0 ? 'Unknown' : 'None'),
+      [...new Set(alarms.map(({ alarm }) => alarm))].join(', '),
+    ),
   );
 }
 
@@ -77,16 +112,46 @@ function membersTable({ members, leader, alarms }, { quorate }) {
   const status = (cell) => (member) => (member.status && !member.error ? cell(member.status) : '–');
   const address = (member) => [
     mono(visible(member.client_urls.join('\n')) || 'Not started'),
-    [member.error, ...(member.status?.errors ?? [])].filter(Boolean).map((text) => h('p.hint.toned.bad', null, text)),
+    [member.error, ...(member.status?.errors ?? [])]
+      .filter(Boolean)
+      .map((text) => h('p.hint.toned.bad', null, text)),
   ];
-  const badges = (member) => h('div.row', null, role(member, leader), alarms.filter((alarm) => alarm.member === member.id).map(({ alarm }) => badge(alarm, 'bad')));
-  return table('Members', [
-    ['Name', (member) => [h('strong', null, h('bdi', null, memberName(member))), h('p.hint.wide-only', null, member.id)]],
-    ['Role', badges],
-    ['Client address', address, 'address'],
-    ['Version', (member) => status(({ version }) => [version, quorate.includes(member.id) && [' ', badge('quorate')]])(member), 'wide-only'],
-    ['Database', status(({ db_size: size }) => bytes(size)), 'number'],
-    ['Applied index', status(({ raft_applied_index: index }) => number(index)), 'number wide-only'],
-    ['Answers in', status(({ latency_ms: time }) => latency(time / 1000)), 'number wide-only'],
-  ], members.toSorted((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true })));
+  const badges = (member) =>
+    h(
+      'div.row',
+      null,
+      role(member, leader),
+      alarms.filter((alarm) => alarm.member === member.id).map(({ alarm }) => badge(alarm, 'bad')),
+    );
+  return table(
+    'Members',
+    [
+      [
+        'Name',
+        (member) => [
+          h('strong', null, h('bdi', null, memberName(member))),
+          h('p.hint.wide-only', null, member.id),
+        ],
+      ],
+      ['Role', badges],
+      ['Client address', address, 'address'],
+      [
+        'Version',
+        (member) =>
+          status(({ version }) => [
+            version,
+            quorate.includes(member.id) && [' ', badge('quorate')],
+          ])(member),
+        'wide-only',
+      ],
+      ['Database', status(({ db_size: size }) => bytes(size)), 'number'],
+      [
+        'Applied index',
+        status(({ raft_applied_index: index }) => number(index)),
+        'number wide-only',
+      ],
+      ['Answers in', status(({ latency_ms: time }) => latency(time / 1000)), 'number wide-only'],
+    ],
+    members.toSorted((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true })),
+  );
 }

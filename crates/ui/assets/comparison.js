@@ -16,8 +16,17 @@ export function compareValues(old, now, reveal) {
   const rows = diffLines(splitLines(old.content), splitLines(now.content));
   const isCut = old.cut || now.cut;
   if (rows.every((row) => row.change === 'same')) {
-    if (isCut) return note('plain', 'The beginnings are the same. The values are too large to compare in full.');
-    return note('plain', old.source === now.source ? 'The values read the same.' : 'The values differ only in white space.');
+    if (isCut)
+      return note(
+        'plain',
+        'The beginnings are the same. The values are too large to compare in full.',
+      );
+    return note(
+      'plain',
+      old.source === now.source
+        ? 'The values read the same.'
+        : 'The values differ only in white space.',
+    );
   }
   pairUp(rows);
   return [
@@ -48,7 +57,9 @@ function pairUp(rows) {
 function fold(rows) {
   const shown = [];
   rows.forEach((row, index) => {
-    const isNear = rows.slice(Math.max(0, index - CONTEXT), index + CONTEXT + 1).some(({ change }) => change !== 'same');
+    const isNear = rows
+      .slice(Math.max(0, index - CONTEXT), index + CONTEXT + 1)
+      .some(({ change }) => change !== 'same');
     if (isNear) shown.push(row);
     else if (shown.at(-1)?.folded) shown.at(-1).folded += 1;
     else shown.push({ folded: 1, text: '' });
@@ -58,8 +69,15 @@ function fold(rows) {
 
 function draw(row, kind) {
   if (row.folded) return h('div.line.folded', null, plural(row.folded, 'unchanged line'));
-  const content = row.partner === undefined ? highlight(row.text, kind) : markChange(row.text, row.partner);
-  return h(`div.line.${row.change}`, null, gutter(row.before), gutter(row.after), h(TAGS[row.change], null, content));
+  const content =
+    row.partner === undefined ? highlight(row.text, kind) : markChange(row.text, row.partner);
+  return h(
+    `div.line.${row.change}`,
+    null,
+    gutter(row.before),
+    gutter(row.after),
+    h(TAGS[row.change], null, content),
+  );
 }
 
 // Marks the words of `text` between the beginning and the end that it shares with `partner`.

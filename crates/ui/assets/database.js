@@ -15,14 +15,46 @@ export function databaseCard(app, { size, in_use: inUse, quota, samples, forecas
   const usage = h(
     'div.stack',
     null,
-    h('p', null, h('span.tile-value', null, bytes(size)), h('span.muted', null, quota ? ` of ${bytes(quota)} (${share > 1 ? 'above the quota' : percent(share)})` : ' (the members do not report their quota)')),
+    h(
+      'p',
+      null,
+      h('span.tile-value', null, bytes(size)),
+      h(
+        'span.muted',
+        null,
+        quota
+          ? ` of ${bytes(quota)} (${share > 1 ? 'above the quota' : percent(share)})`
+          : ' (the members do not report their quota)',
+      ),
+    ),
     quota ? bar(tone, share, inUse / quota) : null,
     facts(['In use', bytes(inUse)], ['Defragmenting would free', bytes(Math.max(0, size - inUse))]),
-    facts(['Forecast', h(isSoon ? 'span.toned.warn' : 'span', null, forecastText(forecast, share))]),
-    h('div.row', null, app.canWrite && [button('Compact', () => compact(app)), button('Defragment', () => defragment(app))], h('a', { href: '#/usage' }, 'What fills it')),
+    facts([
+      'Forecast',
+      h(isSoon ? 'span.toned.warn' : 'span', null, forecastText(forecast, share)),
+    ]),
+    h(
+      'div.row',
+      null,
+      app.canWrite && [
+        button('Compact', () => compact(app)),
+        button('Defragment', () => defragment(app)),
+      ],
+      h('a', { href: '#/usage' }, 'What fills it'),
+    ),
   );
-  const sizes = chart({ title: 'Size', points: samples, lines: { size: 'File', in_use: 'In use' }, write: bytes, least: 1000 });
-  return card('Database', h('span.hint', null, 'The largest among the members'), h('div.database.halves', null, usage, sizes));
+  const sizes = chart({
+    title: 'Size',
+    points: samples,
+    lines: { size: 'File', in_use: 'In use' },
+    write: bytes,
+    least: 1000,
+  });
+  return card(
+    'Database',
+    h('span.hint', null, 'The largest among the members'),
+    h('div.database.halves', null, usage, sizes),
+  );
 }
 
 function forecastText(forecast, share) {

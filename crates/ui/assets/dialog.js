@@ -23,7 +23,13 @@ export class Dialog {
       if (this.#action) this.run(this.#action);
     };
     const body = h('div.dialog-body.stack', null, content, this.#problem);
-    const form = h('form', { onsubmit }, h('h2', { id: 'dialog-title' }, title), body, h('div.dialog-foot.row', null, this.#cancel, this.#submit));
+    const form = h(
+      'form',
+      { onsubmit },
+      h('h2', { id: 'dialog-title' }, title),
+      body,
+      h('div.dialog-foot.row', null, this.#cancel, this.#submit),
+    );
     const opener = document.activeElement.dataset.id;
     const oncancel = (event) => {
       // A file input sends the same event when its chooser is dismissed.
@@ -37,7 +43,9 @@ export class Dialog {
       this.#element.remove();
       // A live update may have replaced the button that opened the dialog, or removed it.
       if (document.activeElement !== document.body) return;
-      (document.querySelector(`[data-id="${CSS.escape(opener)}"]`) ?? document.querySelector('h1'))?.focus();
+      (
+        document.querySelector(`[data-id="${CSS.escape(opener)}"]`) ?? document.querySelector('h1')
+      )?.focus();
     };
     this.#element = h('dialog', { 'aria-labelledby': 'dialog-title', oncancel, onclose }, form);
     document.body.appendChild(this.#element).showModal();
@@ -68,7 +76,9 @@ export class Dialog {
   // Makes the first Escape warn instead of closing the dialog, while `hasEdit` returns true.
   protect(hasEdit) {
     this.#hasEdit = hasEdit;
-    this.#element.addEventListener('input', () => this.#problem.querySelector('.unsaved')?.remove());
+    this.#element.addEventListener('input', () =>
+      this.#problem.querySelector('.unsaved')?.remove(),
+    );
   }
 
   // Adds content after that of the constructor.
@@ -84,7 +94,8 @@ export class Dialog {
     try {
       await action();
     } catch (error) {
-      if (error.name !== 'AbortError') fill(this.#problem, failure(error)).scrollIntoView({ block: 'nearest' });
+      if (error.name !== 'AbortError')
+        fill(this.#problem, failure(error)).scrollIntoView({ block: 'nearest' });
     }
     this.#setBusy(false);
   }

@@ -42,7 +42,9 @@ function shortestEdit(a, b) {
 // The better way to extend the paths of the last round to one with `i` removals.
 function step(last, i) {
   const isAddition = i === 0 || (i < last.length && last[i - 1] < last[i]);
-  return isAddition ? { change: 'added', x: last[i], from: i } : { change: 'removed', x: last[i - 1] + 1, from: i - 1 };
+  return isAddition
+    ? { change: 'added', x: last[i], from: i }
+    : { change: 'removed', x: last[i - 1] + 1, from: i - 1 };
 }
 
 function trace(rounds, removals) {

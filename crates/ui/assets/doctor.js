@@ -5,17 +5,34 @@ import { plural, visible } from './format.js';
 import { frame } from './screen.js';
 import { badge, button, card, copyButton, empty, failure, note, table } from './widgets.js';
 
-const SEVERITIES = { critical: ['Critical', 'bad'], warning: ['Warning', 'warn'], info: ['Info', 'plain'] };
+const SEVERITIES = {
+  critical: ['Critical', 'bad'],
+  warning: ['Warning', 'warn'],
+  info: ['Info', 'plain'],
+};
 
 // This screen keeps its report while others are shown.
 export function doctorScreen(app) {
-  const about = 'The checks of etcdctl doctor only read. To compare hashes, each member reads its whole database, unless that is large.';
-  const content = h('div.cards', null, h('div.card', null, empty('Look for problems in the cluster', about)));
+  const about =
+    'The checks of etcdctl doctor only read. To compare hashes, each member reads its whole database, unless that is large.';
+  const content = h(
+    'div.cards',
+    null,
+    h('div.card', null, empty('Look for problems in the cluster', about)),
+  );
   const start = button('Examine', run, 'primary');
   async function run() {
     if (start.ariaDisabled === 'true') return;
     start.ariaDisabled = 'true';
-    fill(content, h('div.card.state', null, h('p', { role: 'status' }, 'Examining the cluster…'), h('progress', { 'aria-label': 'Progress' })));
+    fill(
+      content,
+      h(
+        'div.card.state',
+        null,
+        h('p', { role: 'status' }, 'Examining the cluster…'),
+        h('progress', { 'aria-label': 'Progress' }),
+      ),
+    );
     try {
       fill(content, report(app, await app.api.call('doctor')));
     } catch (error) {
@@ -27,20 +44,45 @@ export function doctorScreen(app) {
 }
 
 function report(app, { findings, not_checked: missing, passed }) {
-  const isWell = missing.every(({ skipped }) => skipped) && findings.every(({ severity }) => severity === 'info');
+  const isWell =
+    missing.every(({ skipped }) => skipped) &&
+    findings.every(({ severity }) => severity === 'info');
   const counts = `${findings.length > 0 ? plural(findings.length, 'finding') : 'No findings'} at ${new Date().toLocaleTimeString('en-GB')}. `;
-  const summary = note(isWell ? 'good' : 'warn', h('strong', null, counts), passed.length > 0 && `Passed: ${passed.join(', ')}.`);
+  const summary = note(
+    isWell ? 'good' : 'warn',
+    h('strong', null, counts),
+    passed.length > 0 && `Passed: ${passed.join(', ')}.`,
+  );
   summary.role = 'status';
-  const columns = [['Check', ({ check }) => check, 'tight'], ['Why not', ({ reason }) => h('bdi', null, visible(reason))]];
-  return [summary, findings.map((finding) => findingCard(app, finding)), missing.length > 0 && card('Not checked', null, table('Not checked', columns, missing))];
+  const columns = [
+    ['Check', ({ check }) => check, 'tight'],
+    ['Why not', ({ reason }) => h('bdi', null, visible(reason))],
+  ];
+  return [
+    summary,
+    findings.map((finding) => findingCard(app, finding)),
+    missing.length > 0 && card('Not checked', null, table('Not checked', columns, missing)),
+  ];
 }
 
 function findingCard(app, { check, severity, summary, evidence, remedy }) {
   return h(
     'article.card.finding.stack',
     null,
-    h('div.row', null, badge(...SEVERITIES[severity]), h('h2', null, visible(summary)), h('span.hint.push', null, check)),
+    h(
+      'div.row',
+      null,
+      badge(...SEVERITIES[severity]),
+      h('h2', null, visible(summary)),
+      h('span.hint.push', null, check),
+    ),
     evidence && h('p.mono.muted', null, visible(evidence)),
-    remedy && h('div.remedy', null, h('p.mono', null, visible(remedy)), copyButton(app, 'Copy', () => remedy, 'small')),
+    remedy &&
+      h(
+        'div.remedy',
+        null,
+        h('p.mono', null, visible(remedy)),
+        copyButton(app, 'Copy', () => remedy, 'small'),
+      ),
   );
 }

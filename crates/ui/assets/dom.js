@@ -42,7 +42,8 @@ export function fill(element, ...children) {
 export function refill(element, ...children) {
   const focused = element.contains(document.activeElement) && document.activeElement.dataset.id;
   patchChildren(element, fill(element.cloneNode(false), ...children));
-  if (focused) element.querySelector(`[data-id="${CSS.escape(focused)}"]`)?.focus({ preventScroll: true });
+  if (focused)
+    element.querySelector(`[data-id="${CSS.escape(focused)}"]`)?.focus({ preventScroll: true });
 }
 
 function patchChildren(parent, model) {
@@ -53,12 +54,14 @@ function patchChildren(parent, model) {
 
 function patch(old, node) {
   if (old.isEqualNode(node)) return;
-  const isAlike = old instanceof Element && old.nodeName === node.nodeName && old.dataset.id === node.dataset.id;
+  const isAlike =
+    old instanceof Element && old.nodeName === node.nodeName && old.dataset.id === node.dataset.id;
   if (!isAlike || old.nodeName === 'INPUT') {
     old.replaceWith(node);
     return;
   }
-  for (const name of old.getAttributeNames()) if (!node.hasAttribute(name)) old.removeAttribute(name);
+  for (const name of old.getAttributeNames())
+    if (!node.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of node.attributes) {
     // The content security policy forbids the attribute `style`, but not the property.
     if (name === 'style') old.style.cssText = value;
@@ -73,4 +76,9 @@ export function svg(tag, attributes, ...children) {
   return fill(element, children);
 }
 
-export const icon = (name) => svg('svg', { class: `icon icon-${name}`, viewBox: '0 0 16 16', 'aria-hidden': true }, svg('path', { d: ICONS[name] }));
+export const icon = (name) =>
+  svg(
+    'svg',
+    { class: `icon icon-${name}`, viewBox: '0 0 16 16', 'aria-hidden': true },
+    svg('path', { d: ICONS[name] }),
+  );

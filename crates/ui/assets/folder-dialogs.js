@@ -56,11 +56,22 @@ class FolderDialog {
   async #preview() {
     const { request, verb, style, apply } = this.#options;
     const [route, body, headers] = request();
-    const preview = await this.#follow(route, body, { headers, signal: this.#newPreview() }, 'preview');
+    const preview = await this.#follow(
+      route,
+      body,
+      { headers, signal: this.#newPreview() },
+      'preview',
+    );
     const offer = (onConflict) => {
       const count = preview.keys - (onConflict === 'skip' ? preview.counts.conflict : 0);
-      const action = apply ? () => apply(preview, this.#dialog, this.#area) : () => this.#apply(preview, onConflict);
-      this.#dialog.offer(`${verb} ${plural(count, 'key')}`, onConflict && count > 0 ? action : null, onConflict === 'overwrite' ? 'destroy' : style);
+      const action = apply
+        ? () => apply(preview, this.#dialog, this.#area)
+        : () => this.#apply(preview, onConflict);
+      this.#dialog.offer(
+        `${verb} ${plural(count, 'key')}`,
+        onConflict && count > 0 ? action : null,
+        onConflict === 'overwrite' ? 'destroy' : style,
+      );
     };
     fill(this.#area, previewView(preview, offer));
     offer(preview.counts.conflict > 0 ? null : 'stop');
@@ -73,9 +84,15 @@ class FolderDialog {
     dialog.stopWith(() => this.#app.api.call('cancel', { plan }).catch(() => dialog.close()));
     let outcome;
     try {
-      outcome = await this.#follow('apply', { plan, on_conflict: onConflict }, { signal: dialog.signal }, 'check');
+      outcome = await this.#follow(
+        'apply',
+        { plan, on_conflict: onConflict },
+        { signal: dialog.signal },
+        'check',
+      );
     } catch (error) {
-      if (error.code === 'broken') error.message += ' Some keys may have been written: a new preview shows what is left.';
+      if (error.code === 'broken')
+        error.message += ' Some keys may have been written: a new preview shows what is left.';
       throw error;
     } finally {
       dialog.stopWith(null);
@@ -91,8 +108,10 @@ class FolderDialog {
   }
 }
 
-const folderName = (prefix) => h('p', null, prefix === '' ? 'All keys of the cluster' : mono(shortText(prefix)));
-const folderInput = (attributes) => h('input', { type: 'text', spellcheck: 'false', autocomplete: 'off', ...attributes });
+const folderName = (prefix) =>
+  h('p', null, prefix === '' ? 'All keys of the cluster' : mono(shortText(prefix)));
+const folderInput = (attributes) =>
+  h('input', { type: 'text', spellcheck: 'false', autocomplete: 'off', ...attributes });
 // Without its slash, the folder `/b` would turn `/a/x` into `/bx`.
 const readFolder = (input) => fromText(input.value).replace(/(?<!\/)$/, '/');
 
@@ -105,8 +124,13 @@ export function transferFolder(app, operation, prefix) {
     title: `${verb} folder`,
     content: [folderName(prefix), field('To folder', target)],
     inputs: [target],
-    request: () => ['preview', { operation, source: btoa(prefix), target: btoa(readFolder(target)) }],
-    ondone: () => { location.hash = link('folder', readFolder(target)); },
+    request: () => [
+      'preview',
+      { operation, source: btoa(prefix), target: btoa(readFolder(target)) },
+    ],
+    ondone: () => {
+      location.hash = link('folder', readFolder(target));
+    },
   });
   target.select();
 }
@@ -123,16 +147,33 @@ export function deleteFolder(app, prefix) {
 
 export function importFolder(app, prefix) {
   const file = h('input', { type: 'file', required: true });
-  const target = folderInput({ placeholder: 'Where the keys were exported from', value: toText(prefix) });
+  const target = folderInput({
+    placeholder: 'Where the keys were exported from',
+    value: toText(prefix),
+  });
   function request() {
     const [chosen] = file.files;
-    if (chosen.size > IMPORT_MAX) throw new Error(`The file has ${bytes(chosen.size)}, but the limit is ${bytes(IMPORT_MAX)}. Export and import smaller folders.`);
-    return ['preview-import', chosen, target.value === '' ? {} : { 'X-Target': btoa(readFolder(target)) }];
+    if (chosen.size > IMPORT_MAX)
+      throw new Error(
+        `The file has ${bytes(chosen.size)}, but the limit is ${bytes(IMPORT_MAX)}. Export and import smaller folders.`,
+      );
+    return [
+      'preview-import',
+      chosen,
+      target.value === '' ? {} : { 'X-Target': btoa(readFolder(target)) },
+    ];
   }
   new FolderDialog(app, {
     verb: 'Import',
     title: 'Import keys',
-    content: [field('Exported file', file), field('Into folder', target, 'This replaces the folder that was exported. Leave it empty to keep the keys’ names.')],
+    content: [
+      field('Exported file', file),
+      field(
+        'Into folder',
+        target,
+        'This replaces the folder that was exported. Leave it empty to keep the keys’ names.',
+      ),
+    ],
     inputs: [file, target],
     request,
   });
@@ -146,10 +187,13 @@ export function exportFolder(app, prefix) {
     // The file has one key a line.
     let lines = 0;
     function onchunk(chunk) {
-      for (let at = chunk.indexOf(NEWLINE); at >= 0; at = chunk.indexOf(NEWLINE, at + 1)) lines += 1;
+      for (let at = chunk.indexOf(NEWLINE); at >= 0; at = chunk.indexOf(NEWLINE, at + 1))
+        lines += 1;
       progress.show({ phase: 'export', done: Math.min(lines, keys), total: keys });
     }
-    await app.api.save('export', { prefix: btoa(prefix), revision }, name, { signal: dialog.signal, onchunk }).finally(() => fill(area));
+    await app.api
+      .save('export', { prefix: btoa(prefix), revision }, name, { signal: dialog.signal, onchunk })
+      .finally(() => fill(area));
     dialog.close();
     app.announce(`Exported ${plural(keys, 'key')} to ${name}.`);
   }

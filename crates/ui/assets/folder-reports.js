@@ -12,11 +12,20 @@ const ACTIONS = {
   delete: ['Delete', 'bad'],
   export: ['Export', 'plain'],
 };
-const PHASES = { preview: 'Reading the keys', check: 'Checking that nothing has changed', write: 'Writing', export: 'Exporting', usage: 'Reading the keys' };
+const PHASES = {
+  preview: 'Reading the keys',
+  check: 'Checking that nothing has changed',
+  write: 'Writing',
+  export: 'Exporting',
+  usage: 'Reading the keys',
+};
 const TONES = { done: 'good', conflict: 'warn', cancelled: 'warn', failed: 'bad' };
 
 export function progressView(firstPhase) {
-  const [phaseText, count] = [h('span', { role: 'status' }, PHASES[firstPhase]), h('span.muted.push.number')];
+  const [phaseText, count] = [
+    h('span', { role: 'status' }, PHASES[firstPhase]),
+    h('span.muted.push.number'),
+  ];
   const bar = h('progress', { 'aria-label': 'Progress' });
   function show({ phase, done, total }) {
     if (phaseText.textContent !== PHASES[phase]) fill(phaseText, PHASES[phase]);
@@ -28,8 +37,14 @@ export function progressView(firstPhase) {
 
 // A scrolling table of the first `items` of `total`.
 function sample(label, columns, items, total) {
-  const rest = total > items.length && h('p.aside', null, `and ${number(total - items.length)} more`);
-  return h('div.sample.boxed', { role: 'region', 'aria-label': label, tabindex: 0 }, table(label, columns, items), rest);
+  const rest =
+    total > items.length && h('p.aside', null, `and ${number(total - items.length)} more`);
+  return h(
+    'div.sample.boxed',
+    { role: 'region', 'aria-label': label, tabindex: 0 },
+    table(label, columns, items),
+    rest,
+  );
 }
 
 // `onchoose` gets `skip` or `overwrite` when the user decides about the conflicts.
@@ -42,13 +57,31 @@ export function previewView(preview, onchoose) {
     ...(hasTargets ? [['Becomes', (item) => mono((item.target ?? item).text)]] : []),
     ['Action', (item) => badge(...ACTIONS[item.action]), 'tight'],
   ];
-  const totals = Object.entries(counts).filter(([, count]) => count > 0).map(([action, count]) => badge(`${ACTIONS[action][0]}: ${number(count)}`, ACTIONS[action][1]));
+  const totals = Object.entries(counts)
+    .filter(([, count]) => count > 0)
+    .map(([action, count]) => badge(`${ACTIONS[action][0]}: ${number(count)}`, ACTIONS[action][1]));
   return [
-    h('div.row', { role: 'status' }, h('h3', null, `${plural(keys, 'key')} at revision ${revision}`), h('div.row.push', null, totals)),
+    h(
+      'div.row',
+      { role: 'status' },
+      h('h3', null, `${plural(keys, 'key')} at revision ${revision}`),
+      h('div.row.push', null, totals),
+    ),
     preview.notes.map((text) => note(counts.conflict > 0 ? 'warn' : 'plain', text)),
     counts.conflict > 0 && [
-      sample('Conflicts', [['Conflicting key', (item) => mono((item.target ?? item).text)]], preview.conflicts, counts.conflict),
-      choice('What happens to conflicts', { skip: 'Keep their current values', overwrite: 'Overwrite them' }, null, onchoose, 'options'),
+      sample(
+        'Conflicts',
+        [['Conflicting key', (item) => mono((item.target ?? item).text)]],
+        preview.conflicts,
+        counts.conflict,
+      ),
+      choice(
+        'What happens to conflicts',
+        { skip: 'Keep their current values', overwrite: 'Overwrite them' },
+        null,
+        onchoose,
+        'options',
+      ),
     ],
     sample('Preview', columns, preview.sample, keys),
   ];
@@ -57,5 +90,9 @@ export function previewView(preview, onchoose) {
 export function outcomeView({ state, message, changed }) {
   const summary = note(TONES[state], message);
   summary.role = 'alert';
-  return [summary, changed.length > 0 && sample('Changed keys', [['Changed since the preview', (key) => mono(key.text)]], changed, 0)];
+  return [
+    summary,
+    changed.length > 0 &&
+      sample('Changed keys', [['Changed since the preview', (key) => mono(key.text)]], changed, 0),
+  ];
 }

@@ -37,13 +37,32 @@ export function folderView(app, prefix, signal) {
     load();
   }
   async function showSizes() {
-    const usage = await measure(app, { prefix: btoa(prefix), depth: prefix === '' ? 2 : 1, limit: MORE_ROWS }, sizes, newMeasurement());
+    const usage = await measure(
+      app,
+      { prefix: btoa(prefix), depth: prefix === '' ? 2 : 1, limit: MORE_ROWS },
+      sizes,
+      newMeasurement(),
+    );
     if (!usage) return;
     const { element, order } = ranking(usage, prefix);
     const total = `${bytes(usage.total.bytes)} in ${plural(usage.total.keys, 'key')} at revision ${usage.revision}`;
-    fill(sizes, h('div.row', null, h('h2', null, 'Largest entries'), h('span.muted', null, total), h('div.push', null, order)), h('div.boxed', null, element));
+    fill(
+      sizes,
+      h(
+        'div.row',
+        null,
+        h('h2', null, 'Largest entries'),
+        h('span.muted', null, total),
+        h('div.push', null, order),
+      ),
+      h('div.boxed', null, element),
+    );
   }
-  const drawChanges = () => refill(changes, changesView(app.live.recent.filter(({ key }) => key.startsWith(prefix)).slice(0, ROWS)));
+  const drawChanges = () =>
+    refill(
+      changes,
+      changesView(app.live.recent.filter(({ key }) => key.startsWith(prefix)).slice(0, ROWS)),
+    );
   function update() {
     drawChanges();
     reload();
@@ -62,18 +81,37 @@ export function folderView(app, prefix, signal) {
     'div.row',
     null,
     app.canWrite && button('New key', () => createKey(app, prefix)),
-    app.canWrite && prefix !== '' && [button('Copy', () => transferFolder(app, 'copy', prefix)), button('Rename', () => transferFolder(app, 'rename', prefix))],
+    app.canWrite &&
+      prefix !== '' && [
+        button('Copy', () => transferFolder(app, 'copy', prefix)),
+        button('Rename', () => transferFolder(app, 'rename', prefix)),
+      ],
     button('Export', () => exportFolder(app, prefix)),
     app.canWrite && button('Import', () => importFolder(app, prefix)),
     app.canWrite && prefix !== '' && button('Delete', () => deleteFolder(app, prefix), 'danger'),
   );
-  app.live.on('changes', (list) => list.some(({ key }) => key.startsWith(prefix)) && update(), signal);
+  app.live.on(
+    'changes',
+    (list) => list.some(({ key }) => key.startsWith(prefix)) && update(),
+    signal,
+  );
   app.live.on('reset', update, signal);
   update();
   return [
     heading(prefix, actions),
     sizes,
-    h('div.row', null, h('h2', null, 'Contents'), h('div.row.push', null, counted, button('Count all keys', count, 'small'), button('Show sizes', showSizes, 'small'))),
+    h(
+      'div.row',
+      null,
+      h('h2', null, 'Contents'),
+      h(
+        'div.row.push',
+        null,
+        counted,
+        button('Count all keys', count, 'small'),
+        button('Show sizes', showSizes, 'small'),
+      ),
+    ),
     contents,
     h('h2', null, 'Recent changes'),
     changes,
@@ -102,19 +140,34 @@ async function list(api, prefix, count, signal) {
 }
 
 function contentsView({ entries, cursor }, prefix, showMore) {
-  if (entries.length === 0 && !cursor) return empty(prefix === '' ? 'Nothing here yet' : 'This folder has no keys', 'A folder is the part of a key’s name up to a slash.');
+  if (entries.length === 0 && !cursor)
+    return empty(
+      prefix === '' ? 'Nothing here yet' : 'This folder has no keys',
+      'A folder is the part of a key’s name up to a slash.',
+    );
   const columns = [
-    ['Name', (entry) => entryLink(entry.folder ? 'folder' : 'key', atob(entry.key), entry.name || entry.text)],
+    [
+      'Name',
+      (entry) =>
+        entryLink(entry.folder ? 'folder' : 'key', atob(entry.key), entry.name || entry.text),
+    ],
     ['Version', (entry) => entry.version && number(entry.version), 'number tight'],
     ['Revision', (entry) => entry.mod_revision && String(entry.mod_revision), 'number tight'],
   ];
-  const rest = showMore ? button('Show more entries', showMore, 'more') : h('p.aside', null, 'These are the first entries. The tree and the search have the rest.');
+  const rest = showMore
+    ? button('Show more entries', showMore, 'more')
+    : h('p.aside', null, 'These are the first entries. The tree and the search have the rest.');
   return [table('Contents', columns, entries), cursor && rest];
 }
 
 function changesView(changes) {
   if (changes.length === 0) return h('p.aside', null, 'None since this page was opened.');
-  const kind = ({ deleted, version }) => (deleted ? badge('Deleted', 'bad') : version === 1 ? badge('Created', 'good') : badge('Changed', 'accent'));
+  const kind = ({ deleted, version }) =>
+    deleted
+      ? badge('Deleted', 'bad')
+      : version === 1
+        ? badge('Created', 'good')
+        : badge('Changed', 'accent');
   const columns = [
     ['Key', (change) => entryLink('key', change.key, change.text)],
     ['Change', kind, 'tight'],

@@ -6,7 +6,8 @@ export const number = (value) => GROUPED.format(value);
 
 export const plural = (count, noun) => `${number(count)} ${noun}${Number(count) === 1 ? '' : 's'}`;
 
-export const percent = (share) => (share > 0 && share < 0.001 ? 'under 0.1 %' : `${(share * 100).toFixed(1)} %`);
+export const percent = (share) =>
+  share > 0 && share < 0.001 ? 'under 0.1 %' : `${(share * 100).toFixed(1)} %`;
 
 // A size as etcdctl writes it: in powers of 1000, with one decimal below 10.
 export function bytes(count) {
@@ -27,16 +28,27 @@ export function latency(seconds) {
 // A longer time in its two largest units, such as `3 h 20 min`.
 export function duration(seconds) {
   const whole = Math.max(0, Math.round(seconds));
-  const parts = [[Math.floor(whole / 86400), 'd'], [Math.floor(whole / 3600) % 24, 'h'], [Math.floor(whole / 60) % 60, 'min'], [whole % 60, 's']];
+  const parts = [
+    [Math.floor(whole / 86400), 'd'],
+    [Math.floor(whole / 3600) % 24, 'h'],
+    [Math.floor(whole / 60) % 60, 'min'],
+    [whole % 60, 's'],
+  ];
   const first = parts.findIndex(([count]) => count > 0);
   if (first < 0) return '0 s';
-  return parts.slice(first, first + 2).filter(([count]) => count > 0).map(([count, unit]) => `${number(count)} ${unit}`).join(' ');
+  return parts
+    .slice(first, first + 2)
+    .filter(([count]) => count > 0)
+    .map(([count, unit]) => `${number(count)} ${unit}`)
+    .join(' ');
 }
 
 // Spells out control characters and the marks that reorder text, which would otherwise hide or disguise a part of it.
 export function visible(text) {
   const hidden = /[^\P{Cc}\t\n]|\p{Bidi_Control}/gu;
-  return text.replace(hidden, (mark) => (mark === '\r' ? '\\r' : `\\u${mark.codePointAt(0).toString(16).padStart(4, '0')}`));
+  return text.replace(hidden, (mark) =>
+    mark === '\r' ? '\\r' : `\\u${mark.codePointAt(0).toString(16).padStart(4, '0')}`,
+  );
 }
 
 export const memberName = (member) => visible(member.name) || member.id;

@@ -7,15 +7,36 @@ import { ancestors, link, toText } from './keyname.js';
 const NAME_MAX = 300;
 const FOLDERS_MAX = 20;
 
-export const shortText = (key, max = NAME_MAX) => toText(key.slice(0, max)) + (key.length > max ? '…' : '');
+export const shortText = (key, max = NAME_MAX) =>
+  toText(key.slice(0, max)) + (key.length > max ? '…' : '');
 
 export function heading(key, actions) {
   const folders = ancestors(key).slice(0, FOLDERS_MAX);
-  const crumb = (folder, index) => h('a', { href: link('folder', folder) }, h('bdi.mono', null, shortText(folder.slice(folders[index - 1]?.length))));
-  const path = key === '' ? h('p.path', null, 'The whole cluster') : h('nav.path', { 'aria-label': 'Folders above' }, h('a', { href: link('folder', '') }, 'All keys'), folders.map(crumb));
-  const name = key === '' ? 'All keys' : h('bdi.mono', null, shortText(key.slice(folders.at(-1)?.length)));
+  const crumb = (folder, index) =>
+    h(
+      'a',
+      { href: link('folder', folder) },
+      h('bdi.mono', null, shortText(folder.slice(folders[index - 1]?.length))),
+    );
+  const path =
+    key === ''
+      ? h('p.path', null, 'The whole cluster')
+      : h(
+          'nav.path',
+          { 'aria-label': 'Folders above' },
+          h('a', { href: link('folder', '') }, 'All keys'),
+          folders.map(crumb),
+        );
+  const name =
+    key === '' ? 'All keys' : h('bdi.mono', null, shortText(key.slice(folders.at(-1)?.length)));
   return h('div.heading', null, h('div', null, path, h('h1', { tabindex: -1 }, name)), actions);
 }
 
 // `kind` is `key` or `folder`.
-export const entryLink = (kind, key, text) => h('a.entry', { href: link(kind, key), 'data-id': btoa(key) }, icon(kind), h('bdi.mono', null, text));
+export const entryLink = (kind, key, text) =>
+  h(
+    'a.entry',
+    { href: link(kind, key), 'data-id': btoa(key) },
+    icon(kind),
+    h('bdi.mono', null, text),
+  );

@@ -10,13 +10,19 @@ const COLOURED_MAX = 2000;
 const QUOTED = String.raw`"(?:[^"\\]|\\.)*"`;
 const NUMBER = String.raw`-?\d+(?:\.\d+)?(?:[eE][-+]?\d+)?`;
 // The name of each group is the class of its text.
-const JSON_TOKENS = new RegExp(String.raw`(?<name>${QUOTED}(?=\s*:))|(?<string>${QUOTED})|(?<literal>${NUMBER}|true|false|null)`, 'g');
-const YAML_TOKENS = new RegExp([
-  String.raw`(?<comment>(?<=^|\s)#.*)`,
-  String.raw`(?<name>(?<=^[ -]*)[^\s#"'-][^:#]*(?=:(?:\s|$)))`,
-  String.raw`(?<string>${QUOTED}|'[^']*')`,
-  String.raw`(?<literal>(?<=[:-] )(?:${NUMBER}|true|false|null|~)(?=\s*(?:#|$)))`,
-].join('|'), 'g');
+const JSON_TOKENS = new RegExp(
+  String.raw`(?<name>${QUOTED}(?=\s*:))|(?<string>${QUOTED})|(?<literal>${NUMBER}|true|false|null)`,
+  'g',
+);
+const YAML_TOKENS = new RegExp(
+  [
+    String.raw`(?<comment>(?<=^|\s)#.*)`,
+    String.raw`(?<name>(?<=^[ -]*)[^\s#"'-][^:#]*(?=:(?:\s|$)))`,
+    String.raw`(?<string>${QUOTED}|'[^']*')`,
+    String.raw`(?<literal>(?<=[:-] )(?:${NUMBER}|true|false|null|~)(?=\s*(?:#|$)))`,
+  ].join('|'),
+  'g',
+);
 const TOKENS = { json: JSON_TOKENS, yaml: YAML_TOKENS, kubernetes: YAML_TOKENS };
 
 // The text and coloured spans of one line of a value of this kind.
@@ -59,12 +65,18 @@ export function listing(label, rows, draw) {
 export function pieces(row) {
   if (row.text.length <= PORTION.characters) return [row];
   const texts = row.text.match(new RegExp(`.{1,${PORTION.characters}}`, 'gsu'));
-  return texts.map((text, index) => ({ ...(index === 0 ? row : { change: row.change }), text, partner: undefined }));
+  return texts.map((text, index) => ({
+    ...(index === 0 ? row : { change: row.change }),
+    text,
+    partner: undefined,
+  }));
 }
 
 export const gutter = (line) => h('span.gutter', { 'data-line': line ?? '', 'aria-hidden': true });
 
 export function codeView(text, kind) {
   const rows = splitLines(text).flatMap((line, index) => pieces({ text: line, line: index + 1 }));
-  return listing('Value', rows, (row) => h('div.line', null, gutter(row.line), h('code', null, highlight(row.text, kind))));
+  return listing('Value', rows, (row) =>
+    h('div.line', null, gutter(row.line), h('code', null, highlight(row.text, kind))),
+  );
 }

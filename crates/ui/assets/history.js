@@ -22,25 +22,43 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
   const chosen = { from: 0, to: 0, isFixed: false };
   let shown = '';
   let wantsOlder = false;
-  const [problem, list, result] = [h('div.problem'), h('div.versions.boxed', null, loading()), h('div.panel')];
+  const [problem, list, result] = [
+    h('div.problem'),
+    h('div.versions.boxed', null, loading()),
+    h('div.panel'),
+  ];
   const newComparison = latest(signal);
 
   const load = serial(async () => {
     const isOlder = wantsOlder && Boolean(next);
     wantsOlder = false;
     try {
-      const page = await app.api.call('history', { key: btoa(reader.key), revision: isOlder ? next : undefined }, signal);
+      const page = await app.api.call(
+        'history',
+        { key: btoa(reader.key), revision: isOlder ? next : undefined },
+        signal,
+      );
       // A new first page that reaches the loaded versions keeps the older ones among them.
-      const joint = isOlder ? -1 : versions.findIndex((version) => version.mod_revision === page.versions.at(-1)?.mod_revision);
+      const joint = isOlder
+        ? -1
+        : versions.findIndex(
+            (version) => version.mod_revision === page.versions.at(-1)?.mod_revision,
+          );
       if (!isOlder) deleted = page.deleted;
       if (joint < 0) ({ next, end } = page);
-      versions = isOlder ? [...versions, ...page.versions] : [...page.versions, ...(joint < 0 ? [] : versions.slice(joint + 1))];
+      versions = isOlder
+        ? [...versions, ...page.versions]
+        : [...page.versions, ...(joint < 0 ? [] : versions.slice(joint + 1))];
     } catch (error) {
       if (!signal.aborted) refill(problem, failure(error, load));
       return;
     }
     fill(problem);
-    if (!chosen.isFixed) Object.assign(chosen, { to: versions[0]?.mod_revision, from: (versions[1] ?? versions[0])?.mod_revision });
+    if (!chosen.isFixed)
+      Object.assign(chosen, {
+        to: versions[0]?.mod_revision,
+        from: (versions[1] ?? versions[0])?.mod_revision,
+      });
     draw();
     if (isOlder && !next) list.querySelector('tr:last-child input')?.focus();
     compare();
@@ -52,20 +70,39 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
       compare();
     };
     const label = `Compare ${side} revision ${revision}`;
-    return h('input', { type: 'radio', name: side, 'aria-label': label, 'data-id': label, checked: chosen[side] === revision, onchange });
+    return h('input', {
+      type: 'radio',
+      name: side,
+      'aria-label': label,
+      'data-id': label,
+      checked: chosen[side] === revision,
+      onchange,
+    });
   }
 
   function action(version) {
     if (version.mod_revision === current()?.mod_revision) return badge('Current', 'good');
     if (!app.canWrite) return null;
-    const restore = button('Restore this version', () => restoreKey(app, reader, version, current(), onwrite), 'small');
+    const restore = button(
+      'Restore this version',
+      () => restoreKey(app, reader, version, current(), onwrite),
+      'small',
+    );
     restore.dataset.id = `restore ${version.mod_revision}`;
     return restore;
   }
 
   function draw() {
     if (versions.length === 0) {
-      refill(list, empty('No versions', end === 'compacted' ? 'The key’s history has been compacted.' : 'The cluster has no trace of this key.'));
+      refill(
+        list,
+        empty(
+          'No versions',
+          end === 'compacted'
+            ? 'The key’s history has been compacted.'
+            : 'The cluster has no trace of this key.',
+        ),
+      );
       return;
     }
     const columns = [
@@ -104,9 +141,16 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
       return;
     }
     try {
-      const [old, now = old] = await Promise.all([...new Set([from, to])].map((revision) => reader.read(revision, wanted)));
+      const [old, now = old] = await Promise.all(
+        [...new Set([from, to])].map((revision) => reader.read(revision, wanted)),
+      );
       if (from === to) fill(result, h('h2', null, `Revision ${to}`), single(old));
-      else fill(result, h('h2', null, `Changes from revision ${from} to ${to}`), compareValues(old, now, onreveal));
+      else
+        fill(
+          result,
+          h('h2', null, `Changes from revision ${from} to ${to}`),
+          compareValues(old, now, onreveal),
+        );
     } catch (error) {
       if (wanted.aborted) return;
       shown = '';

@@ -32,8 +32,13 @@ function offerWrite(dialog, { reader, seen, label, style, area, preview, write, 
     } catch (error) {
       if (error.code !== 'conflict') throw error;
       const now = await currentValue(reader);
-      const what = now === NOTHING ? 'deleted this key' : `wrote this key at revision ${now.mod_revision}`;
-      const warning = note('warn', h('strong', null, 'Nothing was changed. '), `Another client ${what} in the meantime.`);
+      const what =
+        now === NOTHING ? 'deleted this key' : `wrote this key at revision ${now.mod_revision}`;
+      const warning = note(
+        'warn',
+        h('strong', null, 'Nothing was changed. '),
+        `Another client ${what} in the meantime.`,
+      );
       warning.role = 'alert';
       fill(area, warning, preview(now)).scrollIntoView({ block: 'nearest' });
       dialog.offer(`${label} anyway`, attempt(now.mod_revision), 'destroy');
@@ -51,16 +56,30 @@ const oneLine = (json) => json.replace(/("(?:[^"\\]|\\.)*")|\s+/g, '$1');
 // The inputs for a value: a text, or a file instead. `source` is null for a value that cannot be edited as text.
 function valueInputs({ source, kind, content }) {
   // JSON on one line is edited indented, and saved on one line again.
-  const isIndented = kind === 'json' && source !== null && content !== source && oneLine(content) === source;
+  const isIndented =
+    kind === 'json' && source !== null && content !== source && oneLine(content) === source;
   // A text area turns every line ending into a line feed. Endings that are all CRLF are put back; mixed ones would be lost.
   const isCrlf = source?.includes('\r\n') && !/\r(?!\n)|(?<!\r)\n/.test(source);
   const isEditable = source !== null && (isCrlf || !source.includes('\r'));
   const area = h('textarea', { spellcheck: 'false' });
-  area.value = isIndented ? content : source ?? '';
+  area.value = isIndented ? content : (source ?? '');
   const original = area.value;
-  const file = h('input', { type: 'file', required: !isEditable, onchange: () => { area.disabled = file.files.length > 0; } });
+  const file = h('input', {
+    type: 'file',
+    required: !isEditable,
+    onchange: () => {
+      area.disabled = file.files.length > 0;
+    },
+  });
   const warning = h('p.hint', { role: 'status' });
-  area.addEventListener('input', () => fill(warning, kind === 'json' && !isJson(area.value) && 'This is no longer valid JSON. You can still save it.'));
+  area.addEventListener('input', () =>
+    fill(
+      warning,
+      kind === 'json' &&
+        !isJson(area.value) &&
+        'This is no longer valid JSON. You can still save it.',
+    ),
+  );
   function text() {
     if (isIndented && isJson(area.value)) return oneLine(area.value);
     return isCrlf ? area.value.replaceAll('\n', '\r\n') : area.value;
@@ -68,13 +87,35 @@ function valueInputs({ source, kind, content }) {
   async function read() {
     const [chosen] = file.files;
     if (!chosen) return fromUtf8(text());
-    if (chosen.size > FILE_MAX) throw new Error(`The file has ${bytes(chosen.size)}, but a value can have at most ${bytes(FILE_MAX)} here.`);
+    if (chosen.size > FILE_MAX)
+      throw new Error(
+        `The file has ${bytes(chosen.size)}, but a value can have at most ${bytes(FILE_MAX)} here.`,
+      );
     return fromBytes(new Uint8Array(await chosen.arrayBuffer()));
   }
   const elements = isEditable
-    ? [field('Value', area, isIndented && 'Indented for editing. It is saved on one line, as it was.'), warning, field('Or take the value from a file', file)]
-    : [note('plain', 'This value is binary, large or has mixed line endings. Download it, change the file, and choose it here.'), field('File', file)];
-  return { elements, read, draft: () => (file.files.length > 0 ? null : text()), hasEdit: () => area.value !== original };
+    ? [
+        field(
+          'Value',
+          area,
+          isIndented && 'Indented for editing. It is saved on one line, as it was.',
+        ),
+        warning,
+        field('Or take the value from a file', file),
+      ]
+    : [
+        note(
+          'plain',
+          'This value is binary, large or has mixed line endings. Download it, change the file, and choose it here.',
+        ),
+        field('File', file),
+      ];
+  return {
+    elements,
+    read,
+    draft: () => (file.files.length > 0 ? null : text()),
+    hasEdit: () => area.value !== original,
+  };
 }
 
 function isJson(text) {
@@ -93,14 +134,27 @@ export function editKey(app, reader, seen, onwrite) {
   const dialog = new Dialog('Edit key', h('p', null, mono(shortText(key))), inputs.elements, area);
   dialog.protect(inputs.hasEdit);
   offerWrite(dialog, {
-    reader, seen, area,
+    reader,
+    seen,
+    area,
     label: 'Save',
     preview(now) {
       const draft = inputs.draft();
       if (draft === null || typeof now.source !== 'string') return null;
-      return [h('h3', null, 'Saving would change its value like this'), compareValues({ ...now, content: now.source }, { content: draft, source: draft, kind: seen.kind })];
+      return [
+        h('h3', null, 'Saving would change its value like this'),
+        compareValues(
+          { ...now, content: now.source },
+          { content: draft, source: draft, kind: seen.kind },
+        ),
+      ];
     },
-    write: async (revision) => app.api.call('put', { key: btoa(key), value: btoa(await inputs.read()), mod_revision: revision }),
+    write: async (revision) =>
+      app.api.call('put', {
+        key: btoa(key),
+        value: btoa(await inputs.read()),
+        mod_revision: revision,
+      }),
     done(revision) {
       app.announce(`Saved as revision ${revision}.`);
       onwrite();
@@ -109,19 +163,41 @@ export function editKey(app, reader, seen, onwrite) {
 }
 
 export function createKey(app, prefix) {
-  const name = h('input', { type: 'text', required: true, spellcheck: 'false', autocomplete: 'off', value: toText(prefix) });
+  const name = h('input', {
+    type: 'text',
+    required: true,
+    spellcheck: 'false',
+    autocomplete: 'off',
+    value: toText(prefix),
+  });
   const inputs = valueInputs({ source: '', kind: 'text' });
   const ttl = h('input', { type: 'number', min: 1, max: TTL_MAX });
-  const expiry = field('Time to live, in seconds', ttl, 'Optional. The key gets a new lease, and is deleted when that expires.');
-  const dialog = new Dialog('New key', field('Key', name, 'Write \\xff for any byte, and \\\\ for a backslash.'), inputs.elements, expiry);
+  const expiry = field(
+    'Time to live, in seconds',
+    ttl,
+    'Optional. The key gets a new lease, and is deleted when that expires.',
+  );
+  const dialog = new Dialog(
+    'New key',
+    field('Key', name, 'Write \\xff for any byte, and \\\\ for a backslash.'),
+    inputs.elements,
+    expiry,
+  );
   dialog.protect(inputs.hasEdit);
   name.setSelectionRange(name.value.length, name.value.length);
   dialog.offer('Create', async () => {
     const key = fromText(name.value);
     try {
-      await app.api.call('put', { key: btoa(key), value: btoa(await inputs.read()), mod_revision: 0, ttl: ttl.valueAsNumber || undefined });
+      await app.api.call('put', {
+        key: btoa(key),
+        value: btoa(await inputs.read()),
+        mod_revision: 0,
+        ttl: ttl.valueAsNumber || undefined,
+      });
     } catch (error) {
-      throw error.code === 'conflict' ? new Error('This key exists already. Choose another name, or edit that key.') : error;
+      throw error.code === 'conflict'
+        ? new Error('This key exists already. Choose another name, or edit that key.')
+        : error;
     }
     dialog.close();
     app.announce('The key was created.');
@@ -132,13 +208,21 @@ export function createKey(app, prefix) {
 export function deleteKey(app, reader, seen, onwrite) {
   const { key } = reader;
   const area = h('div.stack');
-  const dialog = new Dialog('Delete key', h('p', null, mono(shortText(key))), h('p.muted', null, 'Its history can restore it until the cluster is compacted.'), area);
+  const dialog = new Dialog(
+    'Delete key',
+    h('p', null, mono(shortText(key))),
+    h('p.muted', null, 'Its history can restore it until the cluster is compacted.'),
+    area,
+  );
   offerWrite(dialog, {
-    reader, seen, area,
+    reader,
+    seen,
+    area,
     label: 'Delete',
     style: 'destroy',
     preview: (now) => now !== NOTHING && compareValues(seen, now),
-    write: (revision) => revision === 0 || app.api.call('delete', { key: btoa(key), mod_revision: revision }),
+    write: (revision) =>
+      revision === 0 || app.api.call('delete', { key: btoa(key), mod_revision: revision }),
     done() {
       app.announce('The key was deleted.');
       onwrite();
@@ -150,15 +234,26 @@ export function deleteKey(app, reader, seen, onwrite) {
 export function restoreKey(app, reader, version, seen, onwrite) {
   const { key } = reader;
   const area = h('div.stack', null, loading());
-  const about = h('p.muted', null, `The value of revision ${version.mod_revision} is written as a new version. The history stays.`);
-  const dialog = new Dialog(`Restore version ${version.version}`, h('p', null, mono(shortText(key))), about, area);
+  const about = h(
+    'p.muted',
+    null,
+    `The value of revision ${version.mod_revision} is written as a new version. The history stays.`,
+  );
+  const dialog = new Dialog(
+    `Restore version ${version.version}`,
+    h('p', null, mono(shortText(key))),
+    about,
+    area,
+  );
   dialog.run(async () => {
     const request = { key: btoa(key), revision: version.mod_revision };
     const old = await reader.read(version.mod_revision, dialog.signal).finally(() => fill(area));
     const preview = (now) => compareValues(now, old);
     fill(area, preview(seen ?? NOTHING));
     offerWrite(dialog, {
-      reader, area, preview,
+      reader,
+      area,
+      preview,
       seen: seen ?? NOTHING,
       label: 'Restore',
       write: (revision) => app.api.call('restore', { ...request, mod_revision: revision }),

@@ -10,9 +10,27 @@ import { fileName, toText } from './keyname.js';
 import { leaseButton } from './leases.js';
 import { Reader } from './reader.js';
 import { latest, serial } from './tasks.js';
-import { badge, button, copyButton, empty, facts, failure, loading, mono, note, secretNote, tabs } from './widgets.js';
+import {
+  badge,
+  button,
+  copyButton,
+  empty,
+  facts,
+  failure,
+  loading,
+  mono,
+  note,
+  secretNote,
+  tabs,
+} from './widgets.js';
 
-const KINDS = { json: 'JSON', yaml: 'YAML', text: 'Text', kubernetes: 'Kubernetes protobuf', binary: 'Binary' };
+const KINDS = {
+  json: 'JSON',
+  yaml: 'YAML',
+  text: 'Text',
+  kubernetes: 'Kubernetes protobuf',
+  binary: 'Binary',
+};
 
 export function keyView(app, key, signal) {
   // The key's value, null if the key does not exist, and undefined until the first answer.
@@ -45,10 +63,23 @@ export function keyView(app, key, signal) {
       }
     }
     fill(problem);
-    if (value !== undefined && value?.mod_revision === next?.mod_revision && value?.hidden === next?.hidden) return;
+    if (
+      value !== undefined &&
+      value?.mod_revision === next?.mod_revision &&
+      value?.hidden === next?.hidden
+    )
+      return;
     value = next;
     drawActions();
-    refill(summary, value ? describe(app, value) : note('warn', 'This key does not exist. If it was deleted, its history may still have its values.'));
+    refill(
+      summary,
+      value
+        ? describe(app, value)
+        : note(
+            'warn',
+            'This key does not exist. If it was deleted, its history may still have its values.',
+          ),
+    );
     drawPanel();
   });
 
@@ -60,7 +91,10 @@ export function keyView(app, key, signal) {
       value && [
         typeof value.source === 'string' && copyButton(app, 'Copy value', () => value.source),
         button('Download', download),
-        app.canWrite && [button(value.hidden ? 'Reveal and edit' : 'Edit', edit), button('Delete', () => deleteKey(app, reader, value, load), 'danger')],
+        app.canWrite && [
+          button(value.hidden ? 'Reveal and edit' : 'Edit', edit),
+          button('Delete', () => deleteKey(app, reader, value, load), 'danger'),
+        ],
       ],
     );
   }
@@ -81,7 +115,11 @@ export function keyView(app, key, signal) {
 
   async function download() {
     try {
-      await app.api.save('download', { key: btoa(key), revision: value.mod_revision }, fileName(key, 'value'));
+      await app.api.save(
+        'download',
+        { key: btoa(key), revision: value.mod_revision },
+        fileName(key, 'value'),
+      );
     } catch (error) {
       refill(problem, failure(error));
     }
@@ -89,15 +127,28 @@ export function keyView(app, key, signal) {
 
   function drawPanel() {
     if (value === undefined) fill(panel, loading());
-    else if (tab === 'Value') keepingPlace(panel, valueView(value, () => reveal()));
+    else if (tab === 'Value')
+      keepingPlace(
+        panel,
+        valueView(value, () => reveal()),
+      );
     else if (history) history.reload();
     else {
-      history = historyView(app, reader, { current: () => value, onwrite: load, onreveal: () => reveal() }, leaveTab());
+      history = historyView(
+        app,
+        reader,
+        { current: () => value, onwrite: load, onreveal: () => reveal() },
+        leaveTab(),
+      );
       fill(panel, history.element);
     }
   }
 
-  app.live.on('changes', (changes) => changes.some((change) => change.key === key) && load(), signal);
+  app.live.on(
+    'changes',
+    (changes) => changes.some((change) => change.key === key) && load(),
+    signal,
+  );
   app.live.on('reset', load, signal);
   app.live.on('state', ({ error }) => !error && isUnanswered && load(), signal);
   select(tab);
@@ -108,7 +159,10 @@ export function keyView(app, key, signal) {
 function describe(app, value) {
   return facts(
     ['Format', badge(KINDS[value.kind], 'accent')],
-    value.kubernetes && ['Object', mono(`${value.kubernetes.api_version} ${value.kubernetes.kind}`)],
+    value.kubernetes && [
+      'Object',
+      mono(`${value.kubernetes.api_version} ${value.kubernetes.kind}`),
+    ],
     ['Size', bytes(value.size)],
     ['Version', number(value.version)],
     ['Modified', `revision ${value.mod_revision}`],
@@ -121,7 +175,14 @@ function valueView(value, reveal) {
   if (!value) return empty('No value');
   if (value.size === 0) return empty('The value is empty');
   if (value.hidden) return secretNote(value, reveal);
-  return [value.cut && note('plain', `Only the beginning of ${bytes(value.size)} is shown. Download has the whole value.`), codeView(value.content, value.kind)];
+  return [
+    value.cut &&
+      note(
+        'plain',
+        `Only the beginning of ${bytes(value.size)} is shown. Download has the whole value.`,
+      ),
+    codeView(value.content, value.kind),
+  ];
 }
 
 // Replaces a value that has changed while it is being read, with the same scroll position and focus.

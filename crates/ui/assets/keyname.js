@@ -1,6 +1,7 @@
 // Converts keys. The page holds a key as a string with one character for each byte, which sorts and slices as etcd's keys do.
 
-const UTF8_CHARACTER = /[\xc2-\xdf][\x80-\xbf]|\xe0[\xa0-\xbf][\x80-\xbf]|[\xe1-\xec\xee\xef][\x80-\xbf]{2}|\xed[\x80-\x9f][\x80-\xbf]|\xf0[\x90-\xbf][\x80-\xbf]{2}|[\xf1-\xf3][\x80-\xbf]{3}|\xf4[\x80-\x8f][\x80-\xbf]{2}/;
+const UTF8_CHARACTER =
+  /[\xc2-\xdf][\x80-\xbf]|\xe0[\xa0-\xbf][\x80-\xbf]|[\xe1-\xec\xee\xef][\x80-\xbf]{2}|\xed[\x80-\x9f][\x80-\xbf]|\xf0[\x90-\xbf][\x80-\xbf]{2}|[\xf1-\xf3][\x80-\xbf]{3}|\xf4[\x80-\x8f][\x80-\xbf]{2}/;
 const CHARACTER_OR_BYTE = new RegExp(`(${UTF8_CHARACTER.source}|[^\\x80-\\xff])|.`, 'gs');
 const ESCAPED = { '\\': '\\', a: '\x07', b: '\b', f: '\f', n: '\n', r: '\r', t: '\t', v: '\v' };
 
@@ -8,7 +9,8 @@ const hex = (character, digits) => character.codePointAt(0).toString(16).padStar
 
 export function fromBytes(array) {
   let bytes = '';
-  for (let at = 0; at < array.length; at += 8192) bytes += String.fromCharCode(...array.subarray(at, at + 8192));
+  for (let at = 0; at < array.length; at += 8192)
+    bytes += String.fromCharCode(...array.subarray(at, at + 8192));
   return bytes;
 }
 
@@ -16,10 +18,15 @@ export const fromUtf8 = (text) => fromBytes(new TextEncoder().encode(text));
 
 // The key that a user has typed, with the escapes that `toText` writes. Any other backslash stands for itself.
 export function fromText(text) {
-  return fromUtf8(text).replace(/\\(?:x([\da-fA-F]{2})|u([\da-fA-F]{4})|U(00(?:0[\da-fA-F]|10)[\da-fA-F]{4})|([\\abfnrtv]))/g, (_, byte, short, long, letter) => {
-    if (letter) return ESCAPED[letter];
-    return byte ? String.fromCharCode(parseInt(byte, 16)) : fromUtf8(String.fromCodePoint(parseInt(short ?? long, 16)));
-  });
+  return fromUtf8(text).replace(
+    /\\(?:x([\da-fA-F]{2})|u([\da-fA-F]{4})|U(00(?:0[\da-fA-F]|10)[\da-fA-F]{4})|([\\abfnrtv]))/g,
+    (_, byte, short, long, letter) => {
+      if (letter) return ESCAPED[letter];
+      return byte
+        ? String.fromCharCode(parseInt(byte, 16))
+        : fromUtf8(String.fromCodePoint(parseInt(short ?? long, 16)));
+    },
+  );
 }
 
 // The key as text, with escapes for backslashes, unprintable characters and bytes that are not UTF-8.
@@ -27,7 +34,10 @@ export function toText(key) {
   const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
   return key.replace(CHARACTER_OR_BYTE, (bytes, valid) => {
     if (!valid) return `\\x${hex(bytes, 2)}`;
-    const character = bytes.length === 1 ? bytes : decoder.decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
+    const character =
+      bytes.length === 1
+        ? bytes
+        : decoder.decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
     if (character === ' ' || !/[\p{C}\p{Z}\\]/u.test(character)) return character;
     const letter = Object.keys(ESCAPED).find((name) => ESCAPED[name] === character);
     if (letter) return `\\${letter}`;
@@ -37,16 +47,27 @@ export function toText(key) {
 }
 
 // The folders that contain a key or folder, from the outermost, without the root.
-export const ancestors = (key) => [...key.slice(0, -1).matchAll(/\//g)].map(({ index }) => key.slice(0, index + 1));
+export const ancestors = (key) =>
+  [...key.slice(0, -1).matchAll(/\//g)].map(({ index }) => key.slice(0, index + 1));
 
 // The address of a key (`kind` is `key`) or of a folder (`folder`).
-export const link = (kind, key) => `#/keys?${kind}=${key.replace(/[^\w/.:~-]/g, (byte) => `%${hex(byte, 2)}`)}`;
+export const link = (kind, key) =>
+  `#/keys?${kind}=${key.replace(/[^\w/.:~-]/g, (byte) => `%${hex(byte, 2)}`)}`;
 
 // The opposite of `link`, for the part after the question mark. Anything else is the root folder.
 export function readLink(query) {
   const [, kind = 'folder', key = ''] = /^(key|folder)=(.*)$/s.exec(query) ?? [];
-  return { kind, key: fromUtf8(key).replace(/%([\da-f]{2})/gi, (_, byte) => String.fromCharCode(parseInt(byte, 16))) };
+  return {
+    kind,
+    key: fromUtf8(key).replace(/%([\da-f]{2})/gi, (_, byte) =>
+      String.fromCharCode(parseInt(byte, 16)),
+    ),
+  };
 }
 
 // A name under which a browser can save the key's value or the folder's export.
-export const fileName = (key, fallback) => key.replace(/[^\w.-]+/g, '-').replace(/^[-.]+|-+$/g, '').slice(-100) || fallback;
+export const fileName = (key, fallback) =>
+  key
+    .replace(/[^\w.-]+/g, '-')
+    .replace(/^[-.]+|-+$/g, '')
+    .slice(-100) || fallback;

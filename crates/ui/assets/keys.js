@@ -10,16 +10,32 @@ import { Tree } from './tree.js';
 
 // A search within names reads all keys, so it waits until the typing pauses.
 const TYPING_PAUSE = 250;
-const HINT = 'Text is found anywhere in a name, unless it begins with / or ^. A star stands for any characters.';
+const HINT =
+  'Text is found anywhere in a name, unless it begins with / or ^. A star stands for any characters.';
 const VALUE_HINT = 'Text is found anywhere in a value. A star stands for any characters.';
 
-const searchInput = (label, placeholder, title) => h('input', { type: 'search', 'aria-label': label, placeholder, title, spellcheck: 'false', autocomplete: 'off' });
+const searchInput = (label, placeholder, title) =>
+  h('input', {
+    type: 'search',
+    'aria-label': label,
+    placeholder,
+    title,
+    spellcheck: 'false',
+    autocomplete: 'off',
+  });
 
 export function keysScreen(app) {
-  const tree = new Tree(app.api, (kind, key) => { location.hash = link(kind, key); });
+  const tree = new Tree(app.api, (kind, key) => {
+    location.hash = link(kind, key);
+  });
   const input = searchInput('Search the names of keys', 'Part of a name, or /prefix', HINT);
   const valueInput = searchInput('Search the values', 'Part of a value', VALUE_HINT);
-  const fields = h('div', { role: 'search' }, h('div.search', null, icon('search'), input, h('kbd', { 'aria-hidden': true }, '/')), h('div.search', null, icon('key'), valueInput));
+  const fields = h(
+    'div',
+    { role: 'search' },
+    h('div.search', null, icon('search'), input, h('kbd', { 'aria-hidden': true }, '/')),
+    h('div.search', null, icon('key'), valueInput),
+  );
   const detail = h('section.detail', { 'aria-label': 'Selection' });
   const side = h('section.side', { 'aria-label': 'Key tree' }, fields, tree.summary, tree.element);
   const element = h('div.keys', null, side, detail);
@@ -39,7 +55,14 @@ export function keysScreen(app) {
     else tree.focus();
   });
   document.addEventListener('keydown', (event) => {
-    if (event.key !== '/' || event.ctrlKey || event.metaKey || !element.isConnected || event.target.closest('input, select, dialog')) return;
+    if (
+      event.key !== '/' ||
+      event.ctrlKey ||
+      event.metaKey ||
+      !element.isConnected ||
+      event.target.closest('input, select, dialog')
+    )
+      return;
     event.preventDefault();
     input.focus();
     input.select();
@@ -50,14 +73,23 @@ export function keysScreen(app) {
     if (element.isConnected) update(changes);
     else isBehind = true;
   };
-  app.live.on('changes', whenShown((changes) => tree.apply(changes)));
-  app.live.on('reset', whenShown(() => tree.reload()));
+  app.live.on(
+    'changes',
+    whenShown((changes) => tree.apply(changes)),
+  );
+  app.live.on(
+    'reset',
+    whenShown(() => tree.reload()),
+  );
   app.live.on('state', ({ error }) => !error && element.isConnected && tree.retry());
 
   function show(query, signal) {
     const { kind, key } = readLink(query);
     const hadFocus = detail.contains(document.activeElement);
-    fill(detail, kind === 'key' && key !== '' ? keyView(app, key, signal) : folderView(app, key, signal));
+    fill(
+      detail,
+      kind === 'key' && key !== '' ? keyView(app, key, signal) : folderView(app, key, signal),
+    );
     if (hadFocus) detail.querySelector('h1').focus();
     tree.select(kind, key);
     if (isBehind) tree.reload();

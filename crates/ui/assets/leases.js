@@ -20,7 +20,8 @@ export function leasesScreen(app, signal) {
 
   const readKeys = serial(async () => {
     for (const [id, entry] of known) {
-      if (signal.aborted || !known.has(id) || performance.now() - entry.asked < KEYS_PAUSE) continue;
+      if (signal.aborted || !known.has(id) || performance.now() - entry.asked < KEYS_PAUSE)
+        continue;
       entry.asked = performance.now();
       // The dialog of the lease shows why its keys cannot be read.
       entry.lease = await app.api.call('lease', { id }, signal).catch(() => null);
@@ -48,17 +49,39 @@ export function leasesScreen(app, signal) {
   }
 
   function draw({ total, leases, cursor, received }) {
-    if (total === 0) return h('div.card', null, empty('No leases', 'A lease deletes its keys when its client stops renewing it. Locks and service registries use leases.'));
-    const left = (lease) => Math.max(0, lease.ttl - Math.floor((performance.now() - received) / 1000));
+    if (total === 0)
+      return h(
+        'div.card',
+        null,
+        empty(
+          'No leases',
+          'A lease deletes its keys when its client stops renewing it. Locks and service registries use leases.',
+        ),
+      );
+    const left = (lease) =>
+      Math.max(0, lease.ttl - Math.floor((performance.now() - received) / 1000));
     const share = (lease) => left(lease) / lease.granted_ttl;
     const columns = [
       ['Lease', ({ id }) => leaseButton(app, id), 'tight'],
-      ['Expires in', (lease) => (left(lease) > 0 ? duration(left(lease)) : 'expiring'), 'number countdown'],
-      [h('span.unseen', null, 'Share left'), (lease) => bar(share(lease) < 0.2 ? 'warn' : 'accent', share(lease)), 'share'],
+      [
+        'Expires in',
+        (lease) => (left(lease) > 0 ? duration(left(lease)) : 'expiring'),
+        'number countdown',
+      ],
+      [
+        h('span.unseen', null, 'Share left'),
+        (lease) => bar(share(lease) < 0.2 ? 'warn' : 'accent', share(lease)),
+        'share',
+      ],
       ['Granted for', (lease) => duration(lease.granted_ttl), 'number countdown wide-only'],
       ['Keys', ({ id }) => keysCell(known.get(id)?.lease)],
     ];
-    const pages = h('div.row', null, cursors.length > 1 && button('Previous', () => turn(false), 'small'), cursor && button('Next', () => turn(true), 'small'));
+    const pages = h(
+      'div.row',
+      null,
+      cursors.length > 1 && button('Previous', () => turn(false), 'small'),
+      cursor && button('Next', () => turn(true), 'small'),
+    );
     return card(plural(total, 'lease'), pages, table('Leases', columns, leases));
   }
 
@@ -71,10 +94,18 @@ function keysCell(lease) {
   if (lease === undefined) return h('span.muted', null, 'Loading…');
   if (lease === null) return h('span.muted', null, 'Cannot be read');
   if (lease.total === 0) return h('span.muted', null, 'No keys');
-  return [mono(lease.keys[0].text), lease.total > 1 && h('span.muted', null, ` and ${number(lease.total - 1)} more`)];
+  return [
+    mono(lease.keys[0].text),
+    lease.total > 1 && h('span.muted', null, ` and ${number(lease.total - 1)} more`),
+  ];
 }
 
-export const leaseButton = (app, id) => h('button.link', { type: 'button', 'data-id': id, onclick: () => showLease(app, id) }, h('code', null, id));
+export const leaseButton = (app, id) =>
+  h(
+    'button.link',
+    { type: 'button', 'data-id': id, onclick: () => showLease(app, id) },
+    h('code', null, id),
+  );
 
 // Opens the dialog of one lease: its time, its keys, and the offer to revoke it.
 function showLease(app, id) {
@@ -82,15 +113,33 @@ function showLease(app, id) {
   const dialog = new Dialog(`Lease ${id}`, area);
   dialog.finish();
   dialog.run(async () => {
-    const { keys, total, ttl, granted_ttl: granted } = await app.api.call('lease', { id }, dialog.signal).finally(() => fill(area));
-    const rest = total > keys.length && h('p.aside', null, `and ${number(total - keys.length)} more`);
-    const list = table('Keys', [['Key', ({ key, text }) => h('a', { href: link('key', atob(key)) }, mono(text))]], keys);
-    fill(area, facts(['Expires in', duration(ttl)], ['Granted for', duration(granted)]), total === 0 ? empty('This lease has no keys') : h('div.boxed', null, list, rest));
+    const {
+      keys,
+      total,
+      ttl,
+      granted_ttl: granted,
+    } = await app.api.call('lease', { id }, dialog.signal).finally(() => fill(area));
+    const rest =
+      total > keys.length && h('p.aside', null, `and ${number(total - keys.length)} more`);
+    const list = table(
+      'Keys',
+      [['Key', ({ key, text }) => h('a', { href: link('key', atob(key)) }, mono(text))]],
+      keys,
+    );
+    fill(
+      area,
+      facts(['Expires in', duration(ttl)], ['Granted for', duration(granted)]),
+      total === 0 ? empty('This lease has no keys') : h('div.boxed', null, list, rest),
+    );
     if (!app.canWrite) return;
-    dialog.offer(total === 0 ? 'Revoke' : `Revoke and delete ${plural(total, 'key')}`, async () => {
-      await app.api.call('revoke', { id });
-      dialog.close();
-      app.announce('The lease was revoked.');
-    }, 'destroy');
+    dialog.offer(
+      total === 0 ? 'Revoke' : `Revoke and delete ${plural(total, 'key')}`,
+      async () => {
+        await app.api.call('revoke', { id });
+        dialog.close();
+        app.announce('The lease was revoked.');
+      },
+      'destroy',
+    );
   });
 }

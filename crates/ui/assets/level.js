@@ -64,7 +64,7 @@ export class Level {
   }
 
   // This level and all that are open below it.
-  * open() {
+  *open() {
     yield this;
     for (const { level } of this.entries) if (level) yield* level.open();
   }
@@ -73,8 +73,10 @@ export class Level {
     const [wantsReload, wantsMore] = [this.#wantsReload, this.#wantsMore];
     this.#wantsReload = this.#wantsMore = false;
     try {
-      if (wantsReload) await this.#read([], null, Math.max(1, Math.ceil(this.entries.length / PAGE)) * PAGE);
-      if (wantsMore && this.cursor !== null) await this.#read(this.entries, this.cursor, this.entries.length + PAGE);
+      if (wantsReload)
+        await this.#read([], null, Math.max(1, Math.ceil(this.entries.length / PAGE)) * PAGE);
+      if (wantsMore && this.cursor !== null)
+        await this.#read(this.entries, this.cursor, this.entries.length + PAGE);
       this.error = null;
     } catch (error) {
       if (this.#signal?.aborted) return;
@@ -90,14 +92,30 @@ export class Level {
     for (let [entries, cursor] = [first, start]; ;) {
       const limit = Math.min(PAGE_MAX, count - entries.length);
       const patterns = { parts: this.parts.map(btoa), value_parts: this.valueParts.map(btoa) };
-      const request = { prefix: btoa(this.prefix), ...patterns, cursor: cursor === null ? undefined : btoa(cursor), limit };
+      const request = {
+        prefix: btoa(this.prefix),
+        ...patterns,
+        cursor: cursor === null ? undefined : btoa(cursor),
+        limit,
+      };
       const page = await this.#api.call(this.route, request, this.#signal);
       this.keysRead += page.keys_read;
-      entries = [...entries, ...page.entries.map((entry) => known.get(atob(entry.key)) ?? { ...entry, key: atob(entry.key) })];
+      entries = [
+        ...entries,
+        ...page.entries.map(
+          (entry) => known.get(atob(entry.key)) ?? { ...entry, key: atob(entry.key) },
+        ),
+      ];
       cursor = page.cursor ? atob(page.cursor) : null;
       const isLast = cursor === null || entries.length >= count;
       if (!isLast && entries.length <= this.entries.length && !this.readsAllKeys) continue;
-      Object.assign(this, { entries, cursor, isLoaded: true, isFilling: !isLast, isRestricted: page.restricted });
+      Object.assign(this, {
+        entries,
+        cursor,
+        isLoaded: true,
+        isFilling: !isLast,
+        isRestricted: page.restricted,
+      });
       if (isLast) return;
       this.#onchange();
     }

@@ -43,7 +43,10 @@ export class Live extends EventTarget {
     let isCurrent = false;
     for await (const message of this.#api.stream('events', {}, { signal })) {
       if (message.type === 'status') {
-        this.#send('state', { ...message, error: message.error ? { code: 'unavailable', message: message.error } : null });
+        this.#send('state', {
+          ...message,
+          error: message.error ? { code: 'unavailable', message: message.error } : null,
+        });
         if (!isCurrent && !message.error) this.#send('reset');
         isCurrent = !message.error;
         continue;
@@ -51,7 +54,10 @@ export class Live extends EventTarget {
       const changes = message.changes.map((change) => ({ ...change, key: atob(change.key) }));
       changes.sort((a, b) => b.mod_revision - a.mod_revision);
       const keys = new Set(changes.map(({ key }) => key));
-      this.recent = [...changes, ...this.recent.filter(({ key }) => !keys.has(key))].slice(0, RECENT_MAX);
+      this.recent = [...changes, ...this.recent.filter(({ key }) => !keys.has(key))].slice(
+        0,
+        RECENT_MAX,
+      );
       this.#send(message.overflow ? 'reset' : 'changes', changes);
     }
   }

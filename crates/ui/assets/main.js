@@ -16,9 +16,22 @@ import { themeSwitch } from './theme.js';
 import { usageScreen } from './usage.js';
 import { button, empty } from './widgets.js';
 
-const TITLES = { keys: 'Keys', cluster: 'Cluster', usage: 'Usage', activity: 'Hot spots', leases: 'Leases', access: 'Users and roles', doctor: 'Doctor' };
+const TITLES = {
+  keys: 'Keys',
+  cluster: 'Cluster',
+  usage: 'Usage',
+  activity: 'Hot spots',
+  leases: 'Leases',
+  access: 'Users and roles',
+  doctor: 'Doctor',
+};
 // These screens are made anew for each visit, and stop when their signal aborts. The others stay, with what they have loaded.
-const SCREENS = { cluster: clusterScreen, activity: activityScreen, leases: leasesScreen, access: accessScreen };
+const SCREENS = {
+  cluster: clusterScreen,
+  activity: activityScreen,
+  leases: leasesScreen,
+  access: accessScreen,
+};
 const TOAST_TIME = 5000;
 
 // Moves a token from the address to the tab's storage, where a reload finds it, but no bookmark or shared screen.
@@ -42,19 +55,23 @@ function toasts() {
 }
 
 function route(app, nav, main) {
-  const links = Object.fromEntries(Object.entries(TITLES).map(([name, title]) => [name, h('a', { href: `#/${name}` }, title)]));
+  const links = Object.fromEntries(
+    Object.entries(TITLES).map(([name, title]) => [name, h('a', { href: `#/${name}` }, title)]),
+  );
   const keys = keysScreen(app);
   const kept = { usage: usageScreen(app), doctor: doctorScreen(app) };
   const leave = latest();
   // In a narrow window, the links scroll.
-  const revealLink = () => nav.querySelector('[aria-current]').scrollIntoView({ block: 'nearest', inline: 'nearest' });
+  const revealLink = () =>
+    nav.querySelector('[aria-current]').scrollIntoView({ block: 'nearest', inline: 'nearest' });
   function show() {
     const [, path, query = ''] = /^#\/(\w+)(?:\?(.*))?$/s.exec(location.hash) ?? [];
     const name = Object.hasOwn(TITLES, path) ? path : 'keys';
     const signal = leave();
     document.querySelector('dialog')?.close();
     document.title = `${TITLES[name]} · etcd`;
-    for (const [other, link] of Object.entries(links)) link.ariaCurrent = other === name ? 'page' : null;
+    for (const [other, link] of Object.entries(links))
+      link.ariaCurrent = other === name ? 'page' : null;
     revealLink();
     if (name !== 'keys') {
       fill(main, kept[name] ?? SCREENS[name](app, signal));
@@ -74,26 +91,62 @@ async function start() {
   takeToken();
   window.addEventListener('hashchange', () => takeToken() && location.reload());
   const api = new Api(sessionStorage.getItem('token') ?? '');
-  const [nav, about, state] = [h('nav', { 'aria-label': 'Screens' }), h('div.row.about'), h('span.row')];
-  const [banner, main, toast] = [h('div.banner', { role: 'alert' }), h('main', { tabindex: -1 }), toasts()];
+  const [nav, about, state] = [
+    h('nav', { 'aria-label': 'Screens' }),
+    h('div.row.about'),
+    h('span.row'),
+  ];
+  const [banner, main, toast] = [
+    h('div.banner', { role: 'alert' }),
+    h('main', { tabindex: -1 }),
+    toasts(),
+  ];
   const skip = button('Skip to the content', () => main.focus(), 'skip');
-  const top = h('div.top', null, skip, h('span.brand', null, icon('logo'), 'etcd'), nav, h('div.row.push.status', null, about, themeSwitch()));
+  const top = h(
+    'div.top',
+    null,
+    skip,
+    h('span.brand', null, icon('logo'), 'etcd'),
+    nav,
+    h('div.row.push.status', null, about, themeSwitch()),
+  );
   fill(document.body, h('header', null, top, banner), main, toast.element);
   let session;
   try {
     session = await api.call('session');
   } catch (error) {
-    const needsLink = empty('This tab needs the link', 'Open the link that etcdctl ui has printed. It contains the token, which each tab needs and which changes with each start.');
-    fill(main, h('h1.unseen', null, 'No access'), error.code === 'token' ? needsLink : empty('This page cannot reach etcdctl ui', error.message));
+    const needsLink = empty(
+      'This tab needs the link',
+      'Open the link that etcdctl ui has printed. It contains the token, which each tab needs and which changes with each start.',
+    );
+    fill(
+      main,
+      h('h1.unseen', null, 'No access'),
+      error.code === 'token'
+        ? needsLink
+        : empty('This page cannot reach etcdctl ui', error.message),
+    );
     return;
   }
   const [endpoint, ...others] = session.endpoints;
   fill(
     about,
-    h('span.endpoint', { title: session.endpoints.join('\n') }, session.user && `${visible(session.user)} @ `, endpoint, others.length > 0 && ` +${others.length}`),
+    h(
+      'span.endpoint',
+      { title: session.endpoints.join('\n') },
+      session.user && `${visible(session.user)} @ `,
+      endpoint,
+      others.length > 0 && ` +${others.length}`,
+    ),
     state,
   );
-  const app = { api, live: new Live(api), canWrite: session.write, canManageUsers: session.manage_users, announce: toast.announce };
+  const app = {
+    api,
+    live: new Live(api),
+    canWrite: session.write,
+    canManageUsers: session.manage_users,
+    announce: toast.announce,
+  };
   showHealth(app, state, banner);
   route(app, nav, main);
   app.live.start();

@@ -11,6 +11,10 @@ export class Reader {
 
   // Reads the value at a revision, or the current one.
   read(revision, signal) {
-    return this.#api.call('value', { key: btoa(this.key), revision, reveal: this.isRevealed }, signal);
+    return this.#api.call(
+      'value',
+      { key: btoa(this.key), revision, reveal: this.isRevealed },
+      signal,
+    );
   }
 }

@@ -28,11 +28,26 @@ export function screen({ title, controls, pause, ask, draw }, signal) {
 
 // The frame scrolls and can take the focus, so that the keyboard can scroll a screen that has no controls.
 export function frame(title, controls, ...content) {
-  const head = h('div.row', null, h('h1', { tabindex: -1 }, title), h('div.row.push', null, controls));
-  return h('div.screen', { role: 'region', 'aria-label': `${title} screen`, tabindex: 0 }, h('div.cards', null, head, content));
+  const head = h(
+    'div.row',
+    null,
+    h('h1', { tabindex: -1 }, title),
+    h('div.row.push', null, controls),
+  );
+  return h(
+    'div.screen',
+    { role: 'region', 'aria-label': `${title} screen`, tabindex: 0 },
+    h('div.cards', null, head, content),
+  );
 }
 
 // A figure with its name above it, and a remark below.
 export function tile(name, value, remark) {
-  return h('div.tile', null, h('dt', null, name), h('dd.tile-value', null, value), h('dd.hint', null, remark));
+  return h(
+    'div.tile',
+    null,
+    h('dt', null, name),
+    h('dd.tile-value', null, value),
+    h('dd.hint', null, remark),
+  );
 }

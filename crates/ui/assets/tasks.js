@@ -1,6 +1,9 @@
 // Controls when requests run, so that neither a busy cluster nor fast typing piles them up.
 
-export const sleep = (milliseconds) => new Promise((resolve) => { setTimeout(resolve, milliseconds); });
+export const sleep = (milliseconds) =>
+  new Promise((resolve) => {
+    setTimeout(resolve, milliseconds);
+  });
 
 // Returns a function that runs `task`, but never twice at once: all calls during a run lead to one more run after it.
 // The function's promise resolves when a run that began after the call has ended.

@@ -5,8 +5,14 @@ import { h } from './dom.js';
 const THEMES = { system: 'System theme', light: 'Light', dark: 'Dark' };
 
 export function themeSwitch() {
-  const select = h('select.quiet', { 'aria-label': 'Theme' }, Object.entries(THEMES).map(([value, name]) => h('option', { value }, name)));
-  const apply = () => { document.documentElement.dataset.theme = select.value; };
+  const select = h(
+    'select.quiet',
+    { 'aria-label': 'Theme' },
+    Object.entries(THEMES).map(([value, name]) => h('option', { value }, name)),
+  );
+  const apply = () => {
+    document.documentElement.dataset.theme = select.value;
+  };
   const saved = localStorage.getItem('theme');
   if (Object.hasOwn(THEMES, saved)) select.value = saved;
   select.addEventListener('change', () => {

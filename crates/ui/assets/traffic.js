@@ -14,8 +14,20 @@ export function trafficCard({ points, error }) {
     h(
       'div.halves',
       null,
-      chart({ title: 'Operations a second', points, lines: { reads: 'Reads', puts: 'Puts', deletes: 'Deletes' }, write: rate, least: 2 }),
-      chart({ title: 'Mean latency', points, lines: { request_seconds: 'Requests', sync_seconds: 'Slowest disk’s sync' }, write: latency, least: 0.001 }),
+      chart({
+        title: 'Operations a second',
+        points,
+        lines: { reads: 'Reads', puts: 'Puts', deletes: 'Deletes' },
+        write: rate,
+        least: 2,
+      }),
+      chart({
+        title: 'Mean latency',
+        points,
+        lines: { request_seconds: 'Requests', sync_seconds: 'Slowest disk’s sync' },
+        write: latency,
+        least: 0.001,
+      }),
     ),
     error && h('p.aside', null, error),
   );

@@ -50,7 +50,7 @@ export class Tree {
 
   // Marks a key or folder, and opens the folders above it as far as their loaded pages have it.
   async select(kind, key) {
-    const selected = this.#selected = { key, folder: kind === 'folder' };
+    const selected = (this.#selected = { key, folder: kind === 'folder' });
     let level = this.#folders;
     const isFirst = !level.isLoaded;
     for (const prefix of ancestors(kind === 'key' ? `${key}.` : key)) {
@@ -74,7 +74,9 @@ export class Tree {
   // values waits for `proceed`, because it makes a member send them all.
   async search({ prefix, parts, valueParts }, signal) {
     const isEmpty = prefix === '' && parts.length === 0 && valueParts.length === 0;
-    const level = isEmpty ? this.#folders : this.#level('search', prefix, { parts, valueParts, signal });
+    const level = isEmpty
+      ? this.#folders
+      : this.#level('search', prefix, { parts, valueParts, signal });
     const loaded = level.isLoaded || level.readsValues || level.reload();
     // A quick search replaces the rows in one step. One that reads all keys shows them as they come.
     if (!level.readsAllKeys) await loaded;
@@ -106,7 +108,8 @@ export class Tree {
 
   // Reloads the levels that the cluster has failed to answer.
   retry() {
-    for (const level of this.#root.open()) if (level.error?.code === 'unavailable') this.#stale.add(level);
+    for (const level of this.#root.open())
+      if (level.error?.code === 'unavailable') this.#stale.add(level);
     this.#reloadStale();
   }
 
@@ -119,7 +122,8 @@ export class Tree {
         const { key } = level.place(change.key);
         const entry = known.get(key);
         const isLoaded = level.cursor === null || level.isFilling || key < level.cursor;
-        if (!level.isLoaded || (entry ? change.deleted : isLoaded && !change.deleted)) this.#stale.add(level);
+        if (!level.isLoaded || (entry ? change.deleted : isLoaded && !change.deleted))
+          this.#stale.add(level);
         else if (entry && !entry.folder) flash(this.#elements.get(entry));
       }
     }
@@ -159,7 +163,8 @@ export class Tree {
   #onkey(event, row) {
     if (!row || event.ctrlKey || event.metaKey || event.altKey) return;
     const at = this.#rows.indexOf(row);
-    const go = (index) => this.#rows[Math.max(0, Math.min(this.#rows.length - 1, index))].element.focus();
+    const go = (index) =>
+      this.#rows[Math.max(0, Math.min(this.#rows.length - 1, index))].element.focus();
     const page = Math.floor(this.element.clientHeight / row.element.offsetHeight) - 1;
     const { entry } = row;
     const action = {
@@ -170,7 +175,10 @@ export class Tree {
       'Home': () => go(0),
       'End': () => go(Infinity),
       'ArrowRight': () => entry?.folder && (entry.level ? go(at + 1) : this.#toggle(entry)),
-      'ArrowLeft': () => (entry?.level ? this.#toggle(entry) : this.#rows.find((other) => other.entry?.level === row.parent)?.element.focus()),
+      'ArrowLeft': () =>
+        entry?.level
+          ? this.#toggle(entry)
+          : this.#rows.find((other) => other.entry?.level === row.parent)?.element.focus(),
       'Enter': () => this.#activate(row),
       ' ': () => this.#activate(row),
     }[event.key];
@@ -221,22 +229,39 @@ export class Tree {
   }
 
   #searchSummary() {
-    const { route, entries, cursor, error, isLoaded, isFilling, keysRead, readsAllKeys } = this.#root;
+    const { route, entries, cursor, error, isLoaded, isFilling, keysRead, readsAllKeys } =
+      this.#root;
     if (route !== 'search' || error || !isLoaded) return null;
-    if (isFilling && readsAllKeys) return `Searching: ${plural(keysRead, 'key')} read, ${entries.length} found`;
+    if (isFilling && readsAllKeys)
+      return `Searching: ${plural(keysRead, 'key')} read, ${entries.length} found`;
     return `${cursor === null ? '' : 'At least '}${plural(entries.length, 'key')}`;
   }
 
   #rootState() {
-    const { entries, error, isLoaded, isFilling, isRestricted, route, readsAllKeys, readsValues } = this.#root;
-    if (this.#isHeld) return empty('Press Enter to search the values', 'This reads every value. On a large cluster, enter a /prefix in the first field.');
-    if (entries.length > 0) return isRestricted && note('plain', 'Only the keys that you may read are listed.');
+    const { entries, error, isLoaded, isFilling, isRestricted, route, readsAllKeys, readsValues } =
+      this.#root;
+    if (this.#isHeld)
+      return empty(
+        'Press Enter to search the values',
+        'This reads every value. On a large cluster, enter a /prefix in the first field.',
+      );
+    if (entries.length > 0)
+      return isRestricted && note('plain', 'Only the keys that you may read are listed.');
     if (error) return failure(error, () => this.#root.reload());
     if (!isLoaded || isFilling) return loading();
-    if (readsValues) return empty('No value contains this', 'The stored bytes are searched, which may lack the field names, spaces and numbers that the page shows. Write \\\\ for a backslash, and \\x2a for a star.');
-    if (readsAllKeys) return empty('No key has this in its name', 'The second field searches the values.');
-    if (route === 'search') return empty('No key has this prefix', 'Put * in front to search anywhere in the names.');
-    return empty(isRestricted ? 'No keys that you may read' : 'No keys yet', 'New keys appear here as they are written.');
+    if (readsValues)
+      return empty(
+        'No value contains this',
+        'The stored bytes are searched, which may lack the field names, spaces and numbers that the page shows. Write \\\\ for a backslash, and \\x2a for a star.',
+      );
+    if (readsAllKeys)
+      return empty('No key has this in its name', 'The second field searches the values.');
+    if (route === 'search')
+      return empty('No key has this prefix', 'Put * in front to search anywhere in the names.');
+    return empty(
+      isRestricted ? 'No keys that you may read' : 'No keys yet',
+      'New keys appear here as they are written.',
+    );
   }
 
   #addRows(level, depth) {
@@ -252,30 +277,47 @@ export class Tree {
     };
     level.entries.forEach((entry, index) => {
       const element = add(entry, entry, () => label(entry, level.route));
-      const isSelected = entry.key === this.#selected?.key && entry.folder === this.#selected.folder;
-      update(element, { posinset: index + 1, setsize: level.cursor === null ? level.entries.length : -1, selected: isSelected });
+      const isSelected =
+        entry.key === this.#selected?.key && entry.folder === this.#selected.folder;
+      update(element, {
+        posinset: index + 1,
+        setsize: level.cursor === null ? level.entries.length : -1,
+        selected: isSelected,
+      });
       if (entry.folder) update(element, { expanded: Boolean(entry.level) });
       if (entry.level) this.#addRows(entry.level, depth + 1);
     });
     // A new page replaces the row that asked for it, so that the focus passes to the page's first row.
     if (this.#lengths.get(level) !== level.entries.length) this.#elements.delete(level);
     this.#lengths.set(level, level.entries.length);
-    if (level.error) refill(add(level), h('span.node-error', null, `${level.error.message} Select this row to try again.`));
-    else if (!level.isLoaded || level.isFilling) refill(add(level), h('span.node-note.loading', null, 'Loading…'));
-    else if (level.cursor !== null) refill(add(level), h('span.node-more', null, icon('more'), 'Show more'));
+    if (level.error)
+      refill(
+        add(level),
+        h('span.node-error', null, `${level.error.message} Select this row to try again.`),
+      );
+    else if (!level.isLoaded || level.isFilling)
+      refill(add(level), h('span.node-note.loading', null, 'Loading…'));
+    else if (level.cursor !== null)
+      refill(add(level), h('span.node-more', null, icon('more'), 'Show more'));
   }
 }
 
 function label(entry, route) {
   if (route === 'search') return [icon('key'), h('bdi.node-name.whole', null, entry.text)];
-  const name = entry.name === '' ? h('span.node-note', null, '(the folder’s own key)') : h('bdi.node-name', { title: entry.text }, entry.name);
-  return entry.folder ? [icon('chevron'), icon('folder'), name] : [h('span.icon'), icon('key'), name];
+  const name =
+    entry.name === ''
+      ? h('span.node-note', null, '(the folder’s own key)')
+      : h('bdi.node-name', { title: entry.text }, entry.name);
+  return entry.folder
+    ? [icon('chevron'), icon('folder'), name]
+    : [h('span.icon'), icon('key'), name];
 }
 
 // Sets only the ARIA attributes that differ, since each write makes the browser style the row again.
 function update(element, attributes) {
   for (const [name, value] of Object.entries(attributes)) {
-    if (element.getAttribute(`aria-${name}`) !== String(value)) element.setAttribute(`aria-${name}`, value);
+    if (element.getAttribute(`aria-${name}`) !== String(value))
+      element.setAttribute(`aria-${name}`, value);
   }
 }
 

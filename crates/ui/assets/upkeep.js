@@ -9,19 +9,23 @@ import { field, note } from './widgets.js';
 function offer(app, dialog, label, request, outcome) {
   const waiting = h('p.muted', { role: 'status' });
   dialog.append(waiting);
-  dialog.offer(label, async () => {
-    fill(waiting, 'The cluster is working on it, and goes on if you close this dialog.');
-    try {
-      await app.api.call(...request());
-    } catch (error) {
-      if (dialog.signal.aborted) app.announce(error.message);
-      throw error;
-    } finally {
-      fill(waiting);
-    }
-    dialog.close();
-    app.announce(outcome);
-  }, 'destroy');
+  dialog.offer(
+    label,
+    async () => {
+      fill(waiting, 'The cluster is working on it, and goes on if you close this dialog.');
+      try {
+        await app.api.call(...request());
+      } catch (error) {
+        if (dialog.signal.aborted) app.announce(error.message);
+        throw error;
+      } finally {
+        fill(waiting);
+      }
+      dialog.close();
+      app.announce(outcome);
+    },
+    'destroy',
+  );
 }
 
 export async function compact(app) {
@@ -29,10 +33,21 @@ export async function compact(app) {
   const dialog = new Dialog(
     'Compact the history',
     field('Keep the history from revision', input, 'Current values always stay.'),
-    note('warn', 'Older versions of all keys are deleted for good. Watchers and backups that are further behind must start over.'),
+    note(
+      'warn',
+      'Older versions of all keys are deleted for good. Watchers and backups that are further behind must start over.',
+    ),
   );
-  await dialog.run(async () => { input.value = (await app.api.call('cluster', {}, dialog.signal)).revision; });
-  offer(app, dialog, 'Compact', () => ['compact', { revision: input.valueAsNumber }], 'The history is compacted.');
+  await dialog.run(async () => {
+    input.value = (await app.api.call('cluster', {}, dialog.signal)).revision;
+  });
+  offer(
+    app,
+    dialog,
+    'Compact',
+    () => ['compact', { revision: input.valueAsNumber }],
+    'The history is compacted.',
+  );
 }
 
 export async function defragment(app) {
@@ -40,17 +55,34 @@ export async function defragment(app) {
   const dialog = new Dialog(
     'Defragment a member',
     field('Member', select),
-    note('warn', 'The member rewrites its file without the free space, and may not answer meanwhile. Take one member at a time, and the leader last.'),
+    note(
+      'warn',
+      'The member rewrites its file without the free space, and may not answer meanwhile. Take one member at a time, and the leader last.',
+    ),
   );
   await dialog.run(async () => {
     const { members, leader } = await app.api.call('cluster', {}, dialog.signal);
-    const option = (member) => h('option', { value: member.id }, memberName(member), member.id === leader && ' (leader)');
+    const option = (member) =>
+      h('option', { value: member.id }, memberName(member), member.id === leader && ' (leader)');
     fill(select, members.toSorted((a, b) => (a.id === leader) - (b.id === leader)).map(option));
   });
-  offer(app, dialog, 'Defragment', () => ['defragment', { member: select.value }], 'The member is defragmented.');
+  offer(
+    app,
+    dialog,
+    'Defragment',
+    () => ['defragment', { member: select.value }],
+    'The member is defragmented.',
+  );
 }
 
 export function disarm(app, member) {
-  const dialog = new Dialog('Disarm the alarm', h('p', null, 'The cluster takes writes again when no member has an alarm. If a file is still above its quota, the next write raises the alarm again.'));
+  const dialog = new Dialog(
+    'Disarm the alarm',
+    h(
+      'p',
+      null,
+      'The cluster takes writes again when no member has an alarm. If a file is still above its quota, the next write raises the alarm again.',
+    ),
+  );
   offer(app, dialog, 'Disarm', () => ['disarm', { member }], 'The alarm is disarmed.');
 }

@@ -16,14 +16,28 @@ const NAME_MAX = 80;
 export async function measure(app, request, area, signal) {
   const stop = new AbortController();
   const progress = progressView('usage');
-  fill(area, h('div.measuring', null, progress.element, button('Stop', () => stop.abort(), 'small')));
+  fill(
+    area,
+    h(
+      'div.measuring',
+      null,
+      progress.element,
+      button('Stop', () => stop.abort(), 'small'),
+    ),
+  );
   try {
-    for await (const line of app.api.stream('usage', request, { signal: AbortSignal.any([signal, stop.signal]) })) {
+    for await (const line of app.api.stream('usage', request, {
+      signal: AbortSignal.any([signal, stop.signal]),
+    })) {
       if (line.type === 'usage') return line;
       progress.show(line);
     }
   } catch (error) {
-    if (!signal.aborted) fill(area, stop.signal.aborted ? note('plain', 'The measurement was stopped.') : failure(error));
+    if (!signal.aborted)
+      fill(
+        area,
+        stop.signal.aborted ? note('plain', 'The measurement was stopped.') : failure(error),
+      );
   }
   return null;
 }
@@ -35,21 +49,40 @@ export function ranking(usage, prefix) {
     // A row's name leaves out what the row above it in the tree shows.
     const above = [prefix];
     const rows = usage[`by_${order}`].map((row) => {
-      const key = above[row.level + 1] = atob(row.key);
-      return { ...row, key, name: shortText(key.slice(above[row.level].length), NAME_MAX) || row.text };
+      const key = (above[row.level + 1] = atob(row.key));
+      return {
+        ...row,
+        key,
+        name: shortText(key.slice(above[row.level].length), NAME_MAX) || row.text,
+      };
     });
     const name = (row) => {
-      const cell = h('div.indented', null, entryLink(row.folder ? 'folder' : 'key', row.key, row.name));
+      const cell = h(
+        'div.indented',
+        null,
+        entryLink(row.folder ? 'folder' : 'key', row.key, row.name),
+      );
       cell.style.setProperty('--depth', row.level);
       return cell;
     };
-    fill(element, table('Largest folders and keys', [
-      ['Folder or key', name],
-      [h('span.unseen', null, 'Share'), (row) => bar('accent', row[order] / usage.total[order]), 'share'],
-      ['Size', (row) => bytes(row.bytes), 'number tight'],
-      ['Keys', (row) => number(row.keys), 'number tight'],
-      ['Writes', (row) => number(row.writes), 'number tight'],
-    ], rows));
+    fill(
+      element,
+      table(
+        'Largest folders and keys',
+        [
+          ['Folder or key', name],
+          [
+            h('span.unseen', null, 'Share'),
+            (row) => bar('accent', row[order] / usage.total[order]),
+            'share',
+          ],
+          ['Size', (row) => bytes(row.bytes), 'number tight'],
+          ['Keys', (row) => number(row.keys), 'number tight'],
+          ['Writes', (row) => number(row.writes), 'number tight'],
+        ],
+        rows,
+      ),
+    );
   }
   draw('bytes');
   return { element, order: choice('Rank by', ORDERS, 'bytes', draw) };
@@ -57,7 +90,18 @@ export function ranking(usage, prefix) {
 
 // This screen keeps its result while others are shown.
 export function usageScreen(app) {
-  const content = h('div.cards', null, h('div.card', null, empty('See what fills the database', 'Measuring reads every key with its value once, at one revision. It changes nothing.')));
+  const content = h(
+    'div.cards',
+    null,
+    h(
+      'div.card',
+      null,
+      empty(
+        'See what fills the database',
+        'Measuring reads every key with its value once, at one revision. It changes nothing.',
+      ),
+    ),
+  );
   const restart = latest();
   async function run() {
     const usage = await measure(app, { prefix: '' }, content, restart());
@@ -72,18 +116,31 @@ function report(usage) {
   return [
     usage.restricted && note('plain', 'Only the keys that you may read are counted.'),
     tiles(usage),
-    usage.total.keys > 0 && card('Largest folders and keys', order, element, h('p.aside', null, hint)),
+    usage.total.keys > 0 &&
+      card('Largest folders and keys', order, element, h('p.aside', null, hint)),
   ];
 }
 
 function tiles({ total, file }) {
-  const part = (name, size, remark) => tile(name, bytes(size), `${percent(size / file.size)} of the file. ${remark}`);
+  const part = (name, size, remark) =>
+    tile(name, bytes(size), `${percent(size / file.size)} of the file. ${remark}`);
   return h(
     'dl.tiles',
     null,
-    file && tile('Database file', bytes(file.size), `At ${file.endpoint}${file.quota ? `, with a quota of ${bytes(file.quota)}` : ''}`),
+    file &&
+      tile(
+        'Database file',
+        bytes(file.size),
+        `At ${file.endpoint}${file.quota ? `, with a quota of ${bytes(file.quota)}` : ''}`,
+      ),
     tile('Current keys and values', bytes(total.bytes), plural(total.keys, 'key')),
-    file && file.history_and_overhead !== null && part('History and overhead', file.history_and_overhead, 'Compacting turns history into free space.'),
+    file &&
+      file.history_and_overhead !== null &&
+      part(
+        'History and overhead',
+        file.history_and_overhead,
+        'Compacting turns history into free space.',
+      ),
     file && part('Free space', file.free, 'Defragmenting gives it back.'),
   );
 }
