@@ -1,5 +1,5 @@
 # Takes over a release of Bitnami's etcd chart with its defaults; see docs/tasks/helm.md in the repository.
-# Also set replicas, persistence and tls as that release has them.
+# Also set replicas, persistence and tls as that release has them; "Bitnami's values" in docs/reference/chart.md translates them.
 
 # This gives the same names, selector and peer URLs.
 nameOverride: etcd

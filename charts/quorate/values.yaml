@@ -1,4 +1,4 @@
-# docs/tasks/helm.md in the repository explains how these work together.
+# In the repository, docs/tasks/helm.md has the commands, and docs/reference/chart.md explains how these values work together.
 
 # The number of members: 1, 3, 5 or 7. The default is 3. Change it with `helm upgrade`, never with `kubectl scale`.
 replicas:

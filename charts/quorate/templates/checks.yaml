@@ -6,7 +6,7 @@
   "parentKeys" "persistence" "podAnnotations" "podDisruptionBudget" "podLabels" "podSecurityContext" "priorityClassName" "replicaCount" "replicas"
   "resources" "restore" "scaleHook" "securityContext" "service" "serviceMonitor" "settings" "tls" "tolerations" "topologySpreadConstraints"
   "updateStrategy" "auth.enabled" "auth.existingSecret" "auth.existingSecretKey" "auth.jwtSecret" "auth.rbac" "auth.roles" "auth.token" "auth.users" }}
-{{- $advice := "values.yaml lists all, and docs/tasks/helm.md translates Bitnami's." }}
+{{- $advice := "values.yaml lists all, and docs/reference/chart.md translates Bitnami's." }}
 {{- if contains "/charts/" .Template.BasePath }}
 {{- $known = concat $known (.Values.parentKeys | default list) }}
 {{- $advice = print $advice " If only the parent chart needs it, add it to parentKeys." }}
