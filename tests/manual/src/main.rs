@@ -28,7 +28,8 @@ type Result<T = ()> = std::result::Result<T, String>;
 
 const USAGE: &str = "usage: cargo xtask manual [--ours PATH]";
 /// The pages in `docs` whose shell blocks must all be run, or marked.
-const PAGES: [&str; 7] = [
+const PAGES: [&str; 8] = [
+    "getting-started/backup-and-restore.md",
     "getting-started/cluster.md",
     "tasks/runbooks.md",
     "tasks/monitoring.md",

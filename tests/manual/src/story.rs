@@ -1,5 +1,6 @@
-//! The life of one cluster, from the tutorial through each runbook to the recipes, and then the move of one of etcd.
+//! The backup of one member; the life of one cluster, from the tutorial through each runbook to the recipes; the move of one of etcd.
 
+mod backup;
 mod examples;
 mod migration;
 mod runbooks;
@@ -11,7 +12,8 @@ use crate::{Result, prometheus};
 type Chapter = fn(&mut Reader<'_>, &Machines) -> Result;
 
 /// Each chapter begins in a new shell, with the cluster that the one before has left.
-pub(crate) const CHAPTERS: [(&str, Chapter); 21] = [
+pub(crate) const CHAPTERS: [(&str, Chapter); 22] = [
+    ("back up, break and restore one member", backup::walk),
     ("three machines with TLS", set_up),
     ("the ports admit only whom the page says", check_ports),
     ("probes, and Prometheus on a healthy cluster", monitor),

@@ -1,0 +1,28 @@
+//! The walk through backup, damage and restore, with one member on the workstation.
+
+use crate::Result;
+use crate::machines::Machines;
+use crate::reader::Reader;
+
+const PAGE: &str = "getting-started/backup-and-restore.md";
+
+pub(super) fn walk(reader: &mut Reader<'_>, _: &Machines) -> Result {
+    reader.follow(PAGE, "1. Start a member and its backup")?;
+    reader.follow(PAGE, "2. Delete the keys")?;
+    check_keys(reader, "blue")?;
+    reader.follow(PAGE, "3. Damage the database")?;
+    check_keys(reader, "blue")?;
+    reader.follow(PAGE, "4. Lose the disk")?;
+    check_keys(reader, "green")?;
+    reader.follow(PAGE, "5. Clean up").map(drop)
+}
+
+/// Checks that the member has the page's two keys, and no others.
+fn check_keys(reader: &Reader<'_>, color: &str) -> Result {
+    let found = reader.type_in("etcdctl get '' --prefix")?;
+    let wanted = ["/app/color", color, "/app/size", "large"];
+    if found.lines().eq(wanted) {
+        return Ok(());
+    }
+    Err(format!("the member must have {wanted:?}, but has:\n{found}"))
+}
