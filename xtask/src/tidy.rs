@@ -8,6 +8,7 @@ mod docs;
 mod layers;
 mod linux;
 mod manifest;
+mod manual;
 mod released;
 mod rules;
 mod source;
@@ -66,12 +67,13 @@ pub(crate) fn run(root: &Path) -> io::Result<Vec<Finding>> {
     check_manifests(&texts, &mut findings);
     released::check(&texts, &mut findings);
     layers::check(&rust, &mut findings);
+    manual::check(&texts, &mut findings);
     let mut code = Code::default();
     for (text, _) in &rust {
         code.add(&text.path, &text.content);
     }
     code.check_flows(&mut findings);
-    let differences = texts.iter().find(|text| text.path == "docs/reference/differences.md");
+    let differences = texts.iter().find(|text| text.path == "docs/internals/differences.md");
     code.check_differences(differences.map_or("", |text| &text.content), &mut findings);
     for text in &texts {
         rules::check_text(&text.path, &text.content, &mut findings);
@@ -149,7 +151,18 @@ fn is_text(name: &str) -> bool {
     match extension {
         Some(extension) => matches!(
             extension,
-            "rs" | "toml" | "md" | "proto" | "go" | "sh" | "py" | "js" | "java" | "txt"
+            "rs" | "toml"
+                | "md"
+                | "proto"
+                | "go"
+                | "sh"
+                | "py"
+                | "js"
+                | "java"
+                | "txt"
+                | "yml"
+                | "yaml"
+                | "tpl"
         ),
         None => matches!(name, "run" | "lint" | "floor"),
     }

@@ -68,7 +68,7 @@ impl<'a> Code<'a> {
         for (path, line) in &self.differences {
             if !document.contains(&format!("`{path}`")) {
                 let what =
-                    "a difference from etcd that docs/reference/differences.md does not list"
+                    "a difference from etcd that docs/internals/differences.md does not list"
                         .to_owned();
                 findings.push(Finding::new(path, *line, what));
             }
@@ -166,7 +166,7 @@ fn spans(line: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The targets of `[text](target)`.
-fn links(line: &str) -> impl Iterator<Item = &str> {
+pub(super) fn links(line: &str) -> impl Iterator<Item = &str> {
     line.split("](").skip(1).filter_map(|rest| rest.split_once(')').map(|(target, _)| target))
 }
 
@@ -216,7 +216,7 @@ mod tests {
         code.check_differences("in `b.rs`", &mut findings);
         assert_eq!(
             findings[0].to_string(),
-            "a.rs:2: a difference from etcd that docs/reference/differences.md does not list"
+            "a.rs:2: a difference from etcd that docs/internals/differences.md does not list"
         );
     }
 

@@ -3,7 +3,7 @@
 use super::{Finding, Text};
 
 /// The folder of the programs.
-const FOLDER: &str = "tests/released/frozen/";
+pub(super) const FOLDER: &str = "tests/released/frozen/";
 /// The file that lists them, as `CHECKSUM PATH`.
 const LIST: &str = "xtask/src/tidy/released.txt";
 

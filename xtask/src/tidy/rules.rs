@@ -5,7 +5,7 @@ use std::path::Path;
 use super::Finding;
 use super::manifest::{DETERMINISTIC, SHARING};
 use super::source::{Mention, Source, mentions};
-use super::words;
+use super::{released, words};
 
 /// The most lines of code in a file, without its tests.
 const FILE_LINES_MAX: usize = 1000;
@@ -126,6 +126,14 @@ pub(crate) fn check_rust(
             words::check_line(comment).into_iter().for_each(|what| complain(number, what));
         }
     }
+    if !path.starts_with(released::FOLDER) {
+        for number in packed_tuples(&source.code) {
+            complain(
+                number,
+                "several statements packed into a tuple: write one on a line".to_owned(),
+            );
+        }
+    }
     if is_test {
         return;
     }
@@ -146,6 +154,33 @@ pub(crate) fn check_rust(
 fn lines_with(text: &str, word: &str) -> impl Iterator<Item = usize> {
     let text = if text.contains(word) { text } else { "" };
     (1..).zip(text.lines()).filter(move |(_, line)| line.contains(word)).map(|(number, _)| number)
+}
+
+/// The numbers of the lines on which a statement of the form `let (a, b) = (x, y);` begins.
+fn packed_tuples(code: &str) -> impl Iterator<Item = usize> {
+    let is_packed = |at: &usize| {
+        let (_, rest) = split_group(&code[at + "let ".len()..])?;
+        let (values, rest) = split_group(rest.strip_prefix(" =")?.trim_start())?;
+        Some(values.contains(',') && rest.starts_with(';'))
+    };
+    let statements = code.match_indices("let (").map(|(at, _)| at);
+    let packed = statements.filter(move |at| is_packed(at) == Some(true));
+    packed.map(|at| code[..at].matches('\n').count() + 1)
+}
+
+/// Splits code that begins with a parenthesis into what that encloses, and what follows.
+fn split_group(code: &str) -> Option<(&str, &str)> {
+    let inner = code.strip_prefix('(')?;
+    let mut depth = 0_usize;
+    for (at, byte) in inner.bytes().enumerate() {
+        match byte {
+            b'(' => depth += 1,
+            b')' if depth == 0 => return Some((&inner[..at], &inner[at + 1..])),
+            b')' => depth -= 1,
+            _ => {}
+        }
+    }
+    None
 }
 
 /// A `lib.rs` begins with its documentation: a paragraph that says what the crate is, which rustdoc also shows in lists,
@@ -230,6 +265,23 @@ mod tests {
             let mut findings = Vec::new();
             check_text(path, &format!("{line}\n"), &mut findings);
             assert_eq!(findings.len(), expected, "{path}: {line}");
+        }
+    }
+
+    #[test]
+    fn statements_are_not_packed_into_tuples() {
+        for (statement, is_packed) in [
+            ("let (a, mut b) = (f(1, 2), 3);", true),
+            ("let (a, b) =\n    (f(), g());", true),
+            ("let (a, b) = f(1, 2);", false),
+            ("let (a, b) = (f(1, 2)).split();", false),
+            ("let (Some(a), Some(b)) = (f(), g()) else { return };", false),
+        ] {
+            assert_eq!(
+                check("server", statement).contains("a.rs:1: several"),
+                is_packed,
+                "{statement}"
+            );
         }
     }
 

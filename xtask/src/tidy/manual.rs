@@ -1,0 +1,194 @@
+//! Rules that keep the manual short, in operators' words, and reachable from its index and from messages.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::{Finding, Text};
+
+const INDEX: &str = "docs/README.md";
+/// What an operator reads from top to bottom, and how many words that may have.
+const READ_THROUGH: [&str; 2] = ["docs/getting-started/", "docs/tasks/"];
+const READ_THROUGH_WORDS_MAX: usize = 18_000;
+/// The pages for developers.
+const INTERNALS: &str = "docs/internals/";
+/// Names of the code's parts that mean nothing to an operator.
+const INSIDERS_WORDS: [&str; 5] = ["front door", "core", "promise", "piece", "pieces"];
+
+/// Checks the pages below `docs`, and all that leads to a page.
+pub(super) fn check(texts: &[Text], findings: &mut Vec<Finding>) {
+    let pages = texts.iter().filter(|text| text.path.ends_with(".md"));
+    let anchors: BTreeMap<&str, Vec<String>> =
+        pages.map(|page| (page.path.as_str(), anchors(&page.content))).collect();
+    let index = texts.iter().find(|text| text.path == INDEX).map_or("", |text| &text.content);
+    let mut words = 0;
+    for text in texts {
+        let mut complain = |line, what| findings.push(Finding::new(&text.path, line, what));
+        if !text.path.ends_with(".md") {
+            check_messages(text, &anchors, &mut complain);
+            continue;
+        }
+        check_links(text, &anchors, &mut complain);
+        let Some(name) = text.path.strip_prefix("docs/") else { continue };
+        if text.path != INDEX && !index.contains(&format!("]({name}")) {
+            complain(1, format!("{INDEX} does not lead to this page"));
+        }
+        if !text.path.starts_with(INTERNALS) {
+            check_words(&text.content, &mut complain);
+        }
+        if READ_THROUGH.iter().any(|folder| text.path.starts_with(folder)) {
+            words += text.content.split_whitespace().count();
+        }
+    }
+    if words > READ_THROUGH_WORDS_MAX {
+        let what = format!(
+            "getting started and the tasks have {words} words; move all above {READ_THROUGH_WORDS_MAX} to the reference"
+        );
+        findings.push(Finding::new(INDEX, 1, what));
+    }
+}
+
+/// The numbered lines of a page that are not in a block of code.
+fn prose(page: &str) -> impl Iterator<Item = (usize, &str)> {
+    let mut is_block = false;
+    let mut lines = Vec::new();
+    for (number, line) in (1..).zip(page.lines()) {
+        if line.trim_start().starts_with("```") {
+            is_block = !is_block;
+        } else if !is_block {
+            lines.push((number, line));
+        }
+    }
+    lines.into_iter()
+}
+
+/// The anchors that GitHub makes of a page's headings.
+fn anchors(page: &str) -> Vec<String> {
+    let anchor = |heading: &str| {
+        let is_kept = |c: &char| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_');
+        let kept: String = heading.trim_start_matches('#').trim().chars().filter(is_kept).collect();
+        kept.to_lowercase().replace(' ', "-")
+    };
+    prose(page).filter(|(_, line)| line.starts_with('#')).map(|(_, line)| anchor(line)).collect()
+}
+
+/// Checks that each link to a heading leads to one.
+fn check_links(
+    page: &Text,
+    anchors: &BTreeMap<&str, Vec<String>>,
+    complain: &mut impl FnMut(usize, String),
+) {
+    for (number, line) in prose(&page.content) {
+        for link in super::docs::links(line) {
+            let Some((file, anchor)) = link.split_once('#') else { continue };
+            let Some(known) = anchors.get(resolve(&page.path, file).as_str()) else { continue };
+            if !known.iter().any(|known| known == anchor) {
+                complain(number, format!("the link leads to no heading: {link}"));
+            }
+        }
+    }
+}
+
+/// The path, from the repository's root, of the file that a link in the page at `from` names.
+fn resolve(from: &str, file: &str) -> String {
+    if file.is_empty() {
+        return from.to_owned();
+    }
+    let mut parts: Vec<&str> = from.split('/').collect();
+    parts.pop();
+    for part in file.split('/') {
+        match part {
+            ".." => drop(parts.pop()),
+            _ => parts.push(part),
+        }
+    }
+    parts.join("/")
+}
+
+/// Checks that each page which a message, an alert or a comment names exists.
+fn check_messages(
+    text: &Text,
+    pages: &BTreeMap<&str, Vec<String>>,
+    complain: &mut impl FnMut(usize, String),
+) {
+    // The tests of these rules name pages that do not exist.
+    if text.path.starts_with("xtask/src/tidy/") || !text.content.contains("docs/") {
+        return;
+    }
+    let is_in_path = |c: char| c.is_alphanumeric() || matches!(c, '/' | '-' | '.');
+    for (number, line) in (1..).zip(text.content.lines()) {
+        for word in line.split(|c| !is_in_path(c)).map(|word| word.trim_end_matches('.')) {
+            let is_page =
+                word.starts_with("docs/") && Path::new(word).extension() == Some("md".as_ref());
+            if is_page && !pages.contains_key(word) {
+                complain(number, format!("there is no {word}"));
+            }
+        }
+    }
+}
+
+/// Checks that a page has no insiders' words outside its code.
+fn check_words(page: &str, complain: &mut impl FnMut(usize, String)) {
+    for (number, line) in prose(page) {
+        let outside_code: String = line.split('`').step_by(2).collect();
+        let words = outside_code.to_lowercase().replace(|c: char| !c.is_alphanumeric(), " ");
+        for word in INSIDERS_WORDS {
+            if format!(" {words} ").contains(&format!(" {word} ")) {
+                complain(number, format!("{word}: use a word that operators know"));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn findings(files: &[(&str, &str)]) -> Vec<String> {
+        let text = |(path, content): &(&str, &str)| Text {
+            path: (*path).to_owned(),
+            content: (*content).to_owned(),
+        };
+        let mut findings = Vec::new();
+        check(&files.iter().map(text).collect::<Vec<_>>(), &mut findings);
+        findings.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn links_and_messages_lead_to_pages_and_headings() {
+        let found = findings(&[
+            (INDEX, "[a](tasks/a.md#1-run-etcdctl)\n[a](tasks/a.md#on-m1)\n"),
+            (
+                "docs/tasks/a.md",
+                "## 1. Run `etcdctl`\n```sh\n# on m1\n```\n[up](../README.md#gone)\n",
+            ),
+            ("docs/tasks/b.md", "# B\n[top](#b)\n"),
+            ("a.rs", "\"see docs/tasks/a.md.\"\n\"see docs/a.md\"\n"),
+        ]);
+        let expected = [
+            "docs/README.md:2: the link leads to no heading: tasks/a.md#on-m1",
+            "docs/tasks/a.md:5: the link leads to no heading: ../README.md#gone",
+            "docs/tasks/b.md:1: docs/README.md does not lead to this page",
+            "a.rs:2: there is no docs/a.md",
+        ];
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn only_the_internals_have_insiders_words() {
+        let page = "The front-door threads.\nA score, and `core`.\n";
+        let index = (INDEX, "[a](tasks/a.md) [a](internals/a.md)");
+        let found = findings(&[index, ("docs/tasks/a.md", page), ("docs/internals/a.md", page)]);
+        assert_eq!(found, ["docs/tasks/a.md:1: front door: use a word that operators know"]);
+    }
+
+    #[test]
+    fn the_pages_to_read_through_have_a_limit() {
+        let index = (INDEX, "[a](tasks/a.md) [a](reference/a.md)");
+        for (words, expected) in [(READ_THROUGH_WORDS_MAX, 0), (READ_THROUGH_WORDS_MAX + 1, 1)] {
+            let page = "word ".repeat(words);
+            let found =
+                findings(&[index, ("docs/tasks/a.md", &page), ("docs/reference/a.md", &page)]);
+            assert_eq!(found.len(), expected);
+        }
+    }
+}
