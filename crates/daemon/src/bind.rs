@@ -1,5 +1,6 @@
 //! Binds addresses to listening sockets, as Go's `net.Listen` does.
 
+use std::fmt::Display;
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::FileTypeExt;
@@ -20,8 +21,23 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why an address can't be bound, in Go's words.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct BindError(String);
+#[error("{text}")]
+pub struct BindError {
+    kind: Option<io::ErrorKind>,
+    text: String,
+}
+
+impl BindError {
+    /// The operating system's reason; `None` if the address is invalid or can't be resolved.
+    #[must_use]
+    pub fn kind(&self) -> Option<io::ErrorKind> {
+        self.kind
+    }
+
+    fn unresolved(reason: impl Display) -> Self {
+        Self { kind: None, text: format!("listen tcp: {reason}") }
+    }
+}
 
 /// Binds the address of a URL. With `reuse_port`, other processes may bind it too (`--socket-reuse-port`).
 ///
@@ -31,10 +47,10 @@ pub fn tcp(url: &Url, reuse_port: bool) -> Result<TcpListener, BindError> {
     let (host, port) = url.host_port().unwrap_or_default();
     let port = if port.is_empty() { "0" } else { port };
     let Ok(port) = port.parse() else {
-        return Err(BindError(format!("listen tcp: address {port}: invalid port")));
+        return Err(BindError::unresolved(format!("address {port}: invalid port")));
     };
     let found = dial::wait(dial::resolve_host(host, port, LOOKUP_TIMEOUT));
-    let found = found.map_err(|error| BindError(format!("listen tcp: {error}")))?;
+    let found = found.map_err(BindError::unresolved)?;
     // As in Go, IPv4 is preferred.
     let address = found.iter().find(|address| address.is_ipv4()).unwrap_or(&found[0]);
     bind(*address, reuse_port).map_err(|error| failed("tcp", url.address(), &error))
@@ -66,7 +82,7 @@ fn failed(network: &str, address: &str, error: &io::Error) -> BindError {
         io::ErrorKind::PermissionDenied => "bind: permission denied".to_owned(),
         _ => error.to_string(),
     };
-    BindError(format!("listen {network} {address}: {reason}"))
+    BindError { kind: Some(error.kind()), text: format!("listen {network} {address}: {reason}") }
 }
 
 /// Binds an address. `0.0.0.0` and `::` both mean all addresses of IPv4 and IPv6, unless this machine has no IPv6.

@@ -1,21 +1,46 @@
 //! Why a member does not start.
 
 mod advice;
+mod start_error;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use daemon::bind::BindError;
 
-/// Why [`crate::Member::start`] failed. The texts go into the log line `discovery failed`.
+pub use start_error::StartError;
+
+/// The exit code of a Go program that panicked.
+const EXIT_PANIC: u8 = 2;
+
+/// Why [`crate::Member::try_launch`] failed. The texts go into the log line `discovery failed`.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+#[non_exhaustive]
+pub enum LaunchError {
     /// The data directory can't be used.
-    #[error("cannot access data directory: {0}")]
-    DataDir(String),
+    #[error("cannot access data directory: {}", in_go_words(operation, path, source))]
+    #[non_exhaustive]
+    DataDir {
+        /// What was attempted.
+        operation: &'static str,
+        /// The file or directory.
+        path: PathBuf,
+        /// The error of the operating system.
+        source: io::Error,
+    },
     /// A disk operation failed.
-    #[error("{0}")]
-    Disk(String),
+    #[error("{operation} {}: {source}", path.display())]
+    #[non_exhaustive]
+    Disk {
+        /// What was attempted.
+        operation: &'static str,
+        /// The file.
+        path: PathBuf,
+        /// The error of the operating system.
+        source: io::Error,
+    },
     /// The log or a snapshot file can't be used.
     #[error(transparent)]
     Wal(#[from] wal::Error),
@@ -33,6 +58,7 @@ pub enum StartError {
     Initial(#[from] cluster::InitialError),
     /// The log and the database don't belong together.
     #[error("log {} and database {}: {source}", wal_dir.display(), db.display())]
+    #[non_exhaustive]
     Boot {
         /// The log's directory.
         wal_dir: PathBuf,
@@ -41,32 +67,66 @@ pub enum StartError {
         /// Why they don't belong together.
         source: replica::BootError,
     },
-    /// The running cluster does not take this member, or does not answer.
+    /// No member of the running cluster answers.
+    #[error("cannot fetch cluster info from peer urls: {0}")]
+    ClusterUnreachable(String),
+    /// The running cluster has other members than the initial cluster lists.
+    #[error("error validating peerURLs {0}")]
+    OtherMembers(String),
+    /// The member with this id has run before, but its data directory is empty.
+    #[error("member {0:x} has already been bootstrapped")]
+    AlreadyBootstrapped(u64),
+    /// The member can't find or join its cluster for another reason.
     #[error("{0}")]
     Join(String),
     /// The member's data differs from that of the other members.
     #[error("{0}")]
     Corrupt(String),
-    /// The listeners, TLS, logins or threads can't be set up.
+    /// An address can't be bound.
+    #[error("{text}")]
+    #[non_exhaustive]
+    Bind {
+        /// The operating system's reason; `None` if the address is invalid or can't be resolved.
+        kind: Option<io::ErrorKind>,
+        /// Go's text, which names the address.
+        text: String,
+    },
+    /// The URLs to listen at contradict each other.
     #[error("{0}")]
     Listen(String),
-    /// The data or the cluster has a version that this release does not support.
+    /// A certificate, a key or another file for TLS is missing or can't be used.
+    #[error("{0}")]
+    Tls(String),
+    /// An option or a key for tokens can't be used.
+    #[error("{0}")]
+    Login(String),
+    /// The access log can't be opened.
+    #[error("cannot open the access log {}: {source}", path.display())]
+    #[non_exhaustive]
+    AccessLog {
+        /// The file.
+        path: PathBuf,
+        /// The error of the operating system.
+        source: io::Error,
+    },
+    /// The process can't get a thread, enough file descriptors, or another resource.
+    #[error("{0}")]
+    Resources(String),
+    /// The cluster's version is higher than that of this release.
+    #[error("{0}")]
+    InvalidDowngrade(String),
+    /// This release does not support the version of the data, or a combination of settings.
     #[error("{0}")]
     Unsupported(String),
 }
 
-/// The exit code of a Go program that panicked.
-const EXIT_PANIC: u8 = 2;
-/// The beginning of the text of [`cluster::Cluster::verify_server_version`], by which that error is recognised.
-const INVALID_DOWNGRADE: &str = "invalid downgrade; ";
-
-impl StartError {
-    /// The exit code of a program that could not start a member. It is 2 where etcd panics, which is when the cluster's
-    /// version is higher than the server's, and 1 otherwise.
+impl LaunchError {
+    /// The exit code of a program that could not start a member. It is 2 where etcd panics, which is for
+    /// [`LaunchError::InvalidDowngrade`], and 1 otherwise.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::Unsupported(text) if text.starts_with(INVALID_DOWNGRADE) => EXIT_PANIC,
+            Self::InvalidDowngrade(_) => EXIT_PANIC,
             _ => 1,
         }
     }
@@ -79,15 +139,23 @@ impl StartError {
     }
 
     pub(crate) fn bind(err: BindError) -> Self {
-        Self::Listen(err.to_string())
+        Self::Bind { kind: err.kind(), text: err.to_string() }
     }
 
-    pub(crate) fn disk(operation: &str, path: &Path, err: io::Error) -> Self {
-        Self::Disk(format!("{operation} {}: {err}", path.display()))
+    pub(crate) fn resources(err: impl ToString) -> Self {
+        Self::Resources(err.to_string())
     }
 
-    pub(crate) fn data_dir(operation: &str, path: &Path, err: &io::Error) -> Self {
-        let reason = gotext::os_error(err);
-        Self::DataDir(format!("{operation} {}: {reason}", path.display()))
+    pub(crate) fn disk(operation: &'static str, path: &Path, source: io::Error) -> Self {
+        Self::Disk { operation, path: path.to_owned(), source }
     }
+
+    pub(crate) fn data_dir(operation: &'static str, path: &Path, source: io::Error) -> Self {
+        Self::DataDir { operation, path: path.to_owned(), source }
+    }
+}
+
+/// A failed operation on a file, as Go's `os.PathError` describes it.
+fn in_go_words(operation: &str, path: &Path, source: &io::Error) -> String {
+    format!("{operation} {}: {}", path.display(), gotext::os_error(source))
 }

@@ -25,7 +25,7 @@ use transport::Tls;
 use crate::shared::fatal::fatal;
 use crate::shared::heal_record::HealRecord;
 use crate::start::systemd_report::StartReport;
-use crate::{Config, StartError};
+use crate::{Config, LaunchError};
 
 /// The payload of the panic with which a member ends its process when it has found damage under [`Config::self_heal`]. The
 /// member heals at its next start, so a panic hook may restart the program, as that of the `etcd` binary does.
@@ -39,10 +39,10 @@ pub(crate) fn launch<T>(
     extra: &ExtraSettings,
     tls: &Tls,
     report: &StartReport,
-    start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, StartError>,
-) -> Result<T, StartError> {
+    start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, LaunchError>,
+) -> Result<T, LaunchError> {
     let files = files(config);
-    let failed = |err| disk_error(&files, &err);
+    let failed = |err| disk_error(&files, err);
     loop {
         let admitted = admission::admit(config, extra, tls, &files, report)?;
         let record = HealRecord::new(files.history().map_err(failed)?, false);
@@ -60,10 +60,10 @@ pub(crate) fn launch<T>(
 /// Calls `start` as without self-healing, and reports a failure that self-healing would handle.
 pub(crate) fn launch_dry<T>(
     config: &Config,
-    start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, StartError>,
-) -> Result<T, StartError> {
+    start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, LaunchError>,
+) -> Result<T, LaunchError> {
     let files = files(config);
-    let history = files.history().map_err(|err| disk_error(&files, &err))?;
+    let history = files.history().map_err(|err| disk_error(&files, err))?;
     let started = start(&plain_start(config), Some(Arc::new(HealRecord::new(history, true))));
     started.inspect_err(|error| {
         if is_damage(error) {
@@ -86,20 +86,20 @@ fn short_wait(config: &Config) -> Duration {
     Duration::from_secs(1) + 2 * Duration::from_millis(config.election_ms)
 }
 
-fn disk_error(files: &Files<OsDisk>, err: &io::Error) -> StartError {
-    StartError::data_dir("self-heal in", &files.member_dir, err)
+fn disk_error(files: &Files<OsDisk>, err: io::Error) -> LaunchError {
+    LaunchError::data_dir("self-heal in", &files.member_dir, err)
 }
 
 /// Whether the contents of the files are wrong. New data would not help against a failing disk or a wrong flag.
-fn is_damage(error: &StartError) -> bool {
+fn is_damage(error: &LaunchError) -> bool {
     use wal::Error::{Corrupt, NoSegment, SequenceGap, SnapshotNotFound};
     match error {
-        StartError::Wal(
+        LaunchError::Wal(
             Corrupt { .. } | NoSegment { .. } | SequenceGap { .. } | SnapshotNotFound,
         )
-        | StartError::Backend(backend::Error::Bolt(bolt::Error::Damaged(_)))
-        | StartError::Database(_) => true,
-        StartError::Boot { source, .. } => {
+        | LaunchError::Backend(backend::Error::Bolt(bolt::Error::Damaged(_)))
+        | LaunchError::Database(_) => true,
+        LaunchError::Boot { source, .. } => {
             !matches!(source, BootError::Config(_) | BootError::Bootstrap(_))
         }
         _ => false,

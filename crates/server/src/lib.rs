@@ -69,7 +69,7 @@ pub use config::{
     AccessLogFile, Config, DEFAULT_QUOTA_BYTES, Discovery, DiscoveryLogin, DiscoveryService,
     FeatureGates, LaunchOptions, Tracing, parse_bool,
 };
-pub use error::StartError;
+pub use error::{LaunchError, StartError};
 pub use heal::RestartToHeal;
 pub use member::Member;
 pub use process::{bind, log, systemd};

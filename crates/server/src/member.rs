@@ -28,7 +28,9 @@ use crate::threads::apply::Outputs;
 use crate::threads::certificate_check::CertificateCheck;
 use crate::threads::publisher::Publisher;
 use crate::threads::{self, Threads};
-use crate::{AccessLogFile, Config, ETCD_VERSION, LaunchOptions, MemberNotice, StartError, heal};
+use crate::{
+    AccessLogFile, Config, ETCD_VERSION, LaunchError, LaunchOptions, MemberNotice, StartError, heal,
+};
 
 /// A running member of a cluster.
 #[derive(Debug)]
@@ -102,7 +104,7 @@ impl Member {
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
         settings: Option<SyncSender<SettingsRequest>>,
     ) -> Result<Self, StartError> {
-        Self::launch_with(config, notify, &LaunchOptions::default(), settings)
+        Ok(Self::launch_with(config, notify, &LaunchOptions::default(), settings)?)
     }
 
     /// Like [`Member::launch`], with further options.
@@ -114,6 +116,18 @@ impl Member {
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
         options: &LaunchOptions,
     ) -> Result<Self, StartError> {
+        Ok(Self::try_launch(config, notify, options)?)
+    }
+
+    /// Like [`Member::launch_with_options`], with an error that tells more causes apart and may gain further ones.
+    ///
+    /// # Errors
+    /// As [`Member::start`].
+    pub fn try_launch(
+        config: &Config,
+        notify: impl Fn(MemberNotice) + Send + Sync + 'static,
+        options: &LaunchOptions,
+    ) -> Result<Self, LaunchError> {
         Self::launch_with(config, notify, options, None)
     }
 
@@ -122,8 +136,8 @@ impl Member {
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
         options: &LaunchOptions,
         settings: Option<SyncSender<SettingsRequest>>,
-    ) -> Result<Self, StartError> {
-        let hold = VersionHold::read(&options.extra).map_err(StartError::Unsupported)?;
+    ) -> Result<Self, LaunchError> {
+        let hold = VersionHold::read(&options.extra).map_err(LaunchError::Unsupported)?;
         let mut config = config.clone().with_defaults();
         // The host's limits can change, and all parts must see the same.
         let resources = Resources::read();
@@ -184,7 +198,7 @@ impl Member {
         launch: &Launch<'_>,
         start: &Start,
         record: Option<Arc<HealRecord>>,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, LaunchError> {
         let Launch {
             ref config, resources, ref security, ref report, hold, is_initialized, ..
         } = *launch;

@@ -19,7 +19,7 @@ use self::peer_port::PeerPort;
 use crate::config::security::Security;
 use crate::shared::Shared;
 use crate::shared::spawn::join;
-use crate::{Config, StartError};
+use crate::{Config, LaunchError};
 
 /// The ports, which are bound and not served yet.
 pub(crate) struct Ports {
@@ -29,7 +29,7 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    pub(crate) fn bind(config: &Config) -> Result<Self, StartError> {
+    pub(crate) fn bind(config: &Config) -> Result<Self, LaunchError> {
         Ok(Self {
             peers: PeerPort::bind(config)?,
             clients: ClientPorts::bind(config)?,
@@ -50,9 +50,9 @@ impl Ports {
         transport: &Arc<Transport>,
         ready: Sender<bool>,
         became_ready: Receiver<bool>,
-    ) -> Result<Acceptors, StartError> {
+    ) -> Result<Acceptors, LaunchError> {
         let Self { peers, clients, limits } = self;
-        let stopper = Stopper::new().map_err(|err| StartError::Listen(err.to_string()))?;
+        let stopper = Stopper::new().map_err(LaunchError::resources)?;
         let mut threads = vec![peers.start(transport, limits.peers.clone(), &stopper)?];
         threads.extend(clients.start(shared, security, &limits, &stopper, became_ready)?);
         Ok(Acceptors { ready, stopper, threads })

@@ -20,14 +20,14 @@ pub mod bind {
     use std::net::TcpListener;
     use std::os::unix::net::UnixListener;
 
-    use crate::{StartError, Url};
+    use crate::{LaunchError, StartError, Url};
 
     /// Binds the address of a URL. With `reuse_port`, other processes may bind it too (`--socket-reuse-port`).
     ///
     /// # Errors
     /// With Go's text, if the address can't be resolved or bound.
     pub fn tcp(url: &Url, reuse_port: bool) -> Result<TcpListener, StartError> {
-        daemon::bind::tcp(url, reuse_port).map_err(StartError::bind)
+        Ok(daemon::bind::tcp(url, reuse_port).map_err(LaunchError::bind)?)
     }
 
     /// Binds the path of a Unix socket, and replaces a socket file that no process listens on.
@@ -35,6 +35,6 @@ pub mod bind {
     /// # Errors
     /// With Go's text, if the socket is in use, or the path is another kind of file or can't be bound.
     pub fn unix(path: &str) -> Result<UnixListener, StartError> {
-        daemon::bind::unix(path).map_err(StartError::bind)
+        Ok(daemon::bind::unix(path).map_err(LaunchError::bind)?)
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use daemon::log::{RotatedFile, Rotation};
 
-use crate::error::StartError;
+use crate::error::LaunchError;
 
 /// Where the access log is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,9 +17,8 @@ pub struct AccessLogFile {
 
 impl AccessLogFile {
     /// Opens the file, so that a wrong path refuses the start before anything has changed.
-    pub(crate) fn open(&self) -> Result<RotatedFile, StartError> {
-        RotatedFile::open(&self.path, &self.rotation).map_err(|err| {
-            StartError::Listen(format!("cannot open the access log {}: {err}", self.path.display()))
-        })
+    pub(crate) fn open(&self) -> Result<RotatedFile, LaunchError> {
+        RotatedFile::open(&self.path, &self.rotation)
+            .map_err(|source| LaunchError::AccessLog { path: self.path.clone(), source })
     }
 }

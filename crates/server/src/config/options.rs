@@ -7,7 +7,7 @@ use platform::{Clock, OsClock, Resources};
 use rpc::{Limits, Login, LoginOptions, RangeMemory};
 use settings::ExtraSettings;
 
-use crate::{Config, StartError};
+use crate::{Config, LaunchError};
 
 /// The most front-door threads unless the configuration asks for more. All writes pass through one thread for consensus and
 /// one for apply, so further threads help only reads, and each costs memory and descriptors.
@@ -50,14 +50,14 @@ fn log_bytes(resources: Resources) -> usize {
 ///
 /// # Errors
 /// If an option or a key cannot be used; the log has the details.
-pub(crate) fn login(config: &Config) -> Result<Login, StartError> {
+pub(crate) fn login(config: &Config) -> Result<Login, LaunchError> {
     let options = LoginOptions {
         auth_token: config.auth_token.clone(),
         auth_token_ttl: config.auth_token_ttl,
         bcrypt_cost: config.bcrypt_cost,
         client_cert_auth: config.client_tls.client_cert_auth,
     };
-    options.read_with(&config.client_tls).map_err(|err| StartError::Listen(err.to_string()))
+    options.read_with(&config.client_tls).map_err(|err| LaunchError::Login(err.to_string()))
 }
 
 /// The options of the replica, which runs raft.

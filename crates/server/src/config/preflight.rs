@@ -7,7 +7,7 @@ use settings::ExtraSettings;
 use super::options;
 use super::security::Security;
 use super::version_hold::VersionHold;
-use crate::{Config, LaunchOptions, StartError};
+use crate::{Config, LaunchError, LaunchOptions, StartError};
 
 impl Config {
     /// Makes the checks of a start that write no file and open no socket: of the certificates, the keys for tokens, and the
@@ -15,11 +15,17 @@ impl Config {
     /// start would fail.
     #[must_use]
     pub fn preflight(&self, options: &LaunchOptions) -> Vec<StartError> {
+        self.launch_errors(options).into_iter().map(Into::into).collect()
+    }
+
+    /// Like [`Config::preflight`], with the errors of [`crate::Member::try_launch`].
+    #[must_use]
+    pub fn launch_errors(&self, options: &LaunchOptions) -> Vec<LaunchError> {
         let config = self.clone().with_defaults().without_auto_tls();
         let is_first_start = wal::exists(&OsDisk, &config.wal_dir()).is_ok_and(|exists| !exists);
         let uses_list = is_first_start && config.discovery.is_none() && !options.extra.join();
         let errors = [
-            VersionHold::read(&options.extra).err().map(StartError::Unsupported),
+            VersionHold::read(&options.extra).err().map(LaunchError::Unsupported),
             config.check_join(&options.extra).err(),
             Security::load(&config).err(),
             options::login(&config).err(),
@@ -29,10 +35,10 @@ impl Config {
     }
 
     /// Refuses `--join` without self-healing, which carries it out.
-    pub(crate) fn check_join(&self, extra: &ExtraSettings) -> Result<(), StartError> {
+    pub(crate) fn check_join(&self, extra: &ExtraSettings) -> Result<(), LaunchError> {
         if extra.join() && (!self.self_heal || extra.self_heal_dry_run()) {
             let text = "--join needs --self-heal, without --self-heal-dry-run";
-            return Err(StartError::Unsupported(text.to_owned()));
+            return Err(LaunchError::Unsupported(text.to_owned()));
         }
         Ok(())
     }

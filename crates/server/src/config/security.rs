@@ -6,7 +6,7 @@ use tracing::{info, warn};
 use transport::Tls;
 
 use crate::config::local_address;
-use crate::error::StartError;
+use crate::error::LaunchError;
 use crate::{Config, Discovery, Url};
 
 /// The protocols that are offered to clients over TLS, the preferred one first.
@@ -26,8 +26,8 @@ pub(crate) struct Security {
 impl Security {
     /// Reads the certificates, or creates them, checks that the URLs can be served, and warns about certificates that
     /// expire soon.
-    pub(crate) fn load(config: &Config) -> Result<Self, StartError> {
-        let failed = |error: tls::Error| StartError::Listen(error.to_string());
+    pub(crate) fn load(config: &Config) -> Result<Self, LaunchError> {
+        let failed = |error: tls::Error| LaunchError::Tls(error.to_string());
         let peers = peer_options(config)?;
         check_peer_urls(config, &peers)?;
         let peers =
@@ -55,7 +55,7 @@ impl Security {
     }
 
     /// Makes all ports use the files of this configuration from the next handshake on, if all files can be used.
-    pub(crate) fn replace(&self, config: &Config) -> Result<(), StartError> {
+    pub(crate) fn replace(&self, config: &Config) -> Result<(), LaunchError> {
         let new = Self::load(config)?;
         if let (Some(clients), Some(new)) = (&self.clients, &new.clients) {
             // The acceptor for metrics is a clone of this one.
@@ -66,7 +66,7 @@ impl Security {
     }
 }
 
-fn peer_options(config: &Config) -> Result<Options, StartError> {
+fn peer_options(config: &Config) -> Result<Options, LaunchError> {
     let given = config.peer_tls.as_ref().map_or_else(|| config.peer_security.clone(), Into::into);
     let urls = config.listen_peer_urls.iter();
     let mut options = or_self_signed(config, given, config.peer_auto_tls, "peer", urls)?;
@@ -85,7 +85,7 @@ fn peer_options(config: &Config) -> Result<Options, StartError> {
     Ok(options)
 }
 
-fn client_options(config: &Config) -> Result<Options, StartError> {
+fn client_options(config: &Config) -> Result<Options, LaunchError> {
     let urls = config.listen_client_urls.iter().chain(&config.listen_client_http_urls);
     let given = config.client_tls.clone();
     let options = or_self_signed(config, given, config.client_auto_tls, "client", urls)?;
@@ -102,7 +102,7 @@ fn or_self_signed<'a>(
     wants_own: bool,
     role: &str,
     urls: impl Iterator<Item = &'a Url>,
-) -> Result<Options, StartError> {
+) -> Result<Options, LaunchError> {
     if !wants_own {
         return Ok(given);
     }
@@ -113,7 +113,7 @@ fn or_self_signed<'a>(
     let folder = config.data_dir().join("fixtures").join(role);
     let hosts: Vec<&str> = urls.filter(|url| !url.is_unix()).map(Url::address).collect();
     let mut own = Options::self_signed(&folder, &hosts, config.self_signed_cert_validity).map_err(
-        |error| StartError::Listen(format!("failed to get {role} self-signed certs: {error}")),
+        |error| LaunchError::Tls(format!("failed to get {role} self-signed certs: {error}")),
     )?;
     // Clients are not asked for a certificate, because there is no authority that could have issued one.
     let has_names = !given.allowed_common_names.is_empty() || !given.allowed_host_names.is_empty();
@@ -129,10 +129,10 @@ fn or_self_signed<'a>(
     Ok(own)
 }
 
-fn check_peer_urls(config: &Config, options: &Options) -> Result<(), StartError> {
+fn check_peer_urls(config: &Config, options: &Options) -> Result<(), LaunchError> {
     for url in &config.listen_peer_urls {
         if url.is_secure() && !options.has_cert() {
-            return Err(StartError::Listen(format!(
+            return Err(LaunchError::Tls(format!(
                 "cannot listen on TLS for {}: KeyFile and CertFile are not presented",
                 url.address()
             )));
@@ -157,10 +157,10 @@ fn check_peer_urls(config: &Config, options: &Options) -> Result<(), StartError>
     Ok(())
 }
 
-fn check_client_urls(config: &Config, options: &Options) -> Result<(), StartError> {
+fn check_client_urls(config: &Config, options: &Options) -> Result<(), LaunchError> {
     for url in config.listen_client_urls.iter().chain(&config.listen_client_http_urls) {
         if url.is_secure() && !options.has_cert() {
-            return Err(StartError::Listen(format!(
+            return Err(LaunchError::Tls(format!(
                 "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} with HTTPS scheme"
             )));
         }
@@ -184,7 +184,7 @@ fn check_client_urls(config: &Config, options: &Options) -> Result<(), StartErro
     if config.listen_metrics_urls.iter().any(Url::is_secure) && !options.has_cert() {
         let text =
             "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url";
-        return Err(StartError::Listen(text.to_owned()));
+        return Err(LaunchError::Tls(text.to_owned()));
     }
     Ok(())
 }

@@ -1,55 +1,43 @@
 //! The next step after a start that has failed. It is apart from the error's text, which is etcd's.
 
+use std::error::Error;
+use std::io::{self, ErrorKind};
+
 use cluster::InitialError;
+use rustix::io::Errno;
 
-use super::StartError;
+use super::LaunchError;
 
-/// Parts of the texts of [`StartError::Listen`], and the advice for them.
-#[rustfmt::skip]
-const LISTEN: [(&str, &str); 3] = [
-    ("bind: address already in use",
-     "another process listens at this address, perhaps another member; `ss -lp` shows which. Stop it, or choose another address in --listen-client-urls, --listen-peer-urls or --listen-metrics-urls"),
-    ("bind: cannot assign requested address",
-     "this machine does not have this address. Listen at one that it has, or at 0.0.0.0; the address that others use belongs in --advertise-client-urls and --initial-advertise-peer-urls"),
-    ("bind: permission denied",
-     "choose a port from 1024 on, or for a Unix socket a directory that this user may write to"),
-];
+pub(super) const ADDRESS_IN_USE: &str = "another process listens at this address, perhaps another member; `ss -lp` shows which. Stop it, or choose another address in --listen-client-urls, --listen-peer-urls or --listen-metrics-urls";
+pub(super) const FOREIGN_ADDRESS: &str = "this machine does not have this address. Listen at one that it has, or at 0.0.0.0; the address that others use belongs in --advertise-client-urls and --initial-advertise-peer-urls";
+pub(super) const FORBIDDEN_ADDRESS: &str =
+    "choose a port from 1024 on, or for a Unix socket a directory that this user may write to";
+pub(super) const OTHER_MEMBERS: &str = "add a new member with `etcdctl member add NAME --peer-urls=URL` before its first start. --initial-cluster must then list exactly the members that `etcdctl member list` shows";
+pub(super) const CLUSTER_UNREACHABLE: &str = "--initial-cluster-state=existing needs a running member at one of the other peer URLs in --initial-cluster: check these URLs, the firewall and the peers' certificates. The founders of a cluster need --initial-cluster-state=new";
+pub(super) const ALREADY_BOOTSTRAPPED: &str = "this member has run before, and its data directory is empty now. Correct --data-dir if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove`, `etcdctl member add`, then start it with --initial-cluster-state=existing";
 
-/// Parts of the texts of [`StartError::Join`], and the advice for them.
-#[rustfmt::skip]
-const JOIN: [(&str, &str); 3] = [
-    ("error validating peerURLs",
-     "add a new member with `etcdctl member add NAME --peer-urls=URL` before its first start. --initial-cluster must then list exactly the members that `etcdctl member list` shows"),
-    ("cannot fetch cluster info from peer urls",
-     "--initial-cluster-state=existing needs a running member at one of the other peer URLs in --initial-cluster: check these URLs, the firewall and the peers' certificates. The founders of a cluster need --initial-cluster-state=new"),
-    ("has already been bootstrapped",
-     "this member has run before, and its data directory is empty now. Correct --data-dir if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove`, `etcdctl member add`, then start it with --initial-cluster-state=existing"),
-];
-
-impl StartError {
+impl LaunchError {
     /// What the operator can do about a common mistake; `None` for other errors.
     #[must_use]
     pub fn advice(&self) -> Option<String> {
-        let text = self.to_string();
-        let look_up = |table: &[(&str, &str)]| {
-            let found = table.iter().find(|(part, _)| text.contains(part));
-            found.map(|(_, advice)| (*advice).to_owned())
+        let advice = match self {
+            Self::Bind { kind: Some(ErrorKind::AddrInUse), .. } => ADDRESS_IN_USE,
+            Self::Bind { kind: Some(ErrorKind::AddrNotAvailable), .. } => FOREIGN_ADDRESS,
+            Self::Bind { kind: Some(ErrorKind::PermissionDenied), .. } => FORBIDDEN_ADDRESS,
+            Self::OtherMembers(_) => OTHER_MEMBERS,
+            Self::ClusterUnreachable(_) => CLUSTER_UNREACHABLE,
+            Self::AlreadyBootstrapped(_) => ALREADY_BOOTSTRAPPED,
+            Self::Initial(error) => about_initial_cluster(error)?,
+            Self::DataDir { .. } | Self::Disk { .. } | Self::Wal(_) | Self::Backend(_) => {
+                return is_access_denied(self).then(about_owner);
+            }
+            _ => return None,
         };
-        match self {
-            Self::Listen(_) => look_up(&LISTEN),
-            Self::Join(_) => look_up(&JOIN),
-            Self::Initial(error) => about_initial_cluster(error).map(str::to_owned),
-            Self::DataDir(_)
-            | Self::Disk(_)
-            | Self::Wal(_)
-            | Self::Backend(_)
-            | Self::Database(_) => about_files(&text),
-            Self::Log(_) | Self::Boot { .. } | Self::Corrupt(_) | Self::Unsupported(_) => None,
-        }
+        Some(advice.to_owned())
     }
 }
 
-fn about_initial_cluster(error: &InitialError) -> Option<&'static str> {
+pub(super) fn about_initial_cluster(error: &InitialError) -> Option<&'static str> {
     match error {
         InitialError::LocalName(_) => Some(
             "--initial-cluster lists the members as NAME=PEER-URL. Set --name to this member's name there, or add this member to the list",
@@ -61,13 +49,17 @@ fn about_initial_cluster(error: &InitialError) -> Option<&'static str> {
     }
 }
 
-fn about_files(error: &str) -> Option<String> {
-    // Go's text of the system's error is in lowercase, and Rust's is not.
-    if !error.to_ascii_lowercase().contains(": permission denied") {
-        return None;
-    }
+/// Whether the permissions of a file are the cause. [`ErrorKind::PermissionDenied`] also stands for `EPERM`, against which
+/// another owner does not help.
+fn is_access_denied(error: &LaunchError) -> bool {
+    let causes = std::iter::successors(error.source(), |&cause| cause.source());
+    let mut os_errors = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
+    os_errors.any(|error| Errno::from_io_error(error) == Some(Errno::ACCESS))
+}
+
+pub(super) fn about_owner() -> String {
     let user = rustix::process::geteuid().as_raw();
-    Some(format!(
+    format!(
         "the member runs as user {user}, who may not use this path. Start it as the owner of the data directory, or give the directory and all its files to this user: `chown -R {user} DIRECTORY`"
-    ))
+    )
 }

@@ -25,7 +25,7 @@ use crate::ports::probe_port::ProbePort;
 use crate::shared::spawn::{join, new_runtime};
 use crate::start::systemd_report::StartReport;
 use crate::start::{discovery, resolve};
-use crate::{Config, StartError};
+use crate::{Config, LaunchError};
 
 /// How long members that do not answer can delay the start of a sound one.
 const PRECHECK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,9 +45,9 @@ pub(super) fn admit(
     tls: &Tls,
     files: &Files<OsDisk>,
     report: &StartReport,
-) -> Result<Start, StartError> {
+) -> Result<Start, LaunchError> {
     report.working("self-heal: checking the data directory");
-    let failed = |err| disk_error(files, &err);
+    let failed = |err| disk_error(files, err);
     let resumed = Admission::resume(files, config.force_new_cluster).map_err(failed)?;
     if config.force_new_cluster && !matches!(resumed, Some(Start::Forced)) {
         warn!(
@@ -71,7 +71,7 @@ pub(super) fn admit(
     }
     let text = if admission.is_empty_founder() { EMPTY } else { WAITING };
     let runtime = new_runtime()?;
-    let stopper = Stopper::new().map_err(|err| StartError::Listen(err.to_string()))?;
+    let stopper = Stopper::new().map_err(LaunchError::resources)?;
     let handle = runtime.handle().clone();
     let port_tls = tls.clone();
     let limit = ConnectionLimits::by_descriptors(config)?.peers;
@@ -107,8 +107,8 @@ pub(super) fn admit(
 }
 
 /// Returns whether a sound member may join the members that run at the URLs of its cluster.
-fn precheck(tls: &Tls, files: &Files<OsDisk>) -> Result<bool, StartError> {
-    let failed = |err| disk_error(files, &err);
+fn precheck(tls: &Tls, files: &Files<OsDisk>) -> Result<bool, LaunchError> {
+    let failed = |err| disk_error(files, err);
     let check = Precheck::new(files).map_err(failed)?;
     let survey = Survey::new(tls, PRECHECK_TIMEOUT);
     let urls = check.urls();
@@ -123,7 +123,7 @@ fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-fn applicant(config: &Config, has_journal: bool) -> Result<Applicant, StartError> {
+fn applicant(config: &Config, has_journal: bool) -> Result<Applicant, LaunchError> {
     let mut peer_urls: Vec<_> =
         config.advertise_peer_urls.iter().map(ToString::to_string).collect();
     let mut others: Vec<Member> = Vec::new();
@@ -184,9 +184,9 @@ impl Rounds<'_> {
     fn run(
         mut self,
         mut calls: mpsc::Receiver<(u64, u64, Vec<String>)>,
-    ) -> Result<Start, StartError> {
+    ) -> Result<Start, LaunchError> {
         let (files, report) = (self.files, self.report);
-        let failed = |err| disk_error(files, &err);
+        let failed = |err| disk_error(files, err);
         let database_bytes = std::fs::metadata(files.database_path()).map_or(0, |file| file.len());
         let mut last_line = LastLine::default();
         loop {
@@ -237,7 +237,7 @@ impl Rounds<'_> {
                     }
                 }
                 Step::Refuse(refusal) => {
-                    return Err(StartError::Join(format!("self-heal: {refusal}")));
+                    return Err(LaunchError::Join(format!("self-heal: {refusal}")));
                 }
             }
             self.runtime

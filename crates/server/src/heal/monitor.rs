@@ -20,7 +20,7 @@ use tracing::{error, info, warn};
 
 use super::audit::Auditor;
 use super::survey::Survey;
-use crate::StartError;
+use crate::LaunchError;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
 use crate::shared::fatal::fatal;
@@ -67,7 +67,7 @@ pub(crate) fn start(
     start: &Start,
     published: Receiver<bool>,
     ready: Sender<bool>,
-) -> Result<MonitorHandle, StartError> {
+) -> Result<MonitorHandle, LaunchError> {
     let config = shared.config;
     let files = super::files(config);
     let interval = Some(config.corrupt_check_time).filter(|time| !time.is_zero());
@@ -76,7 +76,7 @@ pub(crate) fn start(
         is_dry_run: record.is_dry_run,
     };
     let monitor = Monitor::new(files.clone(), options, start);
-    let monitor = monitor.map_err(|err| super::disk_error(&files, &err))?;
+    let monitor = monitor.map_err(|err| super::disk_error(&files, err))?;
     shared.state.set_self_heal(monitor.status());
     shared.state.set_repairs(monitor.repairs());
     super::metrics::show(&shared.metrics, &shared.state);

@@ -14,7 +14,7 @@ use crate::config::security::Security;
 use crate::shared::Shared;
 use crate::shared::notices::Notices;
 use crate::shared::spawn::start_thread;
-use crate::{Config, StartError, Url};
+use crate::{Config, LaunchError, Url};
 
 /// The listeners of all ports for clients.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl Protocols {
 
 impl ClientPorts {
     /// Binds all addresses. An address that is given twice is bound once.
-    pub(crate) fn bind(config: &Config) -> Result<Self, StartError> {
+    pub(crate) fn bind(config: &Config) -> Result<Self, LaunchError> {
         info!(
             "listen-client-urls" = ?List::new(&config.listen_client_urls),
             "configuring client listeners"
@@ -51,7 +51,7 @@ impl ClientPorts {
         let clients = client_ports(&config.listen_client_urls, &config.listen_client_http_urls)?;
         let reuse_port = config.socket_reuse_port;
         let bind =
-            |(url, protocols)| Ok::<_, StartError>((Listener::bind(url, reuse_port)?, protocols));
+            |(url, protocols)| Ok::<_, LaunchError>((Listener::bind(url, reuse_port)?, protocols));
         let clients = clients.into_iter().map(bind).collect::<Result<_, _>>()?;
         let metrics = config.listen_metrics_urls.iter();
         let metrics = metrics.map(|url| bind((url, Protocols::new(url, Port::Metrics))));
@@ -72,7 +72,7 @@ impl ClientPorts {
         limits: &ConnectionLimits,
         stopper: &Stopper,
         became_ready: Receiver<bool>,
-    ) -> Result<Vec<JoinHandle<()>>, StartError> {
+    ) -> Result<Vec<JoinHandle<()>>, LaunchError> {
         let acceptor = |listeners, limit: &ConnectionLimit, tls: &Option<tls::Acceptor>| Acceptor {
             listeners,
             limit: limit.clone(),
@@ -98,7 +98,7 @@ impl ClientPorts {
 fn client_ports<'a>(
     urls: &'a [Url],
     http_urls: &'a [Url],
-) -> Result<Vec<(&'a Url, Protocols)>, StartError> {
+) -> Result<Vec<(&'a Url, Protocols)>, LaunchError> {
     let port = if http_urls.is_empty() { Port::Client } else { Port::Grpc };
     let mut ports: Vec<(&Url, Protocols)> = Vec::new();
     let all = urls.iter().map(|url| (url, port));
@@ -114,7 +114,7 @@ fn client_ports<'a>(
             // The system chooses a different port for each.
             Some(_) if is_any => ports.push((url, protocols)),
             Some(_) => {
-                return Err(StartError::Listen(format!(
+                return Err(LaunchError::Listen(format!(
                     "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
                 )));
             }

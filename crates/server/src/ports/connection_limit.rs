@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rpc::ConnectionPermit;
 
-use crate::{Config, StartError};
+use crate::{Config, LaunchError};
 
 /// etcd does not start with this many descriptors or fewer.
 const TOO_FEW_FDS: usize = 150;
@@ -54,13 +54,13 @@ pub(crate) struct ConnectionLimits {
 
 impl ConnectionLimits {
     /// Divides the descriptors of this process among the ports.
-    pub(crate) fn by_descriptors(config: &Config) -> Result<Self, StartError> {
+    pub(crate) fn by_descriptors(config: &Config) -> Result<Self, LaunchError> {
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
         Self::divide(limit, config)
     }
 
-    fn divide(limit: usize, config: &Config) -> Result<Self, StartError> {
+    fn divide(limit: usize, config: &Config) -> Result<Self, LaunchError> {
         let listeners = config.listen_client_urls.len()
             + config.listen_client_http_urls.len()
             + config.listen_metrics_urls.len()
@@ -73,7 +73,7 @@ impl ConnectionLimits {
                 true => format!(", or set --front-door-threads to less than {threads}"),
                 false => String::new(),
             };
-            return Err(StartError::Listen(format!(
+            return Err(LaunchError::Resources(format!(
                 "file descriptor limit of etcd process is too low; please set higher (limit {limit}, recommended-limit {too_few}){hint}"
             )));
         }

@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use tracing::{info, warn};
 
 use super::connection_limit::ConnectionLimit;
-use crate::{StartError, Url};
+use crate::{LaunchError, Url};
 
 /// The pause before the next attempt when no connection can be accepted, for example because the process has run out of
 /// descriptors.
@@ -29,10 +29,10 @@ pub(crate) enum Listener {
 
 impl Listener {
     /// Binds the address of a URL.
-    pub(crate) fn bind(url: &Url, reuse_port: bool) -> Result<Self, StartError> {
+    pub(crate) fn bind(url: &Url, reuse_port: bool) -> Result<Self, LaunchError> {
         Ok(match url.socket_path() {
-            Some(path) => Self::Unix(bind::unix(path).map_err(StartError::bind)?, path.to_owned()),
-            None => Self::Tcp(bind::tcp(url, reuse_port).map_err(StartError::bind)?),
+            Some(path) => Self::Unix(bind::unix(path).map_err(LaunchError::bind)?, path.to_owned()),
+            None => Self::Tcp(bind::tcp(url, reuse_port).map_err(LaunchError::bind)?),
         })
     }
 

@@ -10,7 +10,7 @@ use transport::Transport;
 use super::connection_limit::ConnectionLimit;
 use super::listener::{Listener, Stopper, accept_loop};
 use crate::shared::spawn::start_thread;
-use crate::{Config, StartError, Url};
+use crate::{Config, LaunchError, Url};
 
 /// The bound peer URLs.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub(crate) struct PeerPort {
 
 impl PeerPort {
     /// Binds the peer URLs.
-    pub(crate) fn bind(config: &Config) -> Result<Self, StartError> {
+    pub(crate) fn bind(config: &Config) -> Result<Self, LaunchError> {
         let reuse_address = config.socket_reuse_address;
         let reuse_port = config.socket_reuse_port;
         if reuse_address || reuse_port {
@@ -34,7 +34,7 @@ impl PeerPort {
         let urls = &config.listen_peer_urls;
         info!("listen-peer-urls" = ?List::new(urls), "configuring peer listeners");
         let bind =
-            |url: &Url| Ok::<_, StartError>((Listener::bind(url, reuse_port)?, url.is_secure()));
+            |url: &Url| Ok::<_, LaunchError>((Listener::bind(url, reuse_port)?, url.is_secure()));
         Ok(Self { listeners: urls.iter().map(bind).collect::<Result<_, _>>()? })
     }
 
@@ -44,7 +44,7 @@ impl PeerPort {
         transport: &Arc<Transport>,
         limit: ConnectionLimit,
         stopper: &Stopper,
-    ) -> Result<JoinHandle<()>, StartError> {
+    ) -> Result<JoinHandle<()>, LaunchError> {
         for (listener, _) in &self.listeners {
             info!(address = listener.address(), "serving peer traffic");
         }
@@ -64,7 +64,7 @@ impl PeerPort {
         limit: ConnectionLimit,
         stopper: &Stopper,
         serve: impl Fn(transport::Socket, rpc::ConnectionPermit, bool) + Send + 'static,
-    ) -> Result<JoinHandle<()>, StartError> {
+    ) -> Result<JoinHandle<()>, LaunchError> {
         let stopper = stopper.share();
         start_thread("peer-acceptor", move || {
             let take = |socket, permit, is_secure| {

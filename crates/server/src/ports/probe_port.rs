@@ -11,7 +11,7 @@ use rpc::Socket;
 use super::connection_limit::ConnectionLimits;
 use super::listener::{Listener, Stopper, accept_loop};
 use crate::shared::spawn::{join, start_thread};
-use crate::{Config, StartError, Url};
+use crate::{Config, LaunchError, Url};
 
 /// How long a connection may be silent.
 const IO_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,14 +28,14 @@ pub(crate) struct ProbePort {
 }
 
 impl ProbePort {
-    pub(crate) fn open(config: &Config) -> Result<Self, StartError> {
+    pub(crate) fn open(config: &Config) -> Result<Self, LaunchError> {
         let urls = config.listen_metrics_urls.iter();
         let urls = urls.filter(|url| !url.is_secure() && url.socket_path().is_none());
         let bind = |url: &Url| Listener::bind(url, config.socket_reuse_port).map(|it| (it, ()));
         let listeners = urls.map(bind).collect::<Result<Vec<_>, _>>()?;
         let mut limit = ConnectionLimits::by_descriptors(config)?.metrics;
         limit.max = limit.max.min(CONNECTIONS_MAX);
-        let stopper = Stopper::new().map_err(|err| StartError::Listen(err.to_string()))?;
+        let stopper = Stopper::new().map_err(LaunchError::resources)?;
         let stopped = stopper.share();
         let acceptor = start_thread("probe-acceptor", move || {
             accept_loop(&listeners, &limit, &stopped, |socket, permit, ()| {

@@ -4,23 +4,23 @@ use std::thread::{self, JoinHandle};
 
 use tokio::runtime::{self, Runtime};
 
-use crate::StartError;
+use crate::LaunchError;
 
 /// Starts a thread. An error names the thread.
 pub(crate) fn start_thread(
     name: &str,
     run: impl FnOnce() + Send + 'static,
-) -> Result<JoinHandle<()>, StartError> {
+) -> Result<JoinHandle<()>, LaunchError> {
     thread::Builder::new()
         .name(name.to_owned())
         .spawn(run)
-        .map_err(|err| StartError::Listen(format!("cannot start thread {name}: {err}")))
+        .map_err(|err| LaunchError::Resources(format!("cannot start thread {name}: {err}")))
 }
 
 /// Creates a runtime for the tasks of one thread.
-pub(crate) fn new_runtime() -> Result<Runtime, StartError> {
+pub(crate) fn new_runtime() -> Result<Runtime, LaunchError> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|err| StartError::Listen(format!("cannot start a runtime: {err}")))
+    runtime.map_err(|err| LaunchError::Resources(format!("cannot start a runtime: {err}")))
 }
 
 pub(crate) fn join(thread: JoinHandle<()>) {

@@ -23,7 +23,7 @@ use wal::snap::Snapshotter;
 use super::force_new_cluster::Forced;
 use super::version_check;
 use crate::storage::{Storage, defrag};
-use crate::{Config, StartError};
+use crate::{Config, LaunchError};
 
 const AUTH_REVISION: &[u8] = b"authRevision";
 
@@ -55,7 +55,7 @@ pub(crate) fn load<D: Disk>(
     config: &Config,
     tls: &Tls,
     start: &Start,
-) -> Result<Loaded<D>, StartError> {
+) -> Result<Loaded<D>, LaunchError> {
     let snap_dir = config.data_dir().join("member/snap");
     let wal_dir = config.wal_dir();
     make_dir(disk, &config.data_dir())?;
@@ -83,7 +83,7 @@ pub(crate) fn load<D: Disk>(
     }
     let applied = backend.consistent_index().index;
     if !has_log && applied > 0 {
-        return Err(StartError::Log(format!(
+        return Err(LaunchError::Log(format!(
             "no log in {}, but the database {} has applied index {applied}",
             wal_dir.display(),
             db.display()
@@ -108,14 +108,14 @@ pub(crate) fn load<D: Disk>(
 }
 
 /// Creates a folder if it is missing, and checks that it can be written to.
-fn make_dir<D: Disk>(disk: &D, path: &Path) -> Result<(), StartError> {
-    let cannot_make = |err| StartError::data_dir("mkdir", path, &err);
+fn make_dir<D: Disk>(disk: &D, path: &Path) -> Result<(), LaunchError> {
+    let cannot_make = |err| LaunchError::data_dir("mkdir", path, err);
     if !disk.exists(path).map_err(cannot_make)? {
         disk.create_dir_all(path, DIR_MODE).map_err(cannot_make)?;
     }
     let probe = path.join(".touch");
     let touched = disk.open(&probe, Open::Truncate(FILE_MODE)).and_then(|_| disk.remove(&probe));
-    touched.map_err(|err| StartError::data_dir("open", &probe, &err))
+    touched.map_err(|err| LaunchError::data_dir("open", &probe, err))
 }
 
 fn wal_options(config: &Config) -> wal::Options {

@@ -6,10 +6,10 @@ mod service;
 
 use cluster::InitialCluster;
 
-use crate::{Config, Discovery, StartError};
+use crate::{Config, Discovery, LaunchError};
 
 /// Returns the first members, and the token that is mixed into their ids.
-pub(crate) fn initial_cluster(config: &Config) -> Result<(InitialCluster, &str), StartError> {
+pub(crate) fn initial_cluster(config: &Config) -> Result<(InitialCluster, &str), LaunchError> {
     let token = config.initial_cluster_token.as_str();
     Ok(match &config.discovery {
         None => (InitialCluster::parse(&config.initial_cluster)?, token),

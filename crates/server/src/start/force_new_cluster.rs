@@ -11,7 +11,7 @@ use replica::Boot;
 use tracing::{error, info};
 use wal::Wal;
 
-use crate::StartError;
+use crate::LaunchError;
 
 /// The peer URL of a member that its own log does not know, as in etcd.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
@@ -26,7 +26,7 @@ pub(crate) struct Forced {
 impl Forced {
     /// Writes the changes to the log. Must be called when nothing else can refuse the start, because afterwards the
     /// member can't return to the old cluster.
-    pub(crate) fn write<D: Disk>(&self, log: &mut Wal<D>) -> Result<(), StartError> {
+    pub(crate) fn write<D: Disk>(&self, log: &mut Wal<D>) -> Result<(), LaunchError> {
         Ok(log.save(&self.hard_state, &self.entries, true)?)
     }
 }
@@ -36,7 +36,7 @@ impl Forced {
 pub(crate) fn prepare(
     metadata: &wal::Metadata,
     boot: &mut Boot,
-) -> Result<Option<Forced>, StartError> {
+) -> Result<Option<Forced>, LaunchError> {
     let Boot::Restart { hard_state, before_first, entries, conf_state, applied } = boot else {
         return Ok(None);
     };
@@ -48,7 +48,7 @@ pub(crate) fn prepare(
             "last-wal-entry-index" = last,
             "adjusted commit index is ahead of the last WAL entry"
         );
-        return Err(StartError::Log(format!(
+        return Err(LaunchError::Log(format!(
             "adjusted commit index {commit} exceeds the last WAL entry index {last}"
         )));
     }
@@ -89,7 +89,7 @@ pub(crate) fn prepare(
     Ok(Some(Forced { hard_state: *hard_state, entries: forced }))
 }
 
-fn changes(entry: &Entry) -> Result<Vec<ConfChangeSingle>, StartError> {
+fn changes(entry: &Entry) -> Result<Vec<ConfChangeSingle>, LaunchError> {
     let change = match entry.entry_type {
         EntryType::Normal => return Ok(Vec::new()),
         EntryType::ConfChange => {
@@ -99,7 +99,7 @@ fn changes(entry: &Entry) -> Result<Vec<ConfChangeSingle>, StartError> {
     };
     match change {
         Ok(change) => Ok(change.changes),
-        Err(err) => Err(StartError::Log(format!(
+        Err(err) => Err(LaunchError::Log(format!(
             "entry {} of the log can't be decoded: {err}",
             entry.index
         ))),

@@ -12,7 +12,7 @@ use transport::{Call, PeerUrl, Tls};
 
 use super::resolve;
 use crate::peers::version_page;
-use crate::{Config, StartError, VERSION};
+use crate::{Config, LaunchError, VERSION};
 
 /// How long all other members together may take to return the list of members, as in etcd.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,24 +33,23 @@ pub(crate) fn join(
     config: &Config,
     initial: &InitialCluster,
     tls: &Tls,
-) -> Result<Place, StartError> {
+) -> Result<Place, LaunchError> {
     initial.verify_join(&config.name)?;
     let mut cluster = Cluster::bootstrap(initial, &config.initial_cluster_token)?;
     let urls = urls_of_others(&cluster, &config.name);
     let log_failure = |address: &str, message: &str, error: &dyn Display| {
         warn!(address, %error, "{message}");
     };
-    let existing = fetch(&urls, MEMBERS_TIMEOUT, tls, log_failure).map_err(|err| {
-        StartError::Join(format!("cannot fetch cluster info from peer urls: {err}"))
-    })?;
+    let existing = fetch(&urls, MEMBERS_TIMEOUT, tls, log_failure)
+        .map_err(|err| LaunchError::ClusterUnreachable(err.to_string()))?;
     let names = resolve::look_up(cluster.names_to_resolve(&existing));
     cluster.assign_ids(&existing, &names).map_err(|err| {
         log_other_members(config, &existing);
-        StartError::Join(format!("error validating peerURLs {}: {err}", describe(&existing)))
+        LaunchError::OtherMembers(format!("{}: {err}", describe(&existing)))
     })?;
     let local = cluster.member_by_name(&config.name).expect("verified above").id;
     if !is_compatible(&cluster, local, config.request_timeout(), tls) {
-        return Err(StartError::Join("incompatible with current running cluster".to_owned()));
+        return Err(LaunchError::Join("incompatible with current running cluster".to_owned()));
     }
     check_learners(config, &existing)?;
     let others = existing.members().filter(|member| member.id != local);
@@ -88,11 +87,11 @@ pub(crate) fn is_bootstrapped(cluster: &Cluster, name: &str, tls: &Tls) -> bool 
 }
 
 /// Refuses a cluster with more learners than the configuration permits.
-pub(crate) fn check_learners(config: &Config, cluster: &Cluster) -> Result<(), StartError> {
+pub(crate) fn check_learners(config: &Config, cluster: &Cluster) -> Result<(), LaunchError> {
     let learners = cluster.members().filter(|member| member.is_learner).count();
     if learners > config.max_learners {
         let err = cluster::ConfChangeError::TooManyLearners;
-        return Err(StartError::Join(err.to_string()));
+        return Err(LaunchError::Join(err.to_string()));
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use transport::Tls;
 use super::announce;
 use super::data_dir::Loaded;
 use super::force_new_cluster::Forced;
-use crate::StartError;
+use crate::LaunchError;
 use crate::config::options;
 use crate::config::version_hold::VersionHold;
 use crate::monitors::corruption;
@@ -45,13 +45,13 @@ pub(crate) fn restore<D: Disk>(
     loaded: Loaded<D>,
     start: &Start,
     hold: VersionHold,
-) -> Result<Restored<D>, StartError> {
+) -> Result<Restored<D>, LaunchError> {
     let Shared { config, extra, resources, clock, .. } = *shared;
     let Loaded { member_id, cluster, storage, boot, peers, forced, .. } = loaded;
     let Storage { mut backend, mut committer, log, snapshotter, wal_dir, db } = storage;
     seal(&mut backend, &mut committer)?;
     if config.self_heal && !matches!(start, Start::Damaged(_) | Start::Forced) {
-        replica::heal::check_pages(&backend.reader()).map_err(StartError::Database)?;
+        replica::heal::check_pages(&backend.reader()).map_err(LaunchError::Database)?;
     }
     let first_request_id = RequestIds::new(member_id, SERVER_CORE, clock.unix_time()).next_id();
     // With several members, the version is raised once the versions of all of them are known.
@@ -65,7 +65,7 @@ pub(crate) fn restore<D: Disk>(
         loaded.snapshot_index,
         clock.monotonic(),
     )
-    .map_err(|err| StartError::database(&db, &err))?;
+    .map_err(|err| LaunchError::database(&db, &err))?;
     if let Some(record) = &shared.self_heal {
         record.history.lock().start_at(applier.applied(), applier.reader().current_revision());
     }
@@ -80,7 +80,7 @@ pub(crate) fn restore<D: Disk>(
     let options = options::replica(config, extra, resources, member_id, applier.leases(), clock);
     let replica = match Replica::new(options, boot) {
         Ok(replica) => replica,
-        Err(source) => return Err(StartError::Boot { wal_dir, db, source }),
+        Err(source) => return Err(LaunchError::Boot { wal_dir, db, source }),
     };
     if let Some(record) = &shared.self_heal {
         record.history.lock().set_opening(replica.opening());

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use rpc::State;
 
 use crate::shared::spawn::{join, start_thread};
-use crate::{Config, StartError};
+use crate::{Config, LaunchError};
 
 /// The time between two reports. A start that is quicker makes none.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ struct ReporterHandle {
 
 impl StartReport {
     /// Begins the reports, if a service manager has started this process.
-    pub(crate) fn begin(config: &Config) -> Result<Self, StartError> {
+    pub(crate) fn begin(config: &Config) -> Result<Self, LaunchError> {
         let Some(manager) = Manager::find() else { return Ok(Self::default()) };
         let (sender, stages) = mpsc::channel();
         let snap_dir = config.data_dir().join("member/snap");

@@ -6,11 +6,11 @@ use backend::Reader;
 use cluster::{Cluster, Version};
 use tracing::{error, info};
 
-use crate::{ETCD_VERSION, StartError, VERSION};
+use crate::{ETCD_VERSION, LaunchError, VERSION};
 
 /// Refuses a database whose format this release does not know, as etcd does.
-pub(crate) fn check_database(reader: &Reader, db: &Path) -> Result<(), StartError> {
-    let damaged = |err: cluster::RestoreError| StartError::database(db, &err);
+pub(crate) fn check_database(reader: &Reader, db: &Path) -> Result<(), LaunchError> {
+    let damaged = |err: cluster::RestoreError| LaunchError::database(db, &err);
     if let Some(storage) = cluster::load_storage_version(reader).map_err(damaged)? {
         check_storage_version(storage.cluster()).inspect_err(|err| {
             error!(error = %err, path = %db.display(), "Failed to validate schema");
@@ -19,12 +19,12 @@ pub(crate) fn check_database(reader: &Reader, db: &Path) -> Result<(), StartErro
     Ok(())
 }
 
-fn check_storage_version(storage: Version) -> Result<(), StartError> {
-    storage.migration_steps(VERSION).map(drop).map_err(StartError::Unsupported)
+fn check_storage_version(storage: Version) -> Result<(), LaunchError> {
+    storage.migration_steps(VERSION).map(drop).map_err(LaunchError::Unsupported)
 }
 
 /// Refuses a cluster whose version is higher than the server's. A downgrade lowers the cluster's version first.
-pub(crate) fn check_cluster(cluster: &Cluster) -> Result<(), StartError> {
+pub(crate) fn check_cluster(cluster: &Cluster) -> Result<(), LaunchError> {
     let downgrade = cluster.downgrade();
     if downgrade.enabled {
         info!(
@@ -40,7 +40,7 @@ pub(crate) fn check_cluster(cluster: &Cluster) -> Result<(), StartError> {
             "determined-cluster-version" = cluster.version().map(Version::major_minor),
             "{text}"
         );
-        StartError::Unsupported(text.to_owned())
+        LaunchError::InvalidDowngrade(text.to_owned())
     })
 }
 

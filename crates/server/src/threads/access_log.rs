@@ -11,7 +11,7 @@ use metrics::Metrics;
 use rpc::{AccessLog, Lines};
 use tracing::{info, warn};
 
-use crate::StartError;
+use crate::LaunchError;
 use crate::shared::spawn::{join, start_thread};
 
 /// How long lines wait in memory. A process that is killed loses them.
@@ -32,7 +32,7 @@ pub(crate) struct AccessLogWriter {
 }
 
 impl AccessLogWriter {
-    pub(crate) fn start(file: RotatedFile, metrics: &Metrics) -> Result<Self, StartError> {
+    pub(crate) fn start(file: RotatedFile, metrics: &Metrics) -> Result<Self, LaunchError> {
         let queue = Arc::new(AccessLog::default());
         let (stop, stopped) = mpsc::channel();
         let source = Arc::clone(&queue);

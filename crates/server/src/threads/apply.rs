@@ -27,7 +27,7 @@ use super::commit::CommitInput;
 use super::publisher::Publisher;
 use super::scans;
 use super::watch::{Notified, Watchers};
-use crate::StartError;
+use crate::LaunchError;
 use crate::heal::monitor::MonitorInput;
 use crate::peers::{Peers, members, snapshot};
 use crate::shared::Shared;
@@ -73,7 +73,7 @@ pub(crate) fn start(
     publisher: Publisher,
     outputs: Outputs,
     watchers: Watchers,
-) -> Result<(ApplyOutbox, JoinHandle<()>), StartError> {
+) -> Result<(ApplyOutbox, JoinHandle<()>), LaunchError> {
     let stage = Arc::new(Mutex::new(ApplyStage {
         applier,
         clock: shared.clock,

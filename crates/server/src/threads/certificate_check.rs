@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use metrics::{ExpiryCollector, Metrics};
 use tls::InUse;
 
-use crate::StartError;
+use crate::LaunchError;
 use crate::shared::spawn::{join, start_thread};
 
 /// The running thread.
@@ -21,7 +21,7 @@ impl CertificateCheck {
     pub(crate) fn start(
         certificates: InUse,
         metrics: &Metrics,
-    ) -> Result<Option<Self>, StartError> {
+    ) -> Result<Option<Self>, LaunchError> {
         if certificates.expiries().is_empty() {
             return Ok(None);
         }

@@ -12,7 +12,7 @@ use tracing::{error, info};
 use wal::snap::Snapshotter;
 
 use super::reclaim::{OldFile, Reclaimer};
-use crate::StartError;
+use crate::LaunchError;
 use crate::heal::DamageExit;
 use crate::shared::Shared;
 use crate::shared::failpoint::reach;
@@ -44,7 +44,7 @@ pub(crate) fn start<D: Disk>(
     snapshotter: Snapshotter<MeteredDisk<D, OsClock>>,
     memory_lock: Option<MemoryLock>,
     reclaimer: &Reclaimer,
-) -> Result<(Sender<CommitInput>, JoinHandle<()>), StartError> {
+) -> Result<(Sender<CommitInput>, JoinHandle<()>), LaunchError> {
     let (queue, inputs) = mpsc::channel();
     let thread = CommitThread {
         committer,

@@ -33,7 +33,7 @@ use self::observer::Observer;
 use self::timer::Timer;
 use super::apply::ApplyOutbox;
 use super::disk::DiskInput;
-use crate::StartError;
+use crate::LaunchError;
 use crate::heal::DamageExit;
 use crate::heal::monitor::MonitorInput;
 use crate::peers::Peers;
@@ -78,7 +78,7 @@ pub(crate) fn start(
     apply: ApplyOutbox,
     peers: &Peers,
     monitor: Option<Sender<MonitorInput>>,
-) -> Result<ConsensusHandle, StartError> {
+) -> Result<ConsensusHandle, LaunchError> {
     let healing = shared.self_heal.clone().map(|record| (record, replica.opening()));
     let consensus = Consensus {
         replica,

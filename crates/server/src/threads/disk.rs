@@ -15,7 +15,7 @@ use tracing::{info, warn};
 use wal::SnapshotRecord;
 
 use super::reclaim::Reclaimer;
-use crate::StartError;
+use crate::LaunchError;
 use crate::shared::Shared;
 use crate::shared::failpoint::reach;
 use crate::shared::fatal::fatal;
@@ -45,7 +45,7 @@ pub(crate) fn start<D: Disk>(
     writer: LogWriter<MeteredDisk<D, OsClock>>,
     wal_dir: PathBuf,
     reclaimer: &Reclaimer,
-) -> Result<(Sender<DiskInput>, JoinHandle<()>), StartError> {
+) -> Result<(Sender<DiskInput>, JoinHandle<()>), LaunchError> {
     let (queue, inputs) = mpsc::channel();
     let thread = DiskThread {
         meter: disk.layer().meter(),

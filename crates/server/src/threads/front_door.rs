@@ -10,7 +10,7 @@ use rpc::{
     WatchInput,
 };
 
-use crate::StartError;
+use crate::LaunchError;
 use crate::config::options;
 use crate::shared::Shared;
 use crate::shared::fatal::fatal;
@@ -26,7 +26,7 @@ pub(crate) fn start(
     tracer: Option<Tracer>,
     access_log: Option<Arc<AccessLog>>,
     settings: Option<SyncSender<SettingsRequest>>,
-) -> Result<Vec<JoinHandle<()>>, StartError> {
+) -> Result<Vec<JoinHandle<()>>, LaunchError> {
     let link = Link {
         consensus: shared.consensus.clone(),
         consensus_task: shared.consensus_task.clone(),

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use transport::{Caller, Donor, MinThroughput, Owner, Request, Tls, Transport};
 use wal::snap::Snapshotter;
 
-use crate::StartError;
+use crate::LaunchError;
 use crate::config::version_hold::VersionHold;
 use crate::monitors::defrag_turns::TurnTaker;
 use crate::monitors::{cluster_version, corruption, peer_releases, redundancy};
@@ -38,7 +38,7 @@ pub(crate) fn start<D: Disk>(
     named: &[(u64, Vec<String>)],
     access_log: Option<Arc<AccessLog>>,
     hold: VersionHold,
-) -> Result<(Peers, mpsc::Sender<AskLeader>), StartError> {
+) -> Result<(Peers, mpsc::Sender<AskLeader>), LaunchError> {
     let requests = Arc::new(PeerRequests::new(shared, applier.reader(), tls.clone(), access_log));
     let version = hold.version_for_peers(applier.cluster().version());
     let transport = start_transport(shared, tls, snapshotter, Arc::clone(&requests), version)?;
@@ -73,9 +73,8 @@ fn start_transport<D: Disk>(
     snapshotter: Snapshotter<D>,
     requests: Arc<PeerRequests>,
     version: cluster::Version,
-) -> Result<Arc<Transport>, StartError> {
-    let cannot = |err: &dyn std::fmt::Display| StartError::Listen(err.to_string());
-    let metrics = transport::Metrics::new().map_err(|err| cannot(&err))?;
+) -> Result<Arc<Transport>, LaunchError> {
+    let metrics = transport::Metrics::new().map_err(LaunchError::resources)?;
     shared.metrics.show(metrics.collectors());
     let config = transport::Config {
         id: shared.state.member_id,
@@ -100,7 +99,7 @@ fn start_transport<D: Disk>(
         max_learners: shared.config.max_learners,
     });
     let transport =
-        Transport::start(config, owner, snapshotter, metrics).map_err(|err| cannot(&err))?;
+        Transport::start(config, owner, snapshotter, metrics).map_err(LaunchError::resources)?;
     transport.handle().spawn(turns.run());
     Ok(Arc::new(transport))
 }

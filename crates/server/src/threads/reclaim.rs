@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use platform::{Call, Clock, Disk, File, Layer, Open, OsClock, OsDisk, OsFile};
 
-use crate::StartError;
+use crate::LaunchError;
 use crate::shared::spawn::start_thread;
 
 /// The most files that wait. Further ones are closed at once, so that their space does not pile up.
@@ -38,7 +38,7 @@ pub(crate) struct OldFile {
 }
 
 /// Starts the thread. It ends after the last [`Reclaimer`], and need not be awaited: it only has files without a name.
-pub(crate) fn start(clock: OsClock) -> Result<Reclaimer, StartError> {
+pub(crate) fn start(clock: OsClock) -> Result<Reclaimer, LaunchError> {
     let (queue, files) = mpsc::sync_channel(RECLAIM_FILES_MAX);
     start_thread("reclaim", move || {
         for OldFile { file, view } in files {

@@ -8,7 +8,7 @@ use apply::{Reply, UnfinishedReply};
 use platform::{Clock, Yielder};
 use rpc::CoreMessage;
 
-use crate::StartError;
+use crate::LaunchError;
 use crate::shared::Shared;
 use crate::shared::inboxes::deliver;
 use crate::shared::queues::SCANS_MAX;
@@ -17,7 +17,7 @@ use crate::shared::spawn::start_thread;
 /// Starts the thread. Returns its queue. The thread ends after apply.
 pub(crate) fn start(
     shared: &Shared<'_>,
-) -> Result<(SyncSender<UnfinishedReply>, JoinHandle<()>), StartError> {
+) -> Result<(SyncSender<UnfinishedReply>, JoinHandle<()>), LaunchError> {
     let (queue, inputs) = mpsc::sync_channel(SCANS_MAX);
     let (clock, inboxes) = (shared.clock, Arc::clone(&shared.inboxes));
     let thread = start_thread("scans", move || {

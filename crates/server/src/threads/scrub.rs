@@ -10,7 +10,7 @@ use metrics::ScrubMetrics;
 use platform::{Clock, OsClock};
 use tracing::{error, info};
 
-use crate::StartError;
+use crate::LaunchError;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
 use crate::shared::fatal::fatal;
@@ -42,7 +42,7 @@ impl ScrubHandle {
 pub(crate) fn start(
     shared: &Shared<'_>,
     requests: &Arc<PeerRequests>,
-) -> Result<ScrubHandle, StartError> {
+) -> Result<ScrubHandle, LaunchError> {
     let mut thread = ScrubThread {
         scrubber: Scrubber::new(shared.extra.scrub_interval(), shared.clock.monotonic()),
         has_met_damage: false,

@@ -17,7 +17,7 @@ use tracing::info;
 
 use crate::shared::queues::SPANS_MAX;
 use crate::shared::spawn::{join, new_runtime, start_thread};
-use crate::{StartError, Tracing};
+use crate::{LaunchError, Tracing};
 use collector::Collector;
 use report::Report;
 
@@ -48,7 +48,7 @@ impl Exporter {
 }
 
 /// Starts the thread. It connects when it has the first batch.
-pub(crate) fn start(settings: &Tracing) -> Result<(Tracer, Exporter), StartError> {
+pub(crate) fn start(settings: &Tracing) -> Result<(Tracer, Exporter), LaunchError> {
     let (spans, queue) = mpsc::channel(SPANS_MAX);
     let (stop, stopped) = oneshot::channel();
     let runtime = new_runtime()?;

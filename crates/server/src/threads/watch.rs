@@ -18,7 +18,7 @@ use platform::{Clock, OsClock};
 use rpc::{CoreMessage, Inbox, State, Token, WatchInput};
 
 pub(crate) use self::watchers::{Notified, Watchers};
-use crate::StartError;
+use crate::LaunchError;
 use crate::shared::Shared;
 #[cfg(feature = "failpoints")]
 use crate::shared::failpoint::reach;
@@ -33,7 +33,7 @@ const BATCH_MAX: usize = 64;
 pub(crate) fn start(
     shared: &Shared<'_>,
     hub: Hub,
-) -> Result<(SyncSender<WatchInput>, Watchers, JoinHandle<()>), StartError> {
+) -> Result<(SyncSender<WatchInput>, Watchers, JoinHandle<()>), LaunchError> {
     let (queue, inputs) = mpsc::sync_channel(WATCH_INPUTS_MAX);
     let is_watched = Arc::new(AtomicBool::new(false));
     let stage = Arc::new(Mutex::new(WatchStage {

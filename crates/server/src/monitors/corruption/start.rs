@@ -10,7 +10,7 @@ use tracing::{error, info, warn};
 use transport::Tls;
 
 use super::hashes::{Peer, Refusal, fetch_all};
-use crate::StartError;
+use crate::LaunchError;
 
 /// Compares the data with that of the other members before clients are served. A member that can't be asked, or that
 /// has other revisions, proves nothing.
@@ -19,11 +19,11 @@ pub(crate) fn check_at_start(
     cluster: &Cluster,
     timeout: Duration,
     tls: &Tls,
-) -> Result<(), StartError> {
+) -> Result<(), LaunchError> {
     let local_id = hex(cluster.local_id());
     let failed = |err: &dyn fmt::Display| {
         error!(error = %err, "checkInitialHashKV failed");
-        StartError::Corrupt(err.to_string())
+        LaunchError::Corrupt(err.to_string())
     };
     info!(
         "local-member-id" = local_id,

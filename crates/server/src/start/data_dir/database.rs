@@ -8,7 +8,7 @@ use backend::{Backend, Committer};
 use platform::{Disk, File, Open};
 use tracing::{info, warn};
 
-use crate::{Config, StartError};
+use crate::{Config, LaunchError};
 
 /// The time between two attempts to lock the database, and how long they may take before that is logged, as in etcd.
 const LOCK_INTERVAL: Duration = Duration::from_millis(50);
@@ -26,7 +26,7 @@ pub(super) fn open<D: Disk>(
     db: &Path,
     wal_dir: &Path,
     config: &Config,
-) -> Result<(Backend, Committer<D>), StartError> {
+) -> Result<(Backend, Committer<D>), LaunchError> {
     let options = backend::Options {
         batch_interval: config.backend_batch_interval,
         batch_limit: config.backend_batch_limit,
@@ -37,7 +37,7 @@ pub(super) fn open<D: Disk>(
             if !wal::exists(disk, wal_dir)? && is_tiny(disk, db) =>
         {
             warn!(path = %db.display(), error = %err, "removing the database of an interrupted first start");
-            disk.remove(db).map_err(|err| StartError::disk("remove", db, err))?;
+            disk.remove(db).map_err(|err| LaunchError::disk("remove", db, err))?;
             Ok(Backend::open(disk.clone(), db, options)?)
         }
         other => Ok(other?),

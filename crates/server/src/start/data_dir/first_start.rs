@@ -12,7 +12,7 @@ use transport::Tls;
 use super::Loaded;
 use crate::start::{discovery, join, resolve};
 use crate::storage::Storage;
-use crate::{Config, StartError};
+use crate::{Config, LaunchError};
 
 /// How a member without a log begins, and its ids.
 pub(super) struct Beginning {
@@ -23,7 +23,11 @@ pub(super) struct Beginning {
 }
 
 /// Finds out how a member without a log begins. `admitted` is what self-healing has decided.
-pub(super) fn begin(config: &Config, tls: &Tls, admitted: &Start) -> Result<Beginning, StartError> {
+pub(super) fn begin(
+    config: &Config,
+    tls: &Tls,
+    admitted: &Start,
+) -> Result<Beginning, LaunchError> {
     if let Start::Successor(cluster) = admitted {
         let metadata = wal::Metadata { node_id: cluster.local_id(), cluster_id: cluster.id() };
         return Ok(Beginning {
@@ -34,7 +38,7 @@ pub(super) fn begin(config: &Config, tls: &Tls, admitted: &Start) -> Result<Begi
     }
     let beginning = begin_by_flags(config, tls)?;
     match (admitted, beginning.metadata.node_id) {
-        (Start::First(listed), found) if *listed != found => Err(StartError::Join(format!(
+        (Start::First(listed), found) if *listed != found => Err(LaunchError::Join(format!(
             "self-heal: the cluster knows this member as {listed:x}, not as {found:x}. Check --initial-cluster-token, and use --initial-cluster-state=existing for a member that was added"
         ))),
         _ => Ok(beginning),
@@ -48,7 +52,7 @@ pub(super) fn others(cluster: &Cluster, local: u64) -> Vec<(u64, Vec<String>)> {
 }
 
 /// Finds the beginning from the flags and from the other members.
-fn begin_by_flags(config: &Config, tls: &Tls) -> Result<Beginning, StartError> {
+fn begin_by_flags(config: &Config, tls: &Tls) -> Result<Beginning, LaunchError> {
     let (initial, token) = discovery::initial_cluster(config)?;
     if config.initial_cluster_existing {
         let place = join::join(config, &initial, tls)?;
@@ -63,7 +67,7 @@ fn begin_by_flags(config: &Config, tls: &Tls) -> Result<Beginning, StartError> {
     let local = cluster.member_by_name(&config.name).expect("verified above");
     if cluster.members().len() > 1 && join::is_bootstrapped(&cluster, &config.name, tls) {
         let id = local.id;
-        return Err(StartError::Join(format!("member {id:x} has already been bootstrapped")));
+        return Err(LaunchError::AlreadyBootstrapped(id));
     }
     let metadata = wal::Metadata { node_id: local.id, cluster_id: cluster.id() };
     let founders = cluster
@@ -110,11 +114,11 @@ pub(super) fn repeat<D: Disk>(
     metadata: &wal::Metadata,
     tls: &Tls,
     admitted: &Start,
-) -> Result<Loaded<D>, StartError> {
+) -> Result<Loaded<D>, LaunchError> {
     let beginning = begin(config, tls, admitted)?;
     let wal_dir = storage.wal_dir.display();
     if beginning.metadata != *metadata {
-        return Err(StartError::Log(format!(
+        return Err(LaunchError::Log(format!(
             "the first start with the log in {wal_dir} was interrupted, and was that of member {:x} of cluster {:x}, not of {:x} of {:x}, as the flags say",
             metadata.node_id,
             metadata.cluster_id,

@@ -12,7 +12,7 @@ use wal::snap::Snapshotter;
 use super::{Loaded, first_start, wal_options};
 use crate::start::{force_new_cluster, join, version_check};
 use crate::storage::Storage;
-use crate::{Config, StartError};
+use crate::{Config, LaunchError};
 
 /// Makes the parts of a member that has a log already.
 pub(super) fn restart<D: Disk>(
@@ -23,14 +23,14 @@ pub(super) fn restart<D: Disk>(
     opened: (Backend, Committer<D>),
     tls: &Tls,
     start: &Start,
-) -> Result<Loaded<D>, StartError> {
+) -> Result<Loaded<D>, LaunchError> {
     let opened = match boot::restart(disk, &snapshotter, &paths, opened, wal_options(config)) {
         Ok(opened) => opened,
         Err(boot::Error::Log(err)) => return Err(err.into()),
         Err(boot::Error::Backend(err)) => return Err(err.into()),
-        Err(boot::Error::State(err)) => return Err(StartError::database(&paths.db, &err)),
+        Err(boot::Error::State(err)) => return Err(LaunchError::database(&paths.db, &err)),
         Err(err @ boot::Error::NoDatabase(_)) => {
-            return Err(StartError::Database(format!("{}: {err}", paths.db.display())));
+            return Err(LaunchError::Database(format!("{}: {err}", paths.db.display())));
         }
     };
     let boot::Restart { backend, committer, log, metadata, snapshot, .. } = opened;
@@ -62,7 +62,7 @@ pub(super) fn restart<D: Disk>(
         None
     };
     follow_cluster_version(&cluster, &mut storage.backend)
-        .map_err(|err| StartError::database(&storage.db, &err))?;
+        .map_err(|err| LaunchError::database(&storage.db, &err))?;
     info!(
         "local-member-id" = format!("{:x}", metadata.node_id),
         "cluster-id" = format!("{:x}", metadata.cluster_id),

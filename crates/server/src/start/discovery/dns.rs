@@ -7,7 +7,7 @@ use cluster::InitialCluster;
 use dial::srv::{self, Endpoint};
 use tracing::{info, warn};
 
-use crate::{Config, StartError, Url};
+use crate::{Config, LaunchError, Url};
 
 /// As in etcd, only `resolv.conf` limits the lookups: a member that skips a slow record would found another cluster.
 const NO_LIMIT: Duration = Duration::MAX;
@@ -18,8 +18,9 @@ pub(super) fn members(
     config: &Config,
     domain: &str,
     suffix: &str,
-) -> Result<InitialCluster, StartError> {
-    let failed = |why: String| StartError::Join(format!("error setting up initial cluster: {why}"));
+) -> Result<InitialCluster, LaunchError> {
+    let failed =
+        |why: String| LaunchError::Join(format!("error setting up initial cluster: {why}"));
     let endpoints = dial::wait(srv::peers(domain, suffix, NO_LIMIT));
     let endpoints =
         endpoints.map_err(|err| failed(format!("error querying DNS SRV records: {err}")))?;

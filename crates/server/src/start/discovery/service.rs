@@ -12,7 +12,7 @@ use tracing::{info, warn};
 
 use super::registry::{Error, Keys, Registry};
 use crate::shared::spawn::new_runtime;
-use crate::{Config, DiscoveryLogin, DiscoveryService, StartError};
+use crate::{Config, DiscoveryLogin, DiscoveryService, LaunchError};
 
 /// The pause after a failed request doubles from the first to the second, as in etcd.
 const BACKOFF_MIN: Duration = Duration::from_secs(2);
@@ -24,10 +24,10 @@ const KEEPALIVE_TIME_MIN: Duration = Duration::from_secs(10);
 pub(super) fn members(
     config: &Config,
     settings: &DiscoveryService,
-) -> Result<InitialCluster, StartError> {
+) -> Result<InitialCluster, LaunchError> {
     if config.initial_cluster_existing {
         let text = "v3 discovery only founds new clusters; to join one, use --initial-cluster";
-        return Err(StartError::Join(text.to_owned()));
+        return Err(LaunchError::Join(text.to_owned()));
     }
     info!("Bootstrapping cluster using v3 discovery.");
     let urls = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
@@ -42,7 +42,7 @@ pub(super) fn members(
     let joined = joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     let cluster = joined.map_err(|error| {
         log_advice(&error, settings, &keys);
-        StartError::Join(format!("failed to join discovery cluster ({error})"))
+        LaunchError::Join(format!("failed to join discovery cluster ({error})"))
     })?;
     info!(%cluster, "discovery joined cluster successfully");
     Ok(cluster)

@@ -8,7 +8,7 @@ use std::time::Duration;
 use platform::Clock;
 use rpc::SharedTask;
 
-use crate::StartError;
+use crate::LaunchError;
 use crate::shared::spawn::start_thread;
 
 /// Gives consensus a turn at a given time. The thread ends when this is dropped.
@@ -19,7 +19,7 @@ pub(super) struct Timer {
 }
 
 impl Timer {
-    pub(super) fn start(consensus: SharedTask, clock: impl Clock) -> Result<Self, StartError> {
+    pub(super) fn start(consensus: SharedTask, clock: impl Clock) -> Result<Self, LaunchError> {
         let (thread, times) = mpsc::channel();
         start_thread("ticks", move || run(&times, &consensus, &clock))?;
         Ok(Self { thread, due: None })

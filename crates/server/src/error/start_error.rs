@@ -1,0 +1,141 @@
+//! The error of the entry points that earlier releases have.
+//!
+//! Its variants cannot change, and most hold only a text. So its advice and its exit code follow from that text. The member
+//! itself and the program `etcd` use [`LaunchError`], which has the cause as a value.
+
+use std::path::PathBuf;
+
+use super::{EXIT_PANIC, LaunchError, advice, in_go_words};
+
+/// Why [`crate::Member::start`] failed. [`LaunchError`] tells more causes apart, and has the same texts.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The data directory can't be used.
+    #[error("cannot access data directory: {0}")]
+    DataDir(String),
+    /// A disk operation failed.
+    #[error("{0}")]
+    Disk(String),
+    /// The log or a snapshot file can't be used.
+    #[error(transparent)]
+    Wal(#[from] wal::Error),
+    /// The log has contents that no member writes, or does not belong to this member.
+    #[error("{0}")]
+    Log(String),
+    /// The database can't be used.
+    #[error(transparent)]
+    Backend(#[from] backend::Error),
+    /// The database's contents can't be used.
+    #[error("{0}")]
+    Database(String),
+    /// The flags about the initial cluster contradict each other.
+    #[error(transparent)]
+    Initial(#[from] cluster::InitialError),
+    /// The log and the database don't belong together.
+    #[error("log {} and database {}: {source}", wal_dir.display(), db.display())]
+    Boot {
+        /// The log's directory.
+        wal_dir: PathBuf,
+        /// The database.
+        db: PathBuf,
+        /// Why they don't belong together.
+        source: replica::BootError,
+    },
+    /// The running cluster does not take this member, or does not answer.
+    #[error("{0}")]
+    Join(String),
+    /// The member's data differs from that of the other members.
+    #[error("{0}")]
+    Corrupt(String),
+    /// The listeners, TLS, logins or threads can't be set up.
+    #[error("{0}")]
+    Listen(String),
+    /// The data or the cluster has a version that this release does not support.
+    #[error("{0}")]
+    Unsupported(String),
+}
+
+impl From<LaunchError> for StartError {
+    fn from(error: LaunchError) -> Self {
+        let text = error.to_string();
+        match error {
+            LaunchError::DataDir { operation, path, source } => {
+                Self::DataDir(in_go_words(operation, &path, &source))
+            }
+            LaunchError::Disk { .. } => Self::Disk(text),
+            LaunchError::Wal(error) => Self::Wal(error),
+            LaunchError::Log(_) => Self::Log(text),
+            LaunchError::Backend(error) => Self::Backend(error),
+            LaunchError::Database(_) => Self::Database(text),
+            LaunchError::Initial(error) => Self::Initial(error),
+            LaunchError::Boot { wal_dir, db, source } => Self::Boot { wal_dir, db, source },
+            LaunchError::ClusterUnreachable(_)
+            | LaunchError::OtherMembers(_)
+            | LaunchError::AlreadyBootstrapped(_)
+            | LaunchError::Join(_) => Self::Join(text),
+            LaunchError::Corrupt(_) => Self::Corrupt(text),
+            LaunchError::Bind { .. }
+            | LaunchError::Listen(_)
+            | LaunchError::Tls(_)
+            | LaunchError::Login(_)
+            | LaunchError::AccessLog { .. }
+            | LaunchError::Resources(_) => Self::Listen(text),
+            LaunchError::InvalidDowngrade(_) | LaunchError::Unsupported(_) => {
+                Self::Unsupported(text)
+            }
+        }
+    }
+}
+
+/// Parts of the texts of [`StartError::Listen`], and the advice for them.
+const LISTEN: [(&str, &str); 3] = [
+    ("bind: address already in use", advice::ADDRESS_IN_USE),
+    ("bind: cannot assign requested address", advice::FOREIGN_ADDRESS),
+    ("bind: permission denied", advice::FORBIDDEN_ADDRESS),
+];
+
+/// Parts of the texts of [`StartError::Join`], and the advice for them.
+const JOIN: [(&str, &str); 3] = [
+    ("error validating peerURLs", advice::OTHER_MEMBERS),
+    ("cannot fetch cluster info from peer urls", advice::CLUSTER_UNREACHABLE),
+    ("has already been bootstrapped", advice::ALREADY_BOOTSTRAPPED),
+];
+
+/// The beginning of the text of [`cluster::Cluster::verify_server_version`], by which that error is recognised.
+const INVALID_DOWNGRADE: &str = "invalid downgrade; ";
+
+impl StartError {
+    /// The exit code of a program that could not start a member. It is 2 where etcd panics, which is when the cluster's
+    /// version is higher than the server's, and 1 otherwise.
+    #[must_use]
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::Unsupported(text) if text.starts_with(INVALID_DOWNGRADE) => EXIT_PANIC,
+            _ => 1,
+        }
+    }
+
+    /// What the operator can do about a common mistake; `None` for other errors.
+    #[must_use]
+    pub fn advice(&self) -> Option<String> {
+        let text = self.to_string();
+        let look_up = |table: &[(&str, &str)]| {
+            let found = table.iter().find(|(part, _)| text.contains(part));
+            found.map(|(_, advice)| (*advice).to_owned())
+        };
+        match self {
+            Self::Listen(_) => look_up(&LISTEN),
+            Self::Join(_) => look_up(&JOIN),
+            Self::Initial(error) => advice::about_initial_cluster(error).map(str::to_owned),
+            Self::DataDir(_)
+            | Self::Disk(_)
+            | Self::Wal(_)
+            | Self::Backend(_)
+            | Self::Database(_) => {
+                // Go's text of the system's error is in lowercase, and Rust's is not.
+                text.to_ascii_lowercase().contains(": permission denied").then(advice::about_owner)
+            }
+            Self::Log(_) | Self::Boot { .. } | Self::Corrupt(_) | Self::Unsupported(_) => None,
+        }
+    }
+}
