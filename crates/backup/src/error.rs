@@ -1,5 +1,7 @@
 //! The errors of this crate.
 
+use crate::{Discontinuity, TimelineId};
+
 /// The result of this crate's functions.
 pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 
@@ -18,7 +20,7 @@ pub enum Error {
     },
     /// An object or a range of revisions is not in the store.
     #[error("missing from the store: {0}")]
-    Missing(String),
+    Missing(Loss),
     /// The object with this name is not as it was written.
     #[error("{0} is damaged: {1}")]
     Damaged(String, &'static str),
@@ -34,12 +36,22 @@ pub enum Error {
     /// A snapshot is not an intact database.
     #[error("the snapshot failed verification: {0}")]
     Snapshot(String),
+    /// The parts of a base are as they were written, but do not make an intact database.
+    #[error("the snapshot failed verification: revision {revision} of {timeline}: {reason}")]
+    InvalidBase {
+        /// The base's timeline.
+        timeline: TimelineId,
+        /// The base's revision.
+        revision: i64,
+        /// What is wrong with the database.
+        reason: String,
+    },
     /// The operation cannot succeed as it was requested. The text says what to do instead.
     #[error("{0}")]
     Refused(String),
     /// The cluster does not continue the timeline.
     #[error(transparent)]
-    Discontinuity(crate::Discontinuity),
+    Discontinuity(#[from] Discontinuity),
     /// The endpoints belong to another cluster than the store. The text says what to do.
     #[error("{0}")]
     OtherCluster(String),
@@ -59,9 +71,38 @@ pub enum Error {
     Database(#[from] bolt::Error),
 }
 
+/// What is missing from a store.
+#[derive(Debug, thiserror::Error)]
+pub enum Loss {
+    /// The object with this name.
+    #[error("{0}")]
+    Object(String),
+    /// The base that a prune has kept for the oldest segments.
+    #[error("the base at revision {revision} of {timeline}")]
+    Anchor {
+        /// The base's timeline.
+        timeline: TimelineId,
+        /// The base's revision.
+        revision: i64,
+    },
+    /// Revisions that no segment holds.
+    #[error("revisions {first} to {last} of timeline {}", timeline.number)]
+    Revisions {
+        /// Their timeline.
+        timeline: TimelineId,
+        /// The first of them.
+        first: i64,
+        /// The last of them.
+        last: i64,
+    },
+}
+
 impl Error {
     /// Whether a piece of the backup is lost, so that trying again does not help.
     pub(crate) fn is_loss(&self) -> bool {
-        matches!(self, Self::Missing(_) | Self::Damaged(..) | Self::Snapshot(_))
+        matches!(
+            self,
+            Self::Missing(_) | Self::Damaged(..) | Self::Snapshot(_) | Self::InvalidBase { .. }
+        )
     }
 }

@@ -34,7 +34,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use crate::catalog::timeline_ids;
-use crate::{Error, Result, Retention, Store, base, location};
+use crate::{Discontinuity, Error, Result, Retention, Store, base, location};
 use audit::Audit;
 use bases::Bases;
 use clock::Clock;
@@ -155,7 +155,7 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
         context.status.note_interruption(&error);
         match error {
             Error::Discontinuity(cause) => {
-                let earlier_fork = past.discontinuity.take().filter(|earlier| earlier.is_fork);
+                let earlier_fork = past.discontinuity.take().filter(Discontinuity::is_fork);
                 past.discontinuity = earlier_fork.or(Some(cause));
             }
             error if is_fatal(&error) => return Err(error),

@@ -14,6 +14,7 @@
 mod base;
 mod block;
 mod catalog;
+mod discontinuity;
 mod encryption;
 mod error;
 mod follow;
@@ -41,13 +42,13 @@ mod timeline;
 mod verify;
 
 pub use catalog::Catalog;
+pub use discontinuity::Discontinuity;
 pub use encryption::Encryption;
-pub use error::{Error, Result};
+pub use error::{Error, Loss, Result};
 pub use follow::{Endpoint, FollowOptions, follow};
 pub use format::{Base, Change, Mark, Revision};
 pub use hash::ClusterHash;
 pub use keys::{KeyFilter, keys_at};
-pub use lineage::Discontinuity;
 pub use merge::{MERGE_AFTER, Merged, merge};
 pub use name::TimelineId;
 pub use point::Point;

@@ -4,31 +4,8 @@
 //! After a compaction, revisions cannot be compared. A restore then shows in the cluster's *surplus*: the index of its log minus
 //! its revision. An entry makes at most one revision, so the surplus never falls, unless a restore begins a new log.
 
-use crate::{Catalog, Error, Timeline};
-
-/// Words in the reasons for a timeline with another history. Earlier releases record and read only the reason's text.
-const FORK_WORDS: [&str; 3] = ["the cluster went back", "differs from the backup's", "id changed"];
-
-/// Why a cluster does not continue a timeline.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{reason}")]
-pub struct Discontinuity {
-    pub(crate) reason: String,
-    /// Whether the cluster has another history than the timeline.
-    pub(crate) is_fork: bool,
-}
-
-impl Error {
-    /// The timeline cannot go on, although nothing shows that the cluster has another history.
-    pub(crate) fn gap(reason: impl Into<String>) -> Self {
-        Self::Discontinuity(Discontinuity { reason: reason.into(), is_fork: false })
-    }
-
-    /// The cluster has another history than the timeline.
-    pub(crate) fn fork(reason: impl Into<String>) -> Self {
-        Self::Discontinuity(Discontinuity { reason: reason.into(), is_fork: true })
-    }
-}
+use crate::discontinuity::is_reason_a_fork;
+use crate::{Catalog, Timeline};
 
 impl Timeline {
     /// Whether `next` has another history than this timeline, or nothing shows any longer that it has the same.
@@ -37,18 +14,17 @@ impl Timeline {
         let is_remnant =
             self.head.is_none() && self.pruned > 0 && self.end().revision <= self.pruned;
         let is_unknown = next.head.is_none() || next.id.number.abs_diff(self.id.number) != 1;
-        let is_fork = next
-            .head
-            .as_ref()
-            .and_then(|head| head.is_fork)
-            .unwrap_or_else(|| FORK_WORDS.iter().any(|words| next.reason().contains(words)));
+        let recorded = next.head.as_ref().and_then(|head| head.is_fork);
+        let is_fork = recorded.unwrap_or_else(|| is_reason_a_fork(next.reason()));
         !is_remnant && (is_unknown || is_fork || next.start() < self.end().revision)
     }
 
     /// Whether the cluster has begun a new log since this timeline followed it. `surplus` is an upper bound of its present one.
     pub(crate) fn has_other_log(&self, surplus: i64) -> bool {
         let recorded = self.head.as_ref().and_then(|head| head.surplus);
-        surplus < recorded.unwrap_or(i64::MIN).max(self.end().revision.saturating_neg())
+        // No index is negative, which gives a bound even for a head that records none.
+        let lowest = self.end().revision.saturating_neg();
+        surplus < recorded.map_or(lowest, |recorded| recorded.max(lowest))
     }
 }
 
@@ -57,5 +33,36 @@ impl Catalog {
     pub fn abandoned(&self) -> impl Iterator<Item = &Timeline> {
         let pairs = self.timelines.iter().zip(self.timelines.iter().skip(1));
         pairs.filter(|(earlier, next)| earlier.is_abandoned_by(next)).map(|(earlier, _)| earlier)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::Head;
+    use crate::{Mark, TimelineId};
+
+    #[test]
+    fn the_stored_reason_counts_only_in_a_head_of_an_earlier_release() {
+        let timeline = |number, reason: &str, is_fork| {
+            let mark = Mark { revision: 5, ..Mark::default() };
+            let head = Head { mark, reason: reason.to_owned(), is_fork, ..Head::default() };
+            Timeline {
+                id: TimelineId { number, cluster: 1 },
+                head: Some(head),
+                ..Timeline::default()
+            }
+        };
+        let fork = "the cluster went back from revision 9 to 5";
+        let gap = "the cluster was compacted to revision 9 while the follower was at 5";
+        for (reason, is_fork, expected) in [
+            (fork, None, true),
+            (gap, None, false),
+            (fork, Some(false), false),
+            (gap, Some(true), true),
+        ] {
+            let next = timeline(2, reason, is_fork);
+            assert_eq!(timeline(1, "", None).is_abandoned_by(&next), expected, "{reason}");
+        }
     }
 }

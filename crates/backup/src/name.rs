@@ -28,6 +28,12 @@ impl TimelineId {
     pub(crate) fn path(self, name: Name) -> String {
         format!("{self}/{name}")
     }
+
+    /// Reverses [`Self::path`]; `None` for an object of another timeline.
+    pub(crate) fn name_in(self, path: &str) -> Option<Name> {
+        let (folder, name) = path.split_once('/')?;
+        Name::parse(name).filter(|_| Self::parse(folder) == Some(self))
+    }
 }
 
 impl Display for TimelineId {

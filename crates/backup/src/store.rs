@@ -14,7 +14,7 @@ use crate::format::{PART_BYTES, Segment, fingerprint};
 use crate::location::{self, Clients};
 use crate::name::Name;
 use crate::object::{Object, parse};
-use crate::{Encryption, Error, Result};
+use crate::{Discontinuity, Encryption, Error, Loss, Result};
 
 /// The largest object, which is protobuf's limit. Only a revision that deletes millions of keys comes near it.
 const OBJECT_BYTES_MAX: u64 = 2 << 30;
@@ -97,7 +97,7 @@ impl Store {
     /// Writes a message. Segments and parts are compressed and encrypted; all else is readable without a key.
     pub(crate) async fn put(&self, name: &str, message: &impl Message) -> Result {
         if message.encoded_len() as u64 > MESSAGE_BYTES_MAX {
-            return Err(Error::gap("a revision is too large for a segment"));
+            return Err(Discontinuity::RevisionTooLarge.into());
         }
         let mut object = Object { recipients: self.encryption.labels(), ..Object::default() };
         let message = Bytes::from(message.encode_to_vec());
@@ -232,7 +232,7 @@ impl Store {
         let path = name.into();
         let response =
             self.request("read", name, if_found(self.clients.objects.get(&path))).await?;
-        let response = response.ok_or_else(|| Error::Missing(name.to_owned()))?;
+        let response = response.ok_or_else(|| Error::Missing(Loss::Object(name.to_owned())))?;
         if response.meta.size > OBJECT_BYTES_MAX {
             return Err(Error::Damaged(name.to_owned(), "it is too large"));
         }

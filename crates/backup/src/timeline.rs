@@ -8,7 +8,7 @@ use prost::Message;
 use crate::format::Head;
 use crate::name::{Extent, Name};
 use crate::object::OBJECT_BYTES_MIN;
-use crate::{Base, Error, Mark, Result, Store, TimelineId};
+use crate::{Base, Error, Loss, Mark, Result, Store, TimelineId};
 
 /// How often a timeline is listed while its problems keep changing.
 const LISTINGS_MAX: usize = 8;
@@ -114,7 +114,7 @@ impl Timeline {
         {
             // `note_short` reports it.
             Some(part) if self.objects.contains_key(&part) => {}
-            Some(part) => self.problems.push(Error::Missing(self.id.path(part))),
+            Some(part) => self.problems.push(self.missing(part)),
             None => self.bases.push(base),
         }
     }
@@ -124,14 +124,10 @@ impl Timeline {
         let expected =
             self.expected_bases().map(Name::Base).chain(has_segments.then_some(Name::Head));
         let absent = expected.filter(|name| !self.objects.contains_key(name));
-        let mut missing: Vec<Error> =
-            absent.map(|name| Error::Missing(self.id.path(name))).collect();
+        let mut missing: Vec<Error> = absent.map(|name| self.missing(name)).collect();
         let has_anchor = self.bases.iter().any(|base| base.mark.revision == self.pruned);
         if self.pruned > 0 && has_segments && !has_anchor {
-            missing.push(Error::Missing(format!(
-                "the base at revision {} of {}",
-                self.pruned, self.id
-            )));
+            missing.push(Error::Missing(Loss::Anchor { timeline: self.id, revision: self.pruned }));
         }
         let (mut reached, end) = (self.start().max(self.pruned), self.end().revision);
         for extent in self.segments() {
@@ -152,9 +148,13 @@ impl Timeline {
         written.filter(|mark| mark.revision > self.pruned)
     }
 
+    fn missing(&self, name: Name) -> Error {
+        Error::Missing(Loss::Object(self.id.path(name)))
+    }
+
     pub(crate) fn hole(&self, revisions: RangeInclusive<i64>) -> Error {
         let (first, last) = revisions.into_inner();
-        Error::Missing(format!("revisions {first} to {last} of timeline {}", self.id.number))
+        Error::Missing(Loss::Revisions { timeline: self.id, first, last })
     }
 
     /// The segments, in the order of their first revisions. Those that a prune could not remove stay usable.
@@ -216,19 +216,27 @@ impl Timeline {
     /// Whether the last revision can be restored, given the listing and the `losses` that reading the objects has shown.
     #[must_use]
     pub fn can_restore_end(&self, losses: &[Error]) -> bool {
-        let (id, folder) = (self.id, format!("{}/", self.id));
-        let hits = |base: &Base, loss: &Error| match loss {
-            Error::Missing(path) | Error::Damaged(path, _) => {
-                match path.strip_prefix(&folder).and_then(Name::parse) {
+        self.bases_for(self.end().revision).any(|base| {
+            !self.is_rejected(base) && !losses.iter().any(|loss| self.breaks_restore(base, loss))
+        })
+    }
+
+    /// Whether a loss makes it impossible to restore the last revision from a base.
+    fn breaks_restore(&self, base: &Base, loss: &Error) -> bool {
+        match loss {
+            Error::Missing(Loss::Object(path)) | Error::Damaged(path, _) => {
+                match self.id.name_in(path) {
                     Some(Name::Base(mark) | Name::Part(mark, _)) => mark == base.mark,
                     Some(Name::Segment(extent)) => extent.last.revision > base.mark.revision,
-                    _ => path.ends_with(&format!("of timeline {}", id.number)),
+                    _ => false,
                 }
             }
-            loss => loss.to_string().contains(&format!("revision {} of {id}", base.mark.revision)),
-        };
-        self.bases_for(self.end().revision)
-            .any(|base| !self.is_rejected(base) && !losses.iter().any(|loss| hits(base, loss)))
+            Error::Missing(Loss::Revisions { timeline, .. }) => timeline.number == self.id.number,
+            Error::InvalidBase { timeline, revision, .. } => {
+                *timeline == self.id && *revision == base.mark.revision
+            }
+            _ => false,
+        }
     }
 
     /// Why the follower started this timeline.
@@ -249,5 +257,45 @@ fn pruned_to(objects: &BTreeMap<Name, u64>) -> i64 {
     match objects.last_key_value() {
         Some((Name::PrunedTo(revision), _)) => *revision,
         _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_loss_on_the_way_from_the_base_keeps_the_end_from_being_restored() {
+        let mark = |revision| Mark { revision, ..Mark::default() };
+        let segment = |first, last| Name::Segment(Extent { first, last: mark(last) });
+        let id = TimelineId { number: 2, cluster: 0xab };
+        let other = TimelineId { number: 1, ..id };
+        let timeline = Timeline {
+            id,
+            bases: vec![Base { mark: mark(5), ..Base::default() }],
+            objects: [segment(2, 5), segment(6, 9)].map(|name| (name, OBJECT_BYTES_MIN)).into(),
+            ..Timeline::default()
+        };
+        let missing = |path| Error::Missing(Loss::Object(path));
+        let hole = |timeline| Error::Missing(Loss::Revisions { timeline, first: 6, last: 7 });
+        let invalid = |timeline, revision| {
+            let reason = format!("unlike revision 5 of {id}");
+            Error::InvalidBase { timeline, revision, reason }
+        };
+        for (loss, is_restorable) in [
+            (missing(id.path(Name::Part(mark(5), 0))), false),
+            (missing(id.path(Name::Part(mark(1), 0))), true),
+            (missing(other.path(segment(6, 9))), true),
+            (Error::Damaged(id.path(segment(6, 9)), "it is cut short"), false),
+            (Error::Damaged(id.path(segment(2, 5)), "it is cut short"), true),
+            (hole(id), false),
+            (hole(other), true),
+            (invalid(id, 5), false),
+            (invalid(id, 1), true),
+            (invalid(other, 5), true),
+        ] {
+            let text = loss.to_string();
+            assert_eq!(timeline.can_restore_end(&[loss]), is_restorable, "{text}");
+        }
     }
 }

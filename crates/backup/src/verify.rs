@@ -83,7 +83,11 @@ async fn verify_base(
     base::download(store, id, base, &file).await?;
     let invalid = |error| match error {
         Error::File(_) => error,
-        error => base::invalid(format!("revision {} of {id}: {error}", base.mark.revision)),
+        error => Error::InvalidBase {
+            timeline: id,
+            revision: base.mark.revision,
+            reason: error.to_string(),
+        },
     };
     let database = resident::open_checked(&file).map_err(invalid)?;
     let contradiction = ledger.contradiction(&database, base.mark.revision).map_err(invalid)?;

@@ -14,7 +14,7 @@ use tracing::warn;
 use super::status::Failure;
 use super::{Context, is_fatal, members};
 use crate::time::between;
-use crate::{Error, Mark, Nanos, Result, now};
+use crate::{Discontinuity, Error, Mark, Nanos, Result, now};
 
 /// How many probes may wait for their revisions. Beyond that, the bounds get wider.
 const MARKS_MAX: usize = 1 << 20;
@@ -42,26 +42,19 @@ impl Probe {
 
     /// Fails unless this probe can follow `earlier` in one timeline.
     pub(super) fn check_follows(self, earlier: Self) -> Result {
-        let (old, new) = (earlier.mark, self.mark);
+        let old = earlier.mark;
+        let new = self.mark;
         let step_back = between(new.reached, old.reached.max(old.until));
-        Err(if self.cluster != earlier.cluster {
-            Error::fork(format!(
-                "the cluster's id changed from {:x} to {:x}",
-                earlier.cluster, self.cluster
-            ))
+        let cause = if self.cluster != earlier.cluster {
+            Discontinuity::OtherId { old: earlier.cluster, new: self.cluster }
         } else if new.revision < old.revision {
-            Error::fork(format!(
-                "the cluster went back from revision {} to {}",
-                old.revision, new.revision
-            ))
+            Discontinuity::EarlierRevision { old: old.revision, new: new.revision }
         } else if step_back > STEP_BACK_MAX {
-            Error::gap(format!(
-                "the follower's clock went back by {}",
-                gotext::std_duration(step_back)
-            ))
+            Discontinuity::ClockSetBack(step_back)
         } else {
             return Ok(());
-        })
+        };
+        Err(cause.into())
     }
 }
 

@@ -13,7 +13,7 @@ use client::relay::{Relay, Stream};
 use client::{Client, EventType, KeyValue};
 use prost::Message;
 
-use crate::{Change, Error, Result, Revision};
+use crate::{Change, Discontinuity, Result, Revision};
 
 pub(super) struct Feed {
     /// Owns the connection of the stream.
@@ -89,10 +89,8 @@ impl Assembler {
     fn push(&mut self, response: WatchResponse) -> Result {
         if response.compact_revision != 0 {
             self.compacted_to = response.compact_revision;
-            return Err(Error::gap(format!(
-                "the cluster was compacted to revision {} while the follower was at {}",
-                response.compact_revision, self.next
-            )));
+            let cause = Discontinuity::Compacted { compacted: self.compacted_to, due: self.next };
+            return Err(cause.into());
         }
         if response.canceled {
             let text = response.cancel_reason.rsplit("desc = ").next().unwrap_or_default();
@@ -108,10 +106,8 @@ impl Assembler {
                 self.finish_revision();
             }
             if kv.mod_revision != self.next {
-                let (sent, due) = (kv.mod_revision, self.next);
-                return Err(Error::gap(format!(
-                    "the cluster sent revision {sent} instead of {due}"
-                )));
+                let cause = Discontinuity::OutOfOrder { sent: kv.mod_revision, due: self.next };
+                return Err(cause.into());
             }
             let kv = if is_delete { KeyValue { key: kv.key, ..KeyValue::default() } } else { kv };
             self.changes.push(Change { is_delete, kv });

@@ -14,6 +14,7 @@ use super::clock::Probe;
 use super::feed::Feed;
 use super::members::{self, Member};
 use super::{Context, FollowOptions, STALL_TIMEOUT, audit, is_fatal, stalled};
+use crate::discontinuity::write_reason;
 use crate::encryption::check_recipients;
 use crate::format::Head;
 use crate::idle::Presence;
@@ -193,17 +194,17 @@ impl Start {
         let number = previous.as_ref().map_or(1, |it| it.id.number.saturating_add(1));
         let id = TimelineId { number, cluster: member.probe.cluster };
         let surplus = member.surplus().await?;
-        let cause = past.discontinuity.as_ref();
-        let mut reason = cause.map_or("the store was empty", |it| &it.reason).to_owned();
-        let mut is_fork = cause.is_some_and(|it| it.is_fork);
-        if !is_fork && previous.as_ref().is_some_and(|it| it.has_other_log(*surplus.end())) {
-            is_fork = true;
-            reason.push_str("; it was restored, since its log differs from the backup's");
-        }
+        let has_other_log = previous.as_ref().is_some_and(|it| it.has_other_log(*surplus.end()));
+        let cause = match past.discontinuity.clone() {
+            Some(gap) if has_other_log && !gap.is_fork() => {
+                Some(Discontinuity::OtherLog(gap.into()))
+            }
+            cause => cause,
+        };
         let head = Head {
             mark: member.probe.mark,
-            reason,
-            is_fork: Some(is_fork),
+            reason: write_reason(cause.as_ref()),
+            is_fork: Some(cause.is_some_and(|cause| cause.is_fork())),
             surplus: Some(*surplus.start()),
             ..Head::default()
         };
@@ -269,13 +270,15 @@ async fn head_of(store: &Store, timeline: &Timeline) -> Result<(Head, Vec<u8>)> 
     let (Some(stored), Some(base)) = (&timeline.head, timeline.bases_for(mark.revision).next())
     else {
         let problem = timeline.problems.last().map(Error::to_string);
-        return Err(Error::gap(problem.unwrap_or("the previous timeline has no base".to_owned())));
+        return Err(problem.map_or(Discontinuity::NoBase, Discontinuity::Lost).into());
     };
     let fingerprint = match timeline.segments().find(|extent| extent.last.revision == mark.revision)
     {
         None => base.fingerprint.clone(),
         Some(extent) => match last_fingerprint(store, timeline.id, extent).await {
-            Err(error) if error.is_loss() => return Err(Error::gap(error.to_string())),
+            Err(error) if error.is_loss() => {
+                return Err(Discontinuity::Lost(error.to_string()).into());
+            }
             fingerprint => fingerprint?,
         },
     };
@@ -308,11 +311,7 @@ async fn feed_after(store: &Store, source: Member, last: Last<'_>, past: &Past) 
                 Ok(found) if store.encryption().recognizes(fingerprint, &found.changes) => {
                     return Ok(feed);
                 }
-                Ok(_) => {
-                    return Err(Error::fork(format!(
-                        "the cluster's revision {revision} differs from the backup's"
-                    )));
-                }
+                Ok(_) => return Err(Discontinuity::OtherChanges(revision).into()),
                 // The cluster has all that the backup lacks.
                 Err(_) if is_same_log && feed.has_lost_only_one() => {
                     past.needs_base

@@ -1,0 +1,121 @@
+//! Why a timeline ends, and how the head of the next one records that.
+
+use std::time::Duration;
+
+/// Why a cluster does not continue a timeline. The texts are stored, so they are part of the format.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Discontinuity {
+    /// The cluster has another id than the timeline.
+    #[error("the cluster's id changed from {old:x} to {new:x}")]
+    OtherId {
+        /// The timeline's id of the cluster.
+        old: u64,
+        /// The present id.
+        new: u64,
+    },
+    /// The cluster is at an earlier revision than it was.
+    #[error("the cluster went back from revision {old} to {new}")]
+    EarlierRevision {
+        /// The revision that it had reached.
+        old: i64,
+        /// The present revision.
+        new: i64,
+    },
+    /// The cluster has other changes in this revision than the backup.
+    #[error("the cluster's revision {0} differs from the backup's")]
+    OtherChanges(i64),
+    /// The timeline has ended for this reason, and the cluster's log shows that it was also restored.
+    #[error("{0}; it was restored, since its log differs from the backup's")]
+    OtherLog(Box<Self>),
+    /// The clock of the backup process was set back by this much.
+    #[error("the follower's clock went back by {}", gotext::std_duration(*.0))]
+    ClockSetBack(Duration),
+    /// A compaction has removed revisions that the backup lacks.
+    #[error("the cluster was compacted to revision {compacted} while the follower was at {due}")]
+    Compacted {
+        /// The revision of the compaction.
+        compacted: i64,
+        /// The first revision that the backup lacks.
+        due: i64,
+    },
+    /// The watch has skipped or repeated a revision.
+    #[error("the cluster sent revision {sent} instead of {due}")]
+    OutOfOrder {
+        /// The revision that has arrived.
+        sent: i64,
+        /// The first revision that the backup lacks.
+        due: i64,
+    },
+    /// A revision does not fit into an object.
+    #[error("a revision is too large for a segment")]
+    RevisionTooLarge,
+    /// The timeline has ended before its first base was stored.
+    #[error("the previous timeline has no base")]
+    NoBase,
+    /// The store has lost an object that the end of the timeline needs. The text describes the loss.
+    #[error("{0}")]
+    Lost(String),
+}
+
+impl Discontinuity {
+    /// Whether the cluster has another history than the timeline. Otherwise the backup only has a gap.
+    pub(crate) fn is_fork(&self) -> bool {
+        match self {
+            Self::OtherId { .. }
+            | Self::EarlierRevision { .. }
+            | Self::OtherChanges(_)
+            | Self::OtherLog(_) => true,
+            Self::ClockSetBack(_)
+            | Self::Compacted { .. }
+            | Self::OutOfOrder { .. }
+            | Self::RevisionTooLarge
+            | Self::NoBase
+            | Self::Lost(_) => false,
+        }
+    }
+}
+
+/// The reason that the head of a new timeline stores. The first timeline has no `cause`.
+pub(crate) fn write_reason(cause: Option<&Discontinuity>) -> String {
+    cause.map_or_else(|| "the store was empty".to_owned(), ToString::to_string)
+}
+
+/// Reads from a stored reason whether its cause [is a fork](Discontinuity::is_fork). The heads of earlier releases have only
+/// this text, and those releases look for the same words in the heads that this one writes.
+pub(crate) fn is_reason_a_fork(reason: &str) -> bool {
+    const WORDS: [&str; 3] = ["the cluster went back", "differs from the backup's", "id changed"];
+    WORDS.iter().any(|words| reason.contains(words))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Except for the last, the texts are those that earlier releases have stored.
+    #[test]
+    fn each_cause_is_written_and_read_as_in_earlier_releases() {
+        use Discontinuity as It;
+        let compacted = It::Compacted { compacted: 9, due: 5 };
+        let lost = "missing from the store: revisions 3 to 4 of timeline 1";
+        #[rustfmt::skip]
+        let table = [
+            (It::OtherId { old: 0xa1, new: 0xb2 }, "the cluster's id changed from a1 to b2", true),
+            (It::EarlierRevision { old: 9, new: 5 }, "the cluster went back from revision 9 to 5", true),
+            (It::OtherChanges(7), "the cluster's revision 7 differs from the backup's", true),
+            (It::ClockSetBack(Duration::from_secs(90)), "the follower's clock went back by 1m30s", false),
+            (compacted.clone(), "the cluster was compacted to revision 9 while the follower was at 5", false),
+            (It::OutOfOrder { sent: 9, due: 5 }, "the cluster sent revision 9 instead of 5", false),
+            (It::RevisionTooLarge, "a revision is too large for a segment", false),
+            (It::NoBase, "the previous timeline has no base", false),
+            (It::Lost(lost.to_owned()), lost, false),
+            (It::OtherLog(compacted.into()), "the cluster was compacted to revision 9 while the follower was at 5; it was restored, since its log differs from the backup's", true),
+        ];
+        for (cause, stored, is_fork) in table {
+            assert_eq!(write_reason(Some(&cause)), stored);
+            assert_eq!(cause.is_fork(), is_fork, "{stored}");
+            assert_eq!(is_reason_a_fork(stored), is_fork, "{stored}");
+        }
+        assert_eq!(write_reason(None), "the store was empty");
+        assert!(!is_reason_a_fork("the store was empty"));
+    }
+}
