@@ -12,7 +12,7 @@
 //! members <--> peers <--raft messages-->   disk                       watch   commit
 //! ```
 //!
-//! Each of these threads has a file in `threads/` with a function `start`, and `member.rs` calls them all. A module
+//! Each of these threads has a file in `threads/` with a function `start`, and `member` calls them all. A module
 //! imports only those below it in this table; `cargo xtask tidy` checks that.
 //!
 //! | module | what it is for |

@@ -1,5 +1,7 @@
 //! A member from its start to its stop.
 
+mod wiring;
+
 use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender};
 
@@ -7,8 +9,8 @@ use platform::{OsClock, Resources};
 use replica::heal::Start;
 use rpc::{SettingsRequest, State};
 use tracing::info;
-use wal::snap::Snapshotter;
 
+use self::wiring::{Disks, Parts};
 use crate::config::options;
 use crate::config::reconfigure::{Reconfigurer, StartPipes};
 use crate::config::security::Security;
@@ -17,17 +19,12 @@ use crate::ports::{Acceptors, Ports};
 use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
-use crate::start::restore::{Restored, restore};
+use crate::start::announce;
+use crate::start::restore::restore;
 use crate::start::systemd_report::StartReport;
-use crate::start::{announce, data_dir};
-use crate::storage::SystemDisk;
-use crate::storage::memory_lock::MemoryLock;
-use crate::storage::metered_disk::{Metered, MeteredDisk};
 use crate::threads::access_log::AccessLogWriter;
-use crate::threads::apply::Outputs;
 use crate::threads::certificate_check::CertificateCheck;
-use crate::threads::publisher::Publisher;
-use crate::threads::{self, Threads};
+use crate::threads::{self, Reporters, Threads};
 use crate::{
     AccessLogFile, Config, ETCD_VERSION, LaunchError, LaunchOptions, MemberNotice, StartError, heal,
 };
@@ -199,10 +196,8 @@ impl Member {
         start: &Start,
         record: Option<Arc<HealRecord>>,
     ) -> Result<Self, LaunchError> {
-        let Launch {
-            ref config, resources, ref security, ref report, hold, is_initialized, ..
-        } = *launch;
-        match is_initialized {
+        let Launch { ref config, ref security, ref report, options, resources, hold, .. } = *launch;
+        match launch.is_initialized {
             true => report.working("reading the data directory"),
             false => report.waiting("looking for the other members"),
         }
@@ -210,135 +205,44 @@ impl Member {
         let login = options::login(config)?;
         let ports = Ports::bind(config)?;
         let access_log = config.access_log.as_ref().map(AccessLogFile::open).transpose()?;
-        announce::configuration(config, resources, is_initialized);
+        announce::configuration(config, resources, launch.is_initialized);
+        announce::host(config, resources);
 
-        // Two threads measure their writes, so the log and the database each have a disk of their own.
-        let log_disk = MeteredDisk::new(SystemDisk::default(), Metered::new(clock));
-        let backend_disk = MeteredDisk::new(SystemDisk::default(), Metered::new(clock));
-        let loaded = data_dir::load(&log_disk, &backend_disk, config, &security.peers, start)?;
-        let memory_lock = config.memory_mlock.then(|| MemoryLock::new(&loaded.storage));
+        let (disks, loaded) = Disks::open(launch, clock, start)?;
         let (tracer, exporter) =
             config.tracing.as_ref().map(threads::trace_export::start).transpose()?.unzip();
         let mut state = State::new(loaded.cluster.id(), loaded.member_id, ETCD_VERSION);
         state.login = login;
-        state.debug_pages = launch.options.pages.clone();
+        state.debug_pages = options.pages.clone();
         state.range_memory = options::range_memory(resources);
-        let reclaimer = threads::reclaim::start(clock)?;
-        let extra = &launch.options.extra;
+        let notices = launch.notices.clone();
         let (shared, events, inputs) =
-            Shared::new(config, extra, resources, clock, state, launch.notices.clone(), record);
+            Shared::new(config, &options.extra, resources, clock, state, notices, record);
         hold.show(&shared.metrics);
         let access_log =
             access_log.map(|file| AccessLogWriter::start(file, &shared.metrics)).transpose()?;
-        let access_lines = access_log.as_ref().map(|writer| Arc::clone(&writer.queue));
         let certificate_check = CertificateCheck::start(security.certificates(), &shared.metrics)?;
+        let reporters = Reporters { exporter, access_log, certificate_check };
         announce::starting(config, &loaded.cluster, loaded.member_id);
-        let Restored { applier, hub, replica, committer, mut writer, wal_dir, forced, peers } =
-            restore(&shared, &security.peers, loaded, start, hold)?;
-        let readers = (applier.reader(), applier.leases());
-        let backend_options = applier.backend().options().clone();
+        let restored = restore(&shared, &security.peers, loaded, start, hold)?;
+
         let (ready, became_ready) = mpsc::channel();
-        let (to_monitor, published) = mpsc::channel();
-        let publisher =
-            Publisher::new(&shared, if config.self_heal { to_monitor } else { ready.clone() });
-        publisher.publish_all(&applier);
-
-        let snapshotter = writer.snapshotter.clone();
-        // The syncs of a received database must not count as those of the log.
-        let unmetered =
-            Snapshotter::new(SystemDisk::default(), &config.data_dir().join("member/snap"));
-        let (peers, leader) = threads::peers::start(
-            &shared,
-            &security.peers,
-            &applier,
-            unmetered,
-            &peers,
-            access_lines.clone(),
-            hold,
-        )?;
-        let start_monitor = |record| {
-            heal::monitor::start(&shared, &peers.requests, record, start, published, ready.clone())
-        };
-        let monitor = shared.self_heal.as_ref().map(start_monitor).transpose()?;
-        let monitor_queue = || monitor.as_ref().map(|monitor| monitor.queue.clone());
-        if let Some(forced) = forced {
-            // From here on, nothing can refuse the start.
-            forced.write(&mut writer.log)?;
-        }
-        let (to_watch, watchers, watch) = threads::watch::start(&shared, hub)?;
-        let (to_commit, commit) = threads::commit::start(
-            &shared,
-            &backend_disk,
-            committer,
-            backend_options,
-            snapshotter,
-            memory_lock,
-            &reclaimer,
-        )?;
-        let (to_disk, disk) =
-            threads::disk::start(&shared, log_disk, writer, wal_dir.clone(), &reclaimer)?;
-        let scrub = threads::scrub::start(&shared, &peers.requests)?;
-        let (to_scans, scans) = threads::scans::start(&shared)?;
-        let outputs = Outputs {
-            commit: to_commit,
-            scans: to_scans,
-            peers: peers.clone(),
-            monitor: monitor_queue(),
-        };
-        let (to_apply, apply) =
-            threads::apply::start(&shared, inputs, applier, publisher, outputs, watchers)?;
-        // A dry run holds no snapshot back.
-        let snapshots = monitor_queue().filter(|_| config.self_heal);
-        let consensus = threads::consensus::start(
-            &shared,
-            events,
-            replica,
-            (to_disk, wal_dir),
-            to_apply,
-            &peers,
-            snapshots,
-        )?;
-        let front_door = threads::front_door::start(
-            &shared,
-            to_watch,
-            leader,
-            readers,
-            tracer,
-            access_lines.clone(),
-            launch.settings.clone(),
-        )?;
+        let parts = Parts { restored, disks, events, inputs, tracer, reporters };
+        let threads = launch.start_threads(&shared, parts, start, &ready)?;
         let client_addresses = ports.client_addresses();
-        let acceptors = ports.start(&shared, security, &peers.transport, ready, became_ready)?;
+        let acceptors = ports.start(&shared, security, &threads.transport, ready, became_ready)?;
 
-        let Shared { state, apply: to_apply, inboxes, metrics, .. } = shared;
+        let Shared { state, apply, inboxes, metrics, .. } = shared;
         let reconfigurer = Reconfigurer {
             config: config.clone(),
-            extra: extra.clone(),
+            extra: options.extra.clone(),
             security: security.clone(),
             resources,
             pipes: launch.pipes.clone(),
-            apply: to_apply.clone(),
-            inboxes: Arc::clone(&inboxes),
-            metrics,
-            access_log: access_lines,
-        };
-        let transport = peers.transport;
-        let threads = Threads {
-            inboxes,
-            front_door,
-            consensus,
-            disk,
-            to_apply,
             apply,
-            commit,
-            scans,
-            watch,
-            scrub,
-            transport,
-            monitor,
-            exporter,
-            access_log,
-            certificate_check,
+            inboxes,
+            metrics,
+            access_log: threads.reporters.access_lines(),
         };
         report.running(&state);
         let start_report = report.clone();

@@ -14,6 +14,8 @@ pub(crate) mod publisher;
 pub(crate) mod reclaim;
 pub(crate) mod scans;
 pub(crate) mod scrub;
+#[cfg(test)]
+mod test_state;
 pub(crate) mod trace_export;
 pub(crate) mod watch;
 
@@ -21,7 +23,7 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::thread::JoinHandle;
 
-use rpc::{CoreMessage, Inbox};
+use rpc::{AccessLog, CoreMessage, Inbox};
 use transport::Transport;
 
 use self::access_log::AccessLogWriter;
@@ -47,16 +49,29 @@ pub(crate) struct Threads {
     pub(crate) scrub: ScrubHandle,
     pub(crate) transport: Arc<Transport>,
     pub(crate) monitor: Option<MonitorHandle>,
+    pub(crate) reporters: Reporters,
+}
+
+/// The threads that report on the member, and start before its state is restored.
+#[derive(Debug)]
+pub(crate) struct Reporters {
     pub(crate) exporter: Option<Exporter>,
     pub(crate) access_log: Option<AccessLogWriter>,
     pub(crate) certificate_check: Option<CertificateCheck>,
+}
+
+impl Reporters {
+    /// The queue for the lines of the access log, if there is one.
+    pub(crate) fn access_lines(&self) -> Option<Arc<AccessLog>> {
+        self.access_log.as_ref().map(|writer| Arc::clone(&writer.queue))
+    }
 }
 
 impl Threads {
     /// Answers open calls, hands leadership over, and writes everything that is in memory to disk.
     pub(crate) fn stop(self) {
         self.scrub.stop();
-        if let Some(check) = self.certificate_check {
+        if let Some(check) = self.reporters.certificate_check {
             check.stop();
         }
         if let Some(monitor) = self.monitor {
@@ -72,10 +87,10 @@ impl Threads {
         drop(self.to_apply);
         [self.apply, self.commit, self.scans, self.watch].into_iter().for_each(join);
         drop(self.transport);
-        if let Some(exporter) = self.exporter {
+        if let Some(exporter) = self.reporters.exporter {
             exporter.stop();
         }
-        if let Some(access_log) = self.access_log {
+        if let Some(access_log) = self.reporters.access_log {
             access_log.stop();
         }
     }

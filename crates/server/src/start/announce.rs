@@ -89,7 +89,7 @@ fn go_mode(mode: u32) -> String {
     std::iter::once('d').chain(special).chain(bits).collect()
 }
 
-/// Logs the whole configuration on one line, and on another what the host allows.
+/// Logs the whole configuration on one line.
 pub(crate) fn configuration(config: &Config, resources: Resources, is_initialized: bool) {
     let wal_dir = config.wal_dir.as_deref().unwrap_or_else(|| Path::new(""));
     let (mode, retention) = match config.auto_compaction {
@@ -154,6 +154,10 @@ pub(crate) fn configuration(config: &Config, resources: Resources, is_initialize
         "quorate-version" = env!("CARGO_PKG_VERSION"),
         "starting an etcd server"
     );
+}
+
+/// Logs what the host allows.
+pub(crate) fn host(config: &Config, resources: Resources) {
     info!(
         "front-door-threads" = config.front_door_threads,
         processors = resources.processors,

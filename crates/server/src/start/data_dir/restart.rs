@@ -1,5 +1,7 @@
 //! The start of a member that has run before.
 
+use std::path::Path;
+
 use backend::{Backend, Committer};
 use cluster::{Cluster, Correction, Version};
 use platform::Disk;
@@ -24,15 +26,8 @@ pub(super) fn restart<D: Disk>(
     tls: &Tls,
     start: &Start,
 ) -> Result<Loaded<D>, LaunchError> {
-    let opened = match boot::restart(disk, &snapshotter, &paths, opened, wal_options(config)) {
-        Ok(opened) => opened,
-        Err(boot::Error::Log(err)) => return Err(err.into()),
-        Err(boot::Error::Backend(err)) => return Err(err.into()),
-        Err(boot::Error::State(err)) => return Err(LaunchError::database(&paths.db, &err)),
-        Err(err @ boot::Error::NoDatabase(_)) => {
-            return Err(LaunchError::Database(format!("{}: {err}", paths.db.display())));
-        }
-    };
+    let opened = boot::restart(disk, &snapshotter, &paths, opened, wal_options(config))
+        .map_err(|err| launch_error(err, &paths.db))?;
     let boot::Restart { backend, committer, log, metadata, snapshot, .. } = opened;
     let boot::Paths { db, wal_dir } = paths;
     if opened.is_repaired {
@@ -86,6 +81,15 @@ pub(super) fn restart<D: Disk>(
         forced,
         peers,
     })
+}
+
+fn launch_error(err: boot::Error, db: &Path) -> LaunchError {
+    match err {
+        boot::Error::Log(err) => err.into(),
+        boot::Error::Backend(err) => err.into(),
+        boot::Error::State(err) => LaunchError::database(db, &err),
+        boot::Error::NoDatabase(_) => LaunchError::Database(format!("{}: {err}", db.display())),
+    }
 }
 
 /// Sets the database's storage version to that of the cluster. etcd writes it some time after the cluster's version,

@@ -7,13 +7,13 @@ use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode as _;
 use apply::{Applier, Input, Output};
-use backend::Backend;
-use cluster::Cluster;
 use mvcc::watch::{Command, Create};
 use pb::request_op::Request;
 use platform::OsDisk;
 use prost::Message as _;
-use raft::{ConfState, Entry};
+use raft::Entry;
+
+use crate::threads::test_state;
 
 const LEASE: i64 = 7;
 
@@ -46,12 +46,8 @@ fn txn(compare: Vec<pb::Compare>, request: Request) -> pb::TxnRequest {
 fn without_pages(is_prev_watched: bool) -> Applier {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("db");
-    let opened = Backend::open(OsDisk, &path, backend::Options::default());
-    let (backend, mut committer) = opened.expect("a file");
-    let (cluster, voters) = (Cluster::from_members(1, []), ConfState::from_voters(vec![1]));
-    let options = apply::Options::default();
-    let restored = Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO);
-    let (mut applier, mut hub) = restored.expect("a state");
+    let (mut applier, mut hub, mut committer) =
+        test_state::empty(OsDisk, &path, apply::Options::default());
     let grant = pb::LeaseGrantRequest { id: LEASE, ttl: 60 }.encode_to_vec();
     let leased = pb::PutRequest { lease: LEASE, ..put("leased") }.encode_to_vec();
     let plain = put("plain").encode_to_vec();

@@ -3,11 +3,11 @@ use std::sync::mpsc::channel;
 use std::thread;
 
 use backend::{Backend, Committer};
-use cluster::Cluster;
 use platform::MemDisk;
-use raft::{ConfState, Entry};
+use raft::Entry;
 
 use super::*;
+use crate::threads::test_state;
 
 /// An empty state that is due for a snapshot after every entry.
 fn applier(disk: &MemDisk) -> (Applier, Committer<MemDisk>) {
@@ -15,12 +15,8 @@ fn applier(disk: &MemDisk) -> (Applier, Committer<MemDisk>) {
 }
 
 fn applier_with(disk: &MemDisk, options: apply::Options) -> (Applier, Committer<MemDisk>) {
-    let opened = Backend::open(disk.clone(), Path::new("db"), backend::Options::default());
-    let (backend, committer) = opened.expect("a file in memory");
-    let cluster = Cluster::from_members(1, []);
-    let voters = ConfState::from_voters(vec![1]);
-    let restored = Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO);
-    (restored.expect("a state").0, committer)
+    let (applier, _, committer) = test_state::empty(disk.clone(), Path::new("db"), options);
+    (applier, committer)
 }
 
 fn entry(index: u64) -> Input {

@@ -3,9 +3,6 @@ use std::sync::mpsc::{Receiver, sync_channel};
 
 use api::key_value::KeyValueRef;
 use api::wire::Encode;
-use apply::Applier;
-use backend::Backend;
-use cluster::Cluster;
 use metrics::Metrics;
 use mvcc::watch::{Command, Create};
 use mvcc::{Event, EventKind};
@@ -13,17 +10,14 @@ use platform::{MemDisk, OsClock};
 use rpc::State;
 
 use super::*;
+use crate::threads::test_state;
 
 /// Apply's side of a hub with one watcher of the key `k`, and the queue of the hub's thread.
 fn watched(prev_kv: bool) -> (Watchers, Receiver<WatchInput>) {
-    let opened = Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default());
-    let (backend, _) = opened.expect("a file in memory");
-    let (cluster, voters) = (Cluster::from_members(1, []), raft::ConfState::default());
-    let options = apply::Options::default();
-    let restored = Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO);
+    let (_, hub, _) = test_state::empty(MemDisk::new(), Path::new("db"), apply::Options::default());
     let is_watched = Arc::new(AtomicBool::new(false));
     let mut stage = WatchStage {
-        hub: restored.expect("a state").1,
+        hub,
         responses: Vec::new(),
         taken: 0,
         clock: OsClock::default(),

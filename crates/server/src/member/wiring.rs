@@ -1,0 +1,181 @@
+//! Gives the restored parts of a member to their threads, and connects the threads with queues.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::thread::JoinHandle;
+
+use apply::Applier;
+use backend::Committer;
+use platform::OsClock;
+use replica::heal::Start;
+use replica::{Event, LogWriter};
+use rpc::{AskLeader, Tracer};
+use wal::snap::Snapshotter;
+
+use super::Launch;
+use crate::peers::Peers;
+use crate::shared::Shared;
+use crate::start::data_dir::{self, Loaded};
+use crate::start::restore::Restored;
+use crate::storage::SystemDisk;
+use crate::storage::memory_lock::MemoryLock;
+use crate::storage::metered_disk::{Metered, MeteredDisk};
+use crate::threads::apply::Outputs;
+use crate::threads::commit::CommitInput;
+use crate::threads::disk::DiskInput;
+use crate::threads::publisher::Publisher;
+use crate::threads::reclaim::Reclaimer;
+use crate::threads::{self, Reporters, Threads};
+use crate::{LaunchError, heal};
+
+type MemberDisk = MeteredDisk<SystemDisk, OsClock>;
+
+/// What the threads take over from the start.
+pub(super) struct Parts {
+    pub(super) restored: Restored<MemberDisk>,
+    pub(super) disks: Disks,
+    /// The queue of consensus.
+    pub(super) events: tokio::sync::mpsc::Receiver<Event>,
+    /// The queue of the apply thread.
+    pub(super) inputs: Receiver<apply::Input>,
+    pub(super) tracer: Option<Tracer>,
+    pub(super) reporters: Reporters,
+}
+
+impl Launch<'_> {
+    /// Starts the threads. `ready` learns when the member may serve.
+    pub(super) fn start_threads(
+        &self,
+        shared: &Shared<'_>,
+        Parts { restored, disks, events, inputs, tracer, reporters }: Parts,
+        start: &Start,
+        ready: &Sender<bool>,
+    ) -> Result<Threads, LaunchError> {
+        let Restored { applier, hub, replica, committer, mut writer, wal_dir, forced, peers } =
+            restored;
+        let heals = self.config.self_heal;
+        let readers = (applier.reader(), applier.leases());
+        let (to_monitor, published) = mpsc::channel();
+        let publisher = Publisher::new(shared, if heals { to_monitor } else { ready.clone() });
+        publisher.publish_all(&applier);
+
+        let (peers, leader) = self.start_peers(shared, &applier, &peers, &reporters)?;
+        let start_monitor = |record| {
+            heal::monitor::start(shared, &peers.requests, record, start, published, ready.clone())
+        };
+        let monitor = shared.self_heal.as_ref().map(start_monitor).transpose()?;
+        let monitor_queue = monitor.as_ref().map(|monitor| monitor.queue.clone());
+        // A dry run holds no snapshot back.
+        let snapshots = monitor_queue.clone().filter(|_| heals);
+        if let Some(forced) = forced {
+            // From here on, nothing can refuse the start.
+            forced.write(&mut writer.log)?;
+        }
+        let (to_watch, watchers, watch) = threads::watch::start(shared, hub)?;
+        let Writers { to_commit, commit, to_disk, disk } =
+            disks.start_writers(shared, &applier, committer, writer, wal_dir.clone())?;
+        let scrub = threads::scrub::start(shared, &peers.requests)?;
+        let (to_scans, scans) = threads::scans::start(shared)?;
+        let outputs = Outputs {
+            commit: to_commit,
+            scans: to_scans,
+            peers: peers.clone(),
+            monitor: monitor_queue,
+        };
+        let (to_apply, apply) =
+            threads::apply::start(shared, inputs, applier, publisher, outputs, watchers)?;
+        let log = (to_disk, wal_dir);
+        let consensus =
+            threads::consensus::start(shared, events, replica, log, to_apply, &peers, snapshots)?;
+        let lines = reporters.access_lines();
+        let settings = self.settings.clone();
+        let front_door =
+            threads::front_door::start(shared, to_watch, leader, readers, tracer, lines, settings)?;
+        Ok(Threads {
+            inboxes: Arc::clone(&shared.inboxes),
+            front_door,
+            consensus,
+            disk,
+            to_apply: shared.apply.clone(),
+            apply,
+            commit,
+            scans,
+            watch,
+            scrub,
+            transport: peers.transport,
+            monitor,
+            reporters,
+        })
+    }
+
+    fn start_peers(
+        &self,
+        shared: &Shared<'_>,
+        applier: &Applier,
+        named: &[(u64, Vec<String>)],
+        reporters: &Reporters,
+    ) -> Result<(Peers, tokio::sync::mpsc::Sender<AskLeader>), LaunchError> {
+        // The syncs of a received database must not count as those of the log.
+        let snap_dir = self.config.data_dir().join("member/snap");
+        let unmetered = Snapshotter::new(SystemDisk::default(), &snap_dir);
+        let tls = &self.security.peers;
+        let access_lines = reporters.access_lines();
+        threads::peers::start(shared, tls, applier, unmetered, named, access_lines, self.hold)
+    }
+}
+
+/// The disks of the log and the database. Two threads measure their writes, so each has its own.
+pub(super) struct Disks {
+    log: MemberDisk,
+    backend: MemberDisk,
+    memory_lock: Option<MemoryLock>,
+    reclaimer: Reclaimer,
+}
+
+/// The threads that write the database and the log, and their queues.
+struct Writers {
+    to_commit: Sender<CommitInput>,
+    commit: JoinHandle<()>,
+    to_disk: Sender<DiskInput>,
+    disk: JoinHandle<()>,
+}
+
+impl Disks {
+    /// Opens the data directory, or creates it.
+    pub(super) fn open(
+        launch: &Launch<'_>,
+        clock: OsClock,
+        start: &Start,
+    ) -> Result<(Self, Loaded<MemberDisk>), LaunchError> {
+        let Launch { config, security, .. } = launch;
+        let log = MeteredDisk::new(SystemDisk::default(), Metered::new(clock));
+        let backend = MeteredDisk::new(SystemDisk::default(), Metered::new(clock));
+        let loaded = data_dir::load(&log, &backend, config, &security.peers, start)?;
+        let memory_lock = config.memory_mlock.then(|| MemoryLock::new(&loaded.storage));
+        let reclaimer = threads::reclaim::start(clock)?;
+        Ok((Self { log, backend, memory_lock, reclaimer }, loaded))
+    }
+
+    fn start_writers(
+        self,
+        shared: &Shared<'_>,
+        applier: &Applier,
+        committer: Committer<MemberDisk>,
+        writer: LogWriter<MemberDisk>,
+        wal_dir: PathBuf,
+    ) -> Result<Writers, LaunchError> {
+        let Self { log, backend, memory_lock, reclaimer } = self;
+        let (to_commit, commit) = threads::commit::start(
+            shared,
+            &backend,
+            committer,
+            applier.backend().options().clone(),
+            writer.snapshotter.clone(),
+            memory_lock,
+            &reclaimer,
+        )?;
+        let (to_disk, disk) = threads::disk::start(shared, log, writer, wal_dir, &reclaimer)?;
+        Ok(Writers { to_commit, commit, to_disk, disk })
+    }
+}
