@@ -15,11 +15,11 @@ mod warnings;
 
 use std::process::ExitCode;
 
-use cobra::goflag::UsageError;
 use serde_json::{Value, json};
-use server::{LaunchOptions, StartError};
+use server::{LaunchError, LaunchOptions};
 
 use self::source::{Launch, Source};
+use crate::commandline::{Mistake, UsageError};
 use crate::options::{self, Options, Refusal, Request};
 use crate::{Environment, commandline};
 
@@ -44,10 +44,6 @@ impl Problem {
 
     fn warning(message: impl Into<String>) -> Self {
         Self { message: message.into(), ..Self::default() }
-    }
-
-    fn with_advice(self, advice: &str) -> Self {
-        Self { advice: Some(advice.to_owned()), ..self }
     }
 
     fn to_json(&self) -> Value {
@@ -139,14 +135,12 @@ fn separate_refused(mut arguments: &[String]) -> (Vec<String>, Vec<Problem>) {
     (accepted, problems)
 }
 
-/// The parser's advice follows Go's error after a semicolon.
 fn usage_problem(error: UsageError) -> Problem {
     match error {
         UsageError::Help => Problem::error("with --help, the server prints its help and ends"),
-        UsageError::Message(text) => match text.split_once("; ") {
-            Some((message, advice)) => Problem::error(message).with_advice(advice),
-            None => Problem::error(text),
-        },
+        UsageError::Mistake(Mistake { message, advice }) => {
+            Problem { advice, ..Problem::error(message) }
+        }
     }
 }
 
@@ -157,14 +151,14 @@ fn check_options(options: &Options) -> Vec<Problem> {
         return vec![Problem::error(why)];
     }
     let launch = LaunchOptions::default().with_extra_settings(options.extra.clone());
-    let problem = |error: StartError| {
+    let problem = |error: LaunchError| {
         let mut problem = Problem { advice: error.advice(), ..Problem::error(error.to_string()) };
-        if matches!(error, StartError::Initial(_)) {
+        if matches!(error, LaunchError::Initial(_)) {
             problem
                 .details
                 .push("the member has no data here, so this is a first start".to_owned());
         }
         problem
     };
-    options.config.preflight(&launch).into_iter().map(problem).collect()
+    options.config.launch_errors(&launch).into_iter().map(problem).collect()
 }

@@ -2,8 +2,11 @@
 
 mod advice;
 
+use std::cell::Cell;
+use std::fmt;
+
 use cobra::go;
-use cobra::goflag::{self, Parsed, UsageError, number, unsigned};
+use cobra::goflag::{self, Parsed, number, unsigned};
 use settings::{Declaration, Given, Kind, Source, Values, table};
 
 pub(crate) use advice::{Place, advice};
@@ -26,21 +29,50 @@ impl goflag::Flag for Flag {
     }
 }
 
-/// Parses the arguments after the program's name, and checks the values according to their kinds.
-pub(crate) fn parse(arguments: &[String]) -> Result<Parsed, UsageError> {
-    let parsed = goflag::parse(arguments, |name| settings::find_flag(name).map(Flag));
-    parsed.map_err(|error| match error {
-        UsageError::Message(text) => UsageError::Message(with_advice(text)),
-        UsageError::Help => UsageError::Help,
-    })
+/// Why a command line is refused.
+#[derive(Debug)]
+pub(crate) enum UsageError {
+    /// `-h` or `-help` was given.
+    Help,
+    Mistake(Mistake),
 }
 
-/// Adds the [`advice()`] to Go's error about an unknown flag.
-fn with_advice(error: String) -> String {
-    match error.strip_prefix(goflag::UNDEFINED).and_then(|name| advice(name, Place::Flag)) {
-        Some(advice) => format!("{error}; {advice}"),
-        None => error,
+/// A flag that is unknown or malformed, or has a wrong value.
+#[derive(Debug)]
+pub(crate) struct Mistake {
+    /// Go's error.
+    pub(crate) message: String,
+    /// The [`advice()`] about an unknown flag.
+    pub(crate) advice: Option<String>,
+}
+
+impl fmt::Display for Mistake {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.advice {
+            Some(advice) => write!(f, "{}; {advice}", self.message),
+            None => f.write_str(&self.message),
+        }
     }
+}
+
+/// Parses the arguments after the program's name, and checks the values according to their kinds.
+pub(crate) fn parse(arguments: &[String]) -> Result<Parsed, UsageError> {
+    // The parser stops at the first name that is not found.
+    let unknown = Cell::new(None);
+    let parsed = goflag::parse(arguments, |name| {
+        let found = settings::find_flag(name);
+        if found.is_none() {
+            unknown.set(Some(name.to_owned()));
+        }
+        found.map(Flag)
+    });
+    parsed.map_err(|error| match error {
+        goflag::UsageError::Help => UsageError::Help,
+        goflag::UsageError::Message(message) => {
+            let advice = unknown.take().and_then(|name| advice(&name, Place::Flag));
+            UsageError::Mistake(Mistake { message, advice })
+        }
+    })
 }
 
 /// The values of the flags that [`parse`] has found.

@@ -20,19 +20,20 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::thread;
 use std::time::Duration;
 
 use server::log::{Journal, List};
 use server::settings::SettingsCall;
-use server::{LaunchOptions, Member, MemberNotice, systemd};
+use server::{LaunchError, LaunchOptions, Member, MemberNotice, systemd};
 use tracing::{error, info, warn};
 
+use crate::commandline::UsageError;
 use crate::live_settings::LiveSettings;
 use crate::options::{Note, Options, Refusal, Request};
 use crate::restart::Restarter;
-use cobra::goflag::UsageError;
+use crate::signals::{ImmediateExit, Signals};
 
 /// Most buffers here are freed by another thread. The allocators of musl and glibc take a lock for that, and glibc holds it
 /// for milliseconds while it copies or tidies up.
@@ -96,8 +97,8 @@ fn main() -> ExitCode {
             println!("{}", help::help());
             ExitCode::SUCCESS
         }
-        Err(Refusal::Usage(UsageError::Message(message))) => {
-            eprintln!("{message}\n{}", help::usage());
+        Err(Refusal::Usage(UsageError::Mistake(mistake))) => {
+            eprintln!("{mistake}\n{}", help::usage());
             ExitCode::from(EXIT_USAGE)
         }
         Err(Refusal::Variables { message, names }) => {
@@ -158,30 +159,9 @@ fn read_process() -> Result<(Vec<String>, Environment), String> {
 }
 
 fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
-    if let Err(err) = open_log(program, &mut options) {
-        eprintln!("cannot open the log: {err}");
+    let Some((signals, immediate_exit)) = prepare_process(program, &mut options) else {
         return ExitCode::FAILURE;
-    }
-    let heals = options.config.self_heal && !options.extra.self_heal_dry_run();
-    // The operator has asked for a new cluster at one start, not at each that the member makes itself.
-    options.config.force_new_cluster &= !(heals && restart::has_restarted());
-    match heals.then(Restarter::start).transpose() {
-        Ok(restarter) => end_on_panic(restarter),
-        Err(err) => {
-            error!(level = "fatal", error = %err, "self-heal: cannot prepare for restarts");
-            return ExitCode::FAILURE;
-        }
-    }
-    let (mut signals, immediate_exit) = match signals::catch(options.file.is_some()) {
-        Ok(caught) => caught,
-        Err(err) => {
-            error!(level = "fatal", error = %err, "cannot wait for signals");
-            return ExitCode::FAILURE;
-        }
     };
-    if let Err(err) = server::log::report_bus_errors() {
-        warn!(error = %err, "cannot catch SIGBUS; it will end the member without a line in the log");
-    }
     options.log_notes();
     let line = std::iter::once(program).chain(arguments.iter().map(String::as_str));
     info!(args = ?List::new(secrets::hide_in_line(line)), "Running: ");
@@ -189,31 +169,11 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
         warn!(error = why.as_str(), "failed to verify flags");
         return ExitCode::FAILURE;
     }
-    let config = options.config;
     let (events, event_queue) = mpsc::channel();
     let notices = events.clone();
     let (to_settings, settings_requests) = mpsc::sync_channel(live_settings::REQUESTS_MAX);
     let reloads = to_settings.clone();
-    thread::spawn(move || {
-        loop {
-            let signal = signals.wait();
-            if signal.is_fatal() {
-                error!(
-                    level = "panic",
-                    signal = signal.name(),
-                    "received signal; exiting immediately"
-                );
-                std::process::exit(EXIT_PANIC);
-            }
-            if signal.is_reload() {
-                // This thread must not wait, because it would miss a signal to end.
-                let _ = reloads.try_send(SettingsCall::signal());
-                continue;
-            }
-            // The main thread receives the first signal and stops the member.
-            let _ = events.send(Event::Signal(signal));
-        }
-    });
+    thread::spawn(move || forward_signals(signals, &events, &reloads));
     let exit = immediate_exit.clone();
     let notify = move |notice| {
         // The member may serve before its launch has returned.
@@ -226,20 +186,11 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
         .with_pages(options::debug_pages(&options.values).with_settings(to_settings))
         .reporting_to_systemd(true);
     let launched =
-        returning_memory_at_once(|| Member::launch_with_options(&config, notify, &launch));
+        returning_memory_at_once(|| Member::try_launch(&options.config, notify, &launch));
     let member = match launched {
         Ok(member) => member,
         Err(err) => {
-            let text = err.to_string();
-            if !matches!(err, server::StartError::Corrupt(_)) {
-                error!(error = text.as_str(), "bootstrap failed");
-            }
-            error!(
-                level = "fatal",
-                error = text.as_str(),
-                advice = err.advice(),
-                "discovery failed"
-            );
+            log_failed_launch(&err);
             return ExitCode::from(err.exit_code());
         }
     };
@@ -251,8 +202,72 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
     // This thread has built the key index, and would keep the memory that it needed for that.
     mimalloc::collect(true);
     immediate_exit.disable();
+    serve(member, &event_queue)
+}
+
+/// Opens the log, and installs the handlers for panics and signals. Returns `None` after a failure, which it has reported.
+fn prepare_process(program: &str, options: &mut Options) -> Option<(Signals, ImmediateExit)> {
+    if let Err(err) = open_log(program, options) {
+        eprintln!("cannot open the log: {err}");
+        return None;
+    }
+    let heals = options.config.self_heal && !options.extra.self_heal_dry_run();
+    // The operator has asked for a new cluster at one start, not at each that the member makes itself.
+    options.config.force_new_cluster &= !(heals && restart::has_restarted());
+    match heals.then(Restarter::start).transpose() {
+        Ok(restarter) => end_on_panic(restarter),
+        Err(err) => {
+            error!(level = "fatal", error = %err, "self-heal: cannot prepare for restarts");
+            return None;
+        }
+    }
+    let caught = match signals::catch(options.file.is_some()) {
+        Ok(caught) => caught,
+        Err(err) => {
+            error!(level = "fatal", error = %err, "cannot wait for signals");
+            return None;
+        }
+    };
+    if let Err(err) = server::log::report_bus_errors() {
+        warn!(error = %err, "cannot catch SIGBUS; it will end the member without a line in the log");
+    }
+    Some(caught)
+}
+
+/// Passes each signal to the thread that handles it. A fatal one ends the process at once.
+fn forward_signals(
+    mut signals: Signals,
+    events: &Sender<Event>,
+    reloads: &SyncSender<SettingsCall>,
+) {
     loop {
-        match event_queue.recv_timeout(PURGE_INTERVAL) {
+        let signal = signals.wait();
+        if signal.is_fatal() {
+            error!(level = "panic", signal = signal.name(), "received signal; exiting immediately");
+            std::process::exit(EXIT_PANIC);
+        }
+        if signal.is_reload() {
+            // This thread must not wait, because it would miss a signal to end.
+            let _ = reloads.try_send(SettingsCall::signal());
+            continue;
+        }
+        // The main thread receives the first signal and stops the member.
+        let _ = events.send(Event::Signal(signal));
+    }
+}
+
+fn log_failed_launch(err: &LaunchError) {
+    let text = err.to_string();
+    if !matches!(err, LaunchError::Corrupt(_)) {
+        error!(error = text.as_str(), "bootstrap failed");
+    }
+    error!(level = "fatal", error = text.as_str(), advice = err.advice(), "discovery failed");
+}
+
+/// Lets the member run until a signal arrives or it is removed from its cluster, and then stops it.
+fn serve(member: Member, events: &Receiver<Event>) -> ExitCode {
+    loop {
+        match events.recv_timeout(PURGE_INTERVAL) {
             Err(RecvTimeoutError::Timeout) => mimalloc::collect(true),
             Ok(Event::Member(MemberNotice::Ready)) => systemd::ready(),
             Ok(Event::Signal(signal)) => {

@@ -13,13 +13,12 @@ mod effect_tests;
 #[cfg(test)]
 mod tests;
 
-use cobra::goflag::UsageError;
 use platform::default_host;
 use server::log::{LogOptions, Output};
 use server::{Config, DebugPages};
 use settings::{Declaration, Destination, ExtraSettings, Given, Source, Values, table};
 
-use crate::commandline;
+use crate::commandline::{self, UsageError};
 pub(crate) use note::Note;
 pub(crate) use security::join_names;
 

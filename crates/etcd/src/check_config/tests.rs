@@ -74,6 +74,17 @@ fn each_refused_flag_is_reported_and_the_others_are_kept() {
     }
 }
 
+#[test]
+fn only_an_unknown_flag_has_advice() {
+    let (_, problems) = separate_refused(&["--data-dri=a", "--max-txn-ops=1; 2"].map(String::from));
+    let unknown = Problem {
+        advice: Some("did you mean --data-dir?".to_owned()),
+        ..Problem::error("flag provided but not defined: -data-dri")
+    };
+    let invalid = Problem::error("invalid value \"1; 2\" for flag -max-txn-ops: parse error");
+    assert_eq!(problems, [unknown, invalid]);
+}
+
 fn shown(launch: Result<Launch, String>) -> String {
     launch.map_or_else(|why| why, |it| format!("{:?} {:?}", it.flags, it.variables))
 }

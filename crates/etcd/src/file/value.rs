@@ -56,7 +56,8 @@ pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>,
     commandline::check(flag, &value).map_err(|why| match flag.kind {
         // For these kinds, the error already contains the value and the reason.
         Kind::Text | Kind::List | Kind::Names | Kind::Urls => why,
-        _ if why.ends_with("out of range") && !value.starts_with('-') => {
+        // The value is a whole number by now, so it can only be outside the setting's range.
+        Kind::Int | Kind::Uint | Kind::Uint32 if !value.starts_with('-') => {
             format!("{text:?} is too large")
         }
         _ => wrong(),
