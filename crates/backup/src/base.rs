@@ -38,7 +38,7 @@ pub(crate) async fn download(
 /// Checks the checksums of a base's parts, which needs no key. Where a key fits, it also unpacks them.
 pub(crate) async fn check(store: &Store, id: TimelineId, base: &Base) -> Result {
     let mut progress = Progress::new("checking a base", base.parts());
-    // One part at a time, because the follower calls this, too.
+    // One part at a time, because the backup process calls this, too.
     for index in 0..base.parts() {
         let name = id.path(Name::Part(base.mark, index));
         let part = store.read(&name).await?;
@@ -65,7 +65,8 @@ pub(crate) async fn download_for<'a>(
     for base in &target.bases {
         file.set_len(0)?;
         file.rewind()?;
-        let (revision, time) = (base.mark.revision, format_time(base.mark.reached));
+        let revision = base.mark.revision;
+        let time = format_time(base.mark.reached);
         match download(store, target.timeline.id, base, file).await {
             Ok(()) => {
                 info!(revision, time, "read a base");

@@ -73,7 +73,8 @@ mod tests {
         let encryption = Encryption::default();
         let block = Block::seal(&vec![0; 1 << 20], &encryption).expect("a block");
         for (plain_bytes, bytes_max) in [(10, 1 << 20), (1 << 20, 10), (u64::MAX, 1 << 20)] {
-            let (block, mut plain) = (Block { plain_bytes, ..block.clone() }, Vec::new());
+            let block = Block { plain_bytes, ..block.clone() };
+            let mut plain = Vec::new();
             let result = block.open("name", &encryption, &mut plain, bytes_max);
             assert!(matches!(result, Err(Error::Damaged(..))) && plain.len() <= 11);
         }

@@ -1,7 +1,7 @@
 //! The keys with which a store is encrypted and decrypted, in the format of age.
 //!
 //! The store never holds a whole public key, only its first characters, the *label*. A reader of the store therefore
-//! lacks the secret that hides the fingerprints of revisions, which the follower must compare without a private key.
+//! lacks the secret that hides the fingerprints of revisions, which the backup process must compare without a private key.
 
 #![expect(deprecated, reason = "X25519 keys are those that age-keygen makes by default")]
 
@@ -172,7 +172,8 @@ impl Encryption {
         if stored.len() == DIGEST_BYTES {
             return stored == digest;
         }
-        let (hidden, id) = (self.hide(&actual), SHAPE_BYTES..SHAPE_BYTES + SECRET_ID_BYTES);
+        let hidden = self.hide(&actual);
+        let id = SHAPE_BYTES..SHAPE_BYTES + SECRET_ID_BYTES;
         if hidden.get(id.clone()) == stored.get(id) {
             hidden == stored
         } else {
@@ -187,7 +188,7 @@ impl std::fmt::Debug for Encryption {
     }
 }
 
-/// Refuses to continue an encrypted store in plain text. It only reads, so a follower calls it before it claims the store.
+/// Refuses to continue an encrypted store in plain text. It only reads, so a backup process calls it before it claims the store.
 pub(crate) async fn check_recipients(store: &Store) -> Result {
     let ids = timeline_ids(store).await?;
     if !store.encryption().recipients.is_empty() {
@@ -273,7 +274,8 @@ mod tests {
 
     #[test]
     fn keys_of_both_kinds_are_read_from_files_as_people_save_them() {
-        let (classic, quantum) = (x25519::Identity::generate(), pq::Identity::generate());
+        let classic = x25519::Identity::generate();
+        let quantum = pq::Identity::generate();
         let secrets = [classic.to_string(), quantum.to_string()];
         let [first, second] = secrets.each_ref().map(ExposeSecret::expose_secret);
         let text = format!("\u{feff}# created\r\n\r\n{first} \r\n{second} # new");

@@ -1,4 +1,4 @@
-//! The follower: copies a cluster's revisions and bases to a store, and recovers from the failures of both.
+//! The backup process: copies a cluster's revisions and bases to a store, and recovers from the failures of both.
 //!
 //! A *session* lasts as long as one watch stream on one member. It begins by choosing that member ([`members`]), and by
 //! checking that the cluster continues the newest timeline ([`start`]). Then four loops run side by side on one thread:
@@ -44,7 +44,7 @@ use start::{Past, Start};
 use status::Status;
 use writer::Writer;
 
-/// How long the follower waits for the store after it was asked to stop.
+/// How long the backup process waits for the store after it was asked to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the cluster may send nothing on a stream on which data is due.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -69,7 +69,7 @@ pub struct FollowOptions {
     pub idle_interval: Duration,
     /// The longest time between two comparisons of the members' hashes. With `None`, only bases are compared.
     pub hash_interval: Option<Duration>,
-    /// What the follower keeps of its timeline. With `None`, it removes nothing.
+    /// What the backup process keeps of its timeline. With `None`, it removes nothing.
     pub retention: Option<Retention>,
     /// The age at which segments are merged. With `None`, they stay as they are.
     pub merge_after: Option<Duration>,
@@ -79,7 +79,7 @@ pub struct FollowOptions {
     pub work_dir: PathBuf,
 }
 
-/// What all parts of the follower work with.
+/// What all parts of the backup process work with.
 #[derive(Clone, Copy)]
 struct Context<'a> {
     options: &'a FollowOptions,
@@ -91,7 +91,7 @@ struct Context<'a> {
 ///
 /// # Errors
 /// If the store is unusable at the start or the stop, the cluster denies access or is not the store's at the start, or
-/// another follower takes over. Other failures are logged and retried.
+/// another backup process takes over. Other failures are logged and retried.
 pub async fn follow(
     store: &Store,
     options: &FollowOptions,
@@ -128,7 +128,8 @@ fn announce(store: &Store) {
 }
 
 async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> Result {
-    let (mut stop, mut backoff) = (pin!(stop), Backoff::up_to(Duration::from_secs(2)));
+    let mut stop = pin!(stop);
+    let mut backoff = Backoff::up_to(Duration::from_secs(2));
     let mut past = Past::default();
     let mut reminded: Option<Instant> = None;
     loop {
@@ -181,14 +182,22 @@ async fn run_session(
     past: &Past,
     stop: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Error>> {
-    let (id, endpoint) = (timeline.id, &member.endpoint.name);
+    let id = timeline.id;
+    let endpoint = &member.endpoint.name;
     info!(timeline = id.number, revision = head.mark.revision, endpoint, "following the cluster");
     context.status.note_start(id, head.mark, timeline.bases.last());
     let clock = Clock::new(head.mark, member.probe);
-    let (base_marks, hashes) =
-        (watch::Sender::new(head.bases.clone()), watch::Sender::new(head.hashes.clone()));
-    let lists = (base_marks.subscribe(), hashes.subscribe());
-    let mut recorder = Recorder::new(context, &member.client, &clock, id, head, lists);
+    let base_marks = watch::Sender::new(head.bases.clone());
+    let hashes = watch::Sender::new(head.hashes.clone());
+    let mut recorder = Recorder::new(
+        context,
+        &member.client,
+        &clock,
+        id,
+        head,
+        base_marks.subscribe(),
+        hashes.subscribe(),
+    );
     let mut bases = Bases::new(context, timeline, recorder.stored(), base_marks, past);
     let mut audit = Audit::new(context, member.probe, recorder.stored(), hashes, past);
     let end = tokio::select! {

@@ -73,12 +73,12 @@ impl Base {
 pub(crate) struct Segment {
     #[prost(message, repeated, tag = "1")]
     pub(crate) revisions: Vec<Revision>,
-    /// The granted TTL of each lease in the revisions; 0 or absent if the follower could not learn it.
+    /// The granted TTL of each lease in the revisions; 0 or absent if the backup process could not learn it.
     #[prost(btree_map = "int64, int64", tag = "2")]
     pub(crate) ttls: BTreeMap<i64, i64>,
 }
 
-/// One transaction. etcd records no times, so the follower records the bounds that it has observed.
+/// One transaction. etcd records no times, so the backup process records the bounds that it has observed.
 #[derive(Clone, PartialEq, Message)]
 pub struct Revision {
     /// The number of the revision.
@@ -116,7 +116,7 @@ pub(crate) struct Head {
     /// Why the timeline was started.
     #[prost(string, tag = "3")]
     pub(crate) reason: String,
-    /// The follower that has written the head; `None` after it has stopped.
+    /// The backup process that has written the head; `None` after it has stopped.
     #[prost(message, optional, tag = "20")]
     pub(crate) presence: Option<Presence>,
     /// The cluster's hashes at recent revisions, oldest first.
@@ -138,7 +138,8 @@ pub(crate) fn fingerprint(changes: &[Change]) -> Vec<u8> {
     if changes.is_empty() {
         return Vec::new();
     }
-    let (mut digest, mut shape) = (Sha256::new(), Sha256::new());
+    let mut digest = Sha256::new();
+    let mut shape = Sha256::new();
     for change @ Change { kv, .. } in changes {
         digest.update(change.encode_length_delimited_to_vec());
         let numbers = [kv.create_revision, kv.version, kv.key.len() as i64, kv.value.len() as i64];

@@ -59,7 +59,8 @@ impl ClusterHash {
         if is_ambiguous {
             current = current_rows(database, compact, work_dir)?;
         }
-        let (mut hash, mut index) = (crc32c::crc32c(Bucket::Key.name()), 0);
+        let mut hash = crc32c::crc32c(Bucket::Key.name());
+        let mut index = 0;
         resident::scan(database, |row| {
             if row.rev.main <= self.revision && (row.rev.main > compact || current.has(index)) {
                 hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, row.key), row.value);
@@ -67,7 +68,8 @@ impl ClusterHash {
             index += 1;
             Ok(())
         })?;
-        Ok(Some(hash == self.hash).filter(|is_equal| *is_equal || !is_ambiguous))
+        let is_equal = hash == self.hash;
+        Ok(if is_ambiguous && !is_equal { None } else { Some(is_equal) })
     }
 }
 
@@ -128,7 +130,8 @@ fn current_rows(database: &ReadTx, revision: i64, work_dir: &Path) -> Result<Row
     let count = database.size().div_ceil(SHARE_BYTES).clamp(1, SHARES_MAX);
     let shares = (0..count).map(|_| Ok((BufWriter::new(scratch_file(work_dir)?), 0_u64)));
     let mut shares: Vec<(BufWriter<File>, u64)> = shares.collect::<Result<_>>()?;
-    let (hasher, mut index) = (RandomState::new(), 0_u64);
+    let hasher = RandomState::new();
+    let mut index = 0_u64;
     resident::scan(database, |row| {
         if row.rev.main <= revision {
             let key = KeyValueRef::decode(row.value).map_err(invalid)?.key;
@@ -141,7 +144,8 @@ fn current_rows(database: &ReadTx, revision: i64, work_dir: &Path) -> Result<Row
         index += 1;
         Ok(())
     })?;
-    let (mut current, mut last_puts) = (RowSet::default(), HashMap::new());
+    let mut current = RowSet::default();
+    let mut last_puts = HashMap::new();
     for (share, records) in shares {
         let mut share = BufReader::new(share.into_inner().map_err(|it| it.into_error())?);
         share.rewind()?;

@@ -1,7 +1,7 @@
-//! Tells readers what the silence of a follower means.
+//! Tells readers what the silence of a backup process means.
 //!
-//! While the cluster is idle, the follower seldom writes. Its head then holds a *promise*: the time of its next write at the
-//! latest. The follower withdraws the promise when it stops, falls behind or loses the cluster. A killed follower cannot, so
+//! While the cluster is idle, the backup process seldom writes. Its head then holds a *promise*: the time of its next write at the
+//! latest. The backup process withdraws the promise when it stops, falls behind or loses the cluster. A killed backup process cannot, so
 //! the head also names its process, which a reader on the same machine looks up.
 
 use std::time::Duration;
@@ -13,10 +13,10 @@ use tracing::warn;
 use crate::time::before;
 use crate::{Mark, Nanos, Timeline, format_time, now};
 
-/// How late the write of a running follower may be.
+/// How late the write of a running backup process may be.
 const LATENESS_MAX: Duration = Duration::from_secs(30);
 
-/// The follower that has written a head.
+/// The backup process that has written a head.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Presence {
     /// The time of its next write at the latest; 0 if it cannot tell that the store has every revision.
@@ -49,18 +49,21 @@ impl Presence {
         process_scope().filter(|machine| *machine == self.machine)?;
         // With `hidepid`, the processes of other users are hidden, and so is the first.
         let state = process_state(self.process);
-        state.or_else(|| process_state(1))?;
+        let is_hidden = state.is_none() && process_state(1).is_none();
+        if is_hidden {
+            return None;
+        }
         Some(state == Some((true, self.started)))
     }
 }
 
 impl Timeline {
-    /// The follower of the head, unless it is known to have ended.
+    /// The backup process of the head, unless it is known to have ended.
     fn presence(&self) -> Option<&Presence> {
         self.head.as_ref()?.presence.as_ref().filter(|it| it.is_running() != Some(false))
     }
 
-    /// Whether a follower may be writing to this timeline now.
+    /// Whether a backup process may be writing to this timeline now.
     pub(crate) fn is_followed(&self) -> bool {
         self.presence().is_some_and(|it| {
             let due = it.promise.max(self.end().until.saturating_add(it.flush_interval));
@@ -68,7 +71,7 @@ impl Timeline {
         })
     }
 
-    /// The time up to which the timeline has every revision, if its follower keeps the promise. Without one, that is the
+    /// The time up to which the timeline has every revision, if its backup process keeps the promise. Without one, that is the
     /// recorded time.
     #[must_use]
     pub fn presumed_until(&self) -> Nanos {
@@ -76,10 +79,12 @@ impl Timeline {
         self.presence().map_or(0, promised).max(self.end().until)
     }
 
-    /// A mark for a time in the current idle period. A restore must not lack changes, so the follower must be seen to run.
+    /// A mark for a time in the current idle period. A restore must not lack changes, so the backup process must be seen to run.
     pub(crate) fn presumed_mark(&self, time: Nanos) -> Option<Mark> {
-        let (end, until) = (self.end(), self.presumed_until());
-        if time <= end.until || until <= end.until || self.presence()?.is_running() != Some(true) {
+        let end = self.end();
+        let until = self.presumed_until();
+        let is_in_idle_period = time > end.until && until > end.until;
+        if !is_in_idle_period || self.presence()?.is_running() != Some(true) {
             return None;
         }
         warn!(

@@ -272,8 +272,8 @@ fn endpoint(bucket: &str, flag: Option<&String>, variables: &Variables) -> Resul
                 .into(),
         );
     }
-    let (path, is_virtual) =
-        (url.path().trim_matches('/'), is_on("AWS_VIRTUAL_HOSTED_STYLE_REQUEST"));
+    let path = url.path().trim_matches('/');
+    let is_virtual = is_on("AWS_VIRTUAL_HOSTED_STYLE_REQUEST");
     // Some services are mounted at `/s3` or at a longer path. Others take the first name for the bucket.
     if !path.is_empty() && (is_virtual || (path != "s3" && !path.contains('/'))) {
         return Err(format!(

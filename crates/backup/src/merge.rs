@@ -1,7 +1,7 @@
 //! Merges many small segments into few large ones. It moves their blocks as they are, so it needs no key.
 //!
 //! A segment is removed only after a larger one that holds its revisions was read from the store. The largest always
-//! stays, so a merge may be interrupted, and may run beside a follower, a prune or another merge. A reader that misses a
+//! stays, so a merge may be interrupted, and may run beside a backup process, a prune or another merge. A reader that misses a
 //! segment lists the timeline again.
 
 use std::pin::pin;
@@ -49,7 +49,7 @@ pub async fn merge(
     let timelines = Catalog::load_all(store, timeline).await?;
     let mut total = Merged::default();
     if timelines.last().is_some_and(|timeline| timeline.is_first_format) {
-        // A follower of the previous release may be running, and could not read the result.
+        // A backup process of the previous release may be running, and could not read the result.
         info!(
             "segments are not merged until a follower has continued the store in the format etcdbak2"
         );
@@ -86,10 +86,10 @@ struct Plan {
 
 impl Plan {
     fn new(timeline: &Timeline, before: Nanos) -> Self {
-        // The follower needs the fingerprint in the newest segment.
+        // The backup process needs the fingerprint in the newest segment.
         let end = timeline.end().revision;
-        let is_open = |it: &Extent| timeline.pruned < it.last.revision && it.last.revision < end;
-        let mut segments = Vec::from_iter(timeline.segments().filter(is_open));
+        let may_merge = |it: &Extent| timeline.pruned < it.last.revision && it.last.revision < end;
+        let mut segments = Vec::from_iter(timeline.segments().filter(may_merge));
         segments.sort_by_key(|extent| (extent.first, std::cmp::Reverse(extent.last)));
         let mut plan = Self::default();
         for extent in segments {
@@ -122,9 +122,12 @@ impl Plan {
             }
         }
         for run in &mut plan.runs {
-            while run.first().is_some_and(|it| {
-                size(it) > SMALL_BYTES.max(4 * run[1..].iter().map(size).sum::<u64>())
-            }) {
+            while let [first, rest @ ..] = &run[..] {
+                let added: u64 = rest.iter().map(size).sum();
+                let is_worth_rewriting = size(first) <= SMALL_BYTES.max(4 * added);
+                if is_worth_rewriting {
+                    break;
+                }
                 run.remove(0);
             }
         }
@@ -143,7 +146,8 @@ struct Merger<'a> {
 impl Merger<'_> {
     /// Writes a run as one segment, or as several where a piece is lost, the keys change, or the content is too large.
     async fn merge_run(&mut self, run: &[Extent], progress: &mut Progress) -> Result {
-        let (store, id) = (self.store, self.id);
+        let store = self.store;
+        let id = self.id;
         let reads = stream::iter(run.iter().copied())
             .map(async |extent| (extent, read(store, id, extent).await));
         // The whole run is read first, since requests that wait during a slow write would time out.
@@ -153,14 +157,18 @@ impl Merger<'_> {
             objects.push((extent, object?));
             progress.advance(1);
         }
-        let (mut merged, mut sources, mut plain_bytes) = (Object::default(), Vec::new(), 0_u64);
+        let mut merged = Object::default();
+        let mut sources = Vec::new();
+        let mut plain_bytes = 0_u64;
         for (extent, object) in objects {
             let fits = |it: &Object| {
                 it.recipients == merged.recipients
                     && plain_bytes.saturating_add(it.plain_bytes()) <= PLAIN_BYTES_MAX
             };
             if !object.as_ref().is_some_and(fits) {
-                self.replace(&std::mem::take(&mut sources), &std::mem::take(&mut merged)).await?;
+                self.replace(&sources, &merged).await?;
+                sources.clear();
+                merged = Object::default();
                 plain_bytes = 0;
             }
             let Some(object) = object else { continue };
@@ -186,10 +194,11 @@ impl Merger<'_> {
 
     /// Removes those of `segments` whose blocks the store has in `cover`.
     async fn remove_covered(&mut self, cover: Extent, segments: &[Extent]) -> Result {
-        let (store, id) = (self.store, self.id);
+        let store = self.store;
+        let id = self.id;
         let Some(object) = read(store, id, cover).await? else { return Ok(()) };
         let ends = Vec::from_iter(object.blocks.iter().map(|block| block.last_revision));
-        // A segment that a follower wrote twice may have other keys, and is not a copy.
+        // A segment that a backup process wrote twice may have other keys, and is not a copy.
         let is_copied = |extent: &&Extent| {
             let is_smaller =
                 (extent.first, extent.last.revision) != (cover.first, cover.last.revision);

@@ -4,7 +4,7 @@ use std::fmt::{self, Display, Formatter};
 
 use crate::Mark;
 
-/// The object that names the follower which may write to the store.
+/// The object that names the backup process which may write to the store.
 pub(crate) const OWNER: &str = "owner";
 
 /// Identifies a timeline. It is displayed as the name of the timeline's folder.

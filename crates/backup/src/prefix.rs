@@ -141,7 +141,8 @@ impl<'a> PrefixRestore<'a> {
         mut report: impl FnMut(&Difference) -> io::Result<()>,
     ) -> Result<(i64, Counts)> {
         let revision = self.cluster.revision().await?;
-        let (mut differences, mut counts) = (Differences::new(self, revision), Counts::default());
+        let mut differences = Differences::new(self, revision);
+        let mut counts = Counts::default();
         while let Some(difference) = differences.next().await? {
             counts.add(difference.action);
             report(&difference).map_err(unprintable)?;
@@ -171,7 +172,8 @@ impl<'a> PrefixRestore<'a> {
         }
         let total = planned.writes();
         info!(keys = total, "restoring the prefix");
-        let (mut progress, mut counts) = (Progress::new("writing keys", total), Counts::default());
+        let mut progress = Progress::new("writing keys", total);
+        let mut counts = Counts::default();
         let done = |difference: &Difference| {
             counts.add(difference.action);
             progress.advance(usize::from(difference.action != Action::Skip));
@@ -194,8 +196,10 @@ impl<'a> PrefixRestore<'a> {
 
 /// Counts what is left to do, and looks for conflicts before anything is written.
 async fn check(mut remaining: Remaining<'_>) -> Result<Counts> {
-    let (mut counts, mut shown) = (Counts::default(), Vec::new());
-    let (mut conflicts, mut unplanned) = (0_u64, 0_u64);
+    let mut counts = Counts::default();
+    let mut shown = Vec::new();
+    let mut conflicts = 0_u64;
+    let mut unplanned = 0_u64;
     while let Some((state, difference)) = remaining.next().await? {
         match state {
             State::Planned => counts.add(difference.action),

@@ -1,8 +1,8 @@
 //! Thins out a store.
 //!
 //! The *anchor* of a cluster is its newest trusted base from before the period in which every revision is kept. Only
-//! objects from before the anchor are removed. No kept point depends on them and the follower writes only after it, so a
-//! prune may be interrupted, and may run beside the follower. Of two prunes, neither removes the newer one's anchor.
+//! objects from before the anchor are removed. No kept point depends on them and the backup process writes only after it, so a
+//! prune may be interrupted, and may run beside the backup process. Of two prunes, neither removes the newer one's anchor.
 //!
 //! A timeline whose history the next one does not continue has an anchor of its own, until the operator drops it.
 
@@ -20,7 +20,7 @@ use crate::{
 };
 
 const DAY: Nanos = 24 * 3600 * 1_000_000_000;
-/// If a store has had no write for longer than this, its follower has stopped, or the clock is wrong.
+/// If a store has had no write for longer than this, its backup process has stopped, or the clock is wrong.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// How often a prune starts over because another has removed a base that it wanted to keep.
 const ATTEMPTS_MAX: usize = 3;
@@ -76,27 +76,29 @@ pub async fn prune(
         attempts += 1;
         let timelines = Catalog::load_all(store, timeline).await?;
         let now = trusted_time(&timelines, now);
-        let (mut plans, mut kept, mut spared) = (Vec::new(), Vec::new(), Vec::new());
+        let mut plans = Vec::new();
+        let mut kept = Vec::new();
+        let mut spared = Vec::new();
         for cluster in BTreeSet::from_iter(timelines.iter().map(|timeline| timeline.id.cluster)) {
             let own = Vec::from_iter(timelines.iter().filter(|it| it.id.cluster == cluster));
             let abandoned = own.windows(2).filter(|pair| pair[0].is_abandoned_by(pair[1]));
             spared.extend(abandoned.map(|pair| (pair[0].id.number, pair[0].end().revision)));
             let is_spared = |timeline: &&Timeline| {
                 let number = timeline.id.number;
-                !dropped.contains(&number) && spared.iter().any(|it| it.0 == number)
+                !dropped.contains(&number) && spared.iter().any(|(spared, _)| *spared == number)
             };
             for history in own.split_inclusive(is_spared) {
                 plan_history(history, retention, now, &mut plans, &mut kept);
             }
         }
-        if let Some(number) = dropped.iter().find(|number| spared.iter().all(|it| it.0 != **number))
-        {
+        let is_unknown = |number: &&u64| spared.iter().all(|(spared, _)| spared != *number);
+        if let Some(number) = dropped.iter().find(is_unknown) {
             return Err(Error::Refused(format!(
                 "nothing was removed, since timeline {number} is not one that --drop-timeline can release. \
                  `backup prune --dry-run` without that flag names those"
             )));
         }
-        spared.retain(|it| !dropped.contains(&it.0));
+        spared.retain(|(number, _)| !dropped.contains(number));
         match check_all(store, &kept).await {
             Ok(()) => return Ok(Pruned { spared, ..execute_all(store, &plans, dry_run).await? }),
             Err(Error::Missing(_)) if attempts < ATTEMPTS_MAX => {
@@ -157,8 +159,11 @@ fn plan_history<'a>(
         Name::Base(mark) => Some(mark.reached / DAY),
         _ => None,
     }));
-    let stands_in = |mark: Mark| daily.contains(&mark) && days.contains(&(mark.reached / DAY));
-    kept.extend(bases.iter().filter(|(_, base)| base.mark == anchor.mark || stands_in(base.mark)));
+    let replaces_removed =
+        |mark: Mark| daily.contains(&mark) && days.contains(&(mark.reached / DAY));
+    kept.extend(
+        bases.iter().filter(|(_, base)| base.mark == anchor.mark || replaces_removed(base.mark)),
+    );
     plans.append(&mut own);
 }
 
@@ -208,13 +213,13 @@ impl<'a> Plan<'a> {
         let revision = anchor.unwrap_or_else(|| timeline.end()).revision.max(timeline.pruned);
         let keeps =
             |mark: &Mark| anchor.is_some_and(|anchor| *mark >= anchor) || daily.contains(mark);
-        let goes = |name: &Name| match name {
+        let is_removed = |name: &Name| match name {
             Name::Head => anchor.is_none(),
             Name::Base(mark) | Name::Part(mark, _) | Name::Rejected(mark) => !keeps(mark),
             Name::Segment(extent) => extent.last.revision <= revision,
             Name::Pruned | Name::PrunedTo(_) => false,
         };
-        let mut remove: Vec<Name> = timeline.objects.keys().copied().filter(goes).collect();
+        let mut remove: Vec<Name> = timeline.objects.keys().copied().filter(is_removed).collect();
         if !timeline.bases.iter().any(|base| keeps(&base.mark)) {
             remove.extend([Name::Pruned, Name::PrunedTo(revision)]);
         }
@@ -225,22 +230,22 @@ impl<'a> Plan<'a> {
         let id = self.timeline.id;
         let (markers, data): (Vec<Name>, Vec<Name>) =
             self.remove.iter().partition(|name| name.is_marker());
-        let mut marked = self.mark(store).await;
+        let mut marked = self.write_marker(store).await;
         let mut progress = Progress::new("removing objects", data.len() as u64);
         for name in &data {
             store.delete(&id.path(*name)).await?;
             // A full store accepts the marker only after some deletions.
             if marked.is_err() {
-                marked = self.mark(store).await;
+                marked = self.write_marker(store).await;
             }
             progress.advance(1);
         }
         marked?;
         let left = timeline::list(store, id).await?;
         // A merge beside this prune may write a segment again.
-        if let Some(name) =
-            data.iter().find(|name| left.contains_key(name) && !matches!(name, Name::Segment(_)))
-        {
+        let is_undeleted =
+            |name: &&Name| left.contains_key(name) && !matches!(name, Name::Segment(_));
+        if let Some(name) = data.iter().find(is_undeleted) {
             return Err(Error::Undeleted(
                 id.path(*name),
                 "the store confirms it, but keeps the object".to_owned(),
@@ -256,7 +261,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Records up to which revision objects are missing on purpose.
-    async fn mark(&self, store: &Store) -> Result {
+    async fn write_marker(&self, store: &Store) -> Result {
         let id = self.timeline.id;
         let is_first_format = self.timeline.is_first_format;
         let object = Object {

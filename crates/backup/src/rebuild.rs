@@ -15,7 +15,7 @@ use tracing::warn;
 use crate::format::Segment;
 use crate::{Change, Nanos, Result, Store, Target, base};
 
-/// The TTL, in seconds, of a lease that ended before the follower could ask for it.
+/// The TTL, in seconds, of a lease that ended before the backup process could ask for it.
 const FALLBACK_TTL: i64 = 60;
 /// Revisions only ascend, so their pages need little room for later rows (etcd's value).
 const FILL_PERCENT: f64 = 0.9;

@@ -37,7 +37,8 @@ impl Target<'_> {
     pub fn with_base(mut self, time: Nanos) -> Result<Self> {
         self.bases.retain(|base| base.mark.reached == time);
         if self.bases.is_empty() {
-            let (time, revision) = (format_time(time), self.revision);
+            let time = format_time(time);
+            let revision = self.revision;
             return Err(Error::Refused(format!(
                 "no base of {time} leads to revision {revision}. {ADVICE}"
             )));
@@ -99,7 +100,8 @@ fn latest(catalog: &Catalog) -> Result<(&Timeline, i64)> {
 fn warn_if_behind(end: Mark, tolerance: Duration) {
     let doubt = between(end.until, now());
     if doubt > tolerance {
-        let (revision, time) = (end.revision, format_time(end.until));
+        let revision = end.revision;
+        let time = format_time(end.until);
         let doubt = gotext::std_duration(Duration::from_millis(doubt.as_millis() as u64));
         warn!(
             revision,
@@ -186,7 +188,7 @@ impl Bounds {
         Self { time, low, high, doubt: between(until.unwrap_or(0), time) }
     }
 
-    /// A time that the backup covers is accepted, since the follower's clock may be ahead of this one.
+    /// A time that the backup covers is accepted, since the backup process's clock may be ahead of this one.
     fn refuse_future(&self) -> Result {
         match describe_future(self.time).filter(|_| self.high.is_none()) {
             Some(future) => Err(Error::Refused(format!(
@@ -199,7 +201,8 @@ impl Bounds {
     }
 
     fn choose(&self, tolerance: Duration) -> Result<i64> {
-        let (time, revision) = (format_time(self.time), self.low);
+        let time = format_time(self.time);
+        let revision = self.low;
         let doubt = gotext::std_duration(self.doubt);
         if self.doubt > tolerance {
             return Err(Error::Refused(match self.high {
@@ -233,7 +236,7 @@ mod tests {
 
     #[test]
     fn a_time_never_includes_later_changes_and_is_refused_if_in_doubt() {
-        // The follower was away from 40 to 100, while revisions 7 to 9 were made.
+        // The backup process was away from 40 to 100, while revisions 7 to 9 were made.
         let marks = [(5, 10, 20), (6, 23, 40), (7, 100, 40), (9, 100, 120)]
             .map(|(revision, reached, until)| Mark { revision, reached, until });
         let at = |time| {

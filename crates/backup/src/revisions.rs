@@ -63,7 +63,7 @@ impl<'a> Revisions<'a> {
             match self.segments.next().await {
                 None => return Err(self.timeline.hole(self.next..=self.last)),
                 Some((extent, Err(error))) if error.is_loss() => {
-                    self.replace(extent, error).await?
+                    self.find_replacement(extent, error).await?
                 }
                 Some((_, segment)) => break segment?,
             }
@@ -78,7 +78,7 @@ impl<'a> Revisions<'a> {
     }
 
     /// Continues with the segments that the store has now, since a merge may have replaced the one that is lost.
-    async fn replace(&mut self, extent: Extent, loss: Error) -> Result {
+    async fn find_replacement(&mut self, extent: Extent, loss: Error) -> Result {
         self.lost.insert(extent);
         let current = list_segments(self.store, self.timeline.id).await?.into_iter();
         let needed = needed(current.filter(|it| !self.lost.contains(it)), self.next, self.last);
@@ -127,7 +127,8 @@ async fn list_segments(store: &Store, id: TimelineId) -> Result<Vec<Extent>> {
 
 /// Reads the revisions of a segment, also if a merge has moved them into another since the listing.
 pub(crate) async fn read_segment(store: &Store, id: TimelineId, extent: Extent) -> Result<Segment> {
-    let (mut source, mut tried) = (extent, Vec::new());
+    let mut source = extent;
+    let mut tried = Vec::new();
     loop {
         match read_exact(store, id, source).await {
             Ok(mut segment) => {
@@ -183,7 +184,8 @@ pub(crate) async fn check_segments(
     timeline: &Timeline,
     mut visit: impl FnMut(Option<Segment>) -> Result,
 ) -> Result<Vec<Error>> {
-    let (id, mut problems) = (timeline.id, Vec::new());
+    let id = timeline.id;
+    let mut problems = Vec::new();
     let mut pending = Vec::from_iter(timeline.segments());
     let mut seen = BTreeSet::from_iter(timeline.segments());
     while !pending.is_empty() {
@@ -191,7 +193,8 @@ pub(crate) async fn check_segments(
         let checks = pending
             .into_iter()
             .map(async |extent| (extent, check_segment(store, id, extent).await));
-        let (mut checks, mut missing) = (stream::iter(checks).buffered(READ_AHEAD), Vec::new());
+        let mut checks = stream::iter(checks).buffered(READ_AHEAD);
+        let mut missing = Vec::new();
         while let Some((extent, result)) = checks.next().await {
             match result {
                 Err(error @ Error::Missing(_)) => missing.push((extent, error)),
@@ -209,7 +212,12 @@ pub(crate) async fn check_segments(
         pending = Vec::new();
         for (extent, error) in missing {
             match current.segments().find(|it| *it != extent && it.covers(extent)) {
-                Some(cover) => pending.extend(seen.insert(cover).then_some(cover)),
+                Some(cover) => {
+                    let is_new = seen.insert(cover);
+                    if is_new {
+                        pending.push(cover);
+                    }
+                }
                 None if is_gone || extent.last.revision <= current.pruned => {}
                 None => problems.push(error),
             }

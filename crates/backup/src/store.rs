@@ -155,7 +155,7 @@ impl Store {
         parse(name, plain.await?.into())
     }
 
-    /// Runs `work` on another thread, so that it does not delay the follower's probes.
+    /// Runs `work` on another thread, so that it does not delay the backup process's probes.
     async fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Encryption) -> Result<T> + Send + 'static,
@@ -195,9 +195,11 @@ impl Store {
             return Ok(());
         };
         self.has_checked_versions.store(true, Ordering::Relaxed);
-        if is_version(read.meta.version.as_deref())
-            && !self.keeps_versions.swap(true, Ordering::Relaxed)
-        {
+        if !is_version(read.meta.version.as_deref()) {
+            return Ok(());
+        }
+        let was_known = self.keeps_versions.swap(true, Ordering::Relaxed);
+        if !was_known {
             tracing::warn!(
                 "the bucket keeps versions, so objects that are replaced or removed still take space. \
                  Add a lifecycle rule that expires noncurrent versions"
@@ -266,8 +268,8 @@ impl Store {
 
     /// The names and sizes of the objects in a folder.
     pub(crate) async fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
-        let (mut objects, mut found) =
-            (self.clients.objects.list(Some(&folder.into())), Vec::new());
+        let mut objects = self.clients.objects.list(Some(&folder.into()));
+        let mut found = Vec::new();
         let prefix = format!("{folder}/");
         while let Some(object) = self.request("list", folder, objects.try_next()).await? {
             let name = object.location.as_ref().strip_prefix(&prefix);

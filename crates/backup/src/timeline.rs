@@ -50,7 +50,7 @@ impl Timeline {
 
     async fn load_once(store: &Store, id: TimelineId) -> Result<Self> {
         let mut timeline = Self { id, ..Self::default() };
-        // Beside a follower or a prune, this order makes nothing look lost: the head is written after the objects that
+        // Beside a backup process or a prune, this order makes nothing look lost: the head is written after the objects that
         // it names, and `pruned` before objects are deleted.
         timeline.head = timeline.read(store, Name::Head).await?;
         timeline.objects = list(store, id).await?;
@@ -61,9 +61,9 @@ impl Timeline {
             }
         }
         let pruned = timeline.read(store, Name::Pruned).await?.unwrap_or(0);
-        timeline.pruned = pruned.max(pruned_to(&timeline.objects));
-        timeline.note_rejected();
-        timeline.note_short();
+        timeline.pruned = pruned.max(highest_prune_marker(&timeline.objects));
+        timeline.report_rejected_bases();
+        timeline.report_truncated_objects();
         timeline.problems.extend(timeline.find_missing());
         Ok(timeline)
     }
@@ -84,22 +84,22 @@ impl Timeline {
         Ok(None)
     }
 
-    fn note_rejected(&mut self) {
+    fn report_rejected_bases(&mut self) {
         let rejected = self.bases.iter().filter(|base| self.is_rejected(base));
         let names = Vec::from_iter(rejected.map(|base| self.id.path(Name::Base(base.mark))));
         let reason = "`backup verify` has found wrong data in it";
         self.problems.extend(names.into_iter().map(|name| Error::Damaged(name, reason)));
     }
 
-    fn note_short(&mut self) {
+    fn report_truncated_objects(&mut self) {
         let is_needed = |name: &Name| match name {
             Name::Part(mark, _) => self.objects.contains_key(&Name::Base(*mark)),
             Name::Segment(extent) => extent.last.revision > self.pruned,
             _ => false,
         };
-        let short =
+        let truncated =
             self.objects.iter().filter(|(name, size)| **size < OBJECT_BYTES_MIN && is_needed(name));
-        let names = Vec::from_iter(short.map(|(name, _)| self.id.path(*name)));
+        let names = Vec::from_iter(truncated.map(|(name, _)| self.id.path(*name)));
         self.problems.extend(names.into_iter().map(|name| Error::Damaged(name, "it is cut short")));
     }
 
@@ -110,9 +110,10 @@ impl Timeline {
 
     fn add_base(&mut self, base: Base) {
         let mut parts = (0..base.parts()).map(|index| Name::Part(base.mark, index));
-        match parts.find(|part| self.objects.get(part).is_none_or(|size| *size < OBJECT_BYTES_MIN))
-        {
-            // `note_short` reports it.
+        let is_lost =
+            |part: &Name| self.objects.get(part).is_none_or(|size| *size < OBJECT_BYTES_MIN);
+        match parts.find(is_lost) {
+            // `report_truncated_objects` reports it.
             Some(part) if self.objects.contains_key(&part) => {}
             Some(part) => self.problems.push(self.missing(part)),
             None => self.bases.push(base),
@@ -129,7 +130,8 @@ impl Timeline {
         if self.pruned > 0 && has_segments && !has_anchor {
             missing.push(Error::Missing(Loss::Anchor { timeline: self.id, revision: self.pruned }));
         }
-        let (mut reached, end) = (self.start().max(self.pruned), self.end().revision);
+        let mut reached = self.start().max(self.pruned);
+        let end = self.end().revision;
         for extent in self.segments() {
             if extent.first - 1 > reached {
                 missing.push(self.hole(reached + 1..=extent.first - 1));
@@ -142,7 +144,7 @@ impl Timeline {
         missing
     }
 
-    /// The bases that the follower has written, and that no prune may have removed.
+    /// The bases that the backup process has written, and that no prune may have removed.
     pub(crate) fn expected_bases(&self) -> impl Iterator<Item = Mark> {
         let written = self.head.iter().flat_map(|head| &head.bases).copied();
         written.filter(|mark| mark.revision > self.pruned)
@@ -202,7 +204,9 @@ impl Timeline {
                 reached = last;
             }
         }
-        Some(self.end()).filter(|end| end.revision == reached.revision).unwrap_or(reached)
+        // The head may know a later time at which that revision was still the newest.
+        let end = self.end();
+        if end.revision == reached.revision { end } else { reached }
     }
 
     /// The bases from which a revision can be restored, newest first. Rejected ones come last.
@@ -239,7 +243,7 @@ impl Timeline {
         }
     }
 
-    /// Why the follower started this timeline.
+    /// Why the backup process started this timeline.
     #[must_use]
     pub fn reason(&self) -> &str {
         self.head.as_ref().map_or("", |head| &head.reason)
@@ -253,7 +257,7 @@ pub(crate) async fn list(store: &Store, id: TimelineId) -> Result<BTreeMap<Name,
 }
 
 /// The highest revision that the marker of a prune names.
-fn pruned_to(objects: &BTreeMap<Name, u64>) -> i64 {
+fn highest_prune_marker(objects: &BTreeMap<Name, u64>) -> i64 {
     match objects.last_key_value() {
         Some((Name::PrunedTo(revision), _)) => *revision,
         _ => 0,

@@ -29,7 +29,8 @@ pub struct Verified {
 /// # Errors
 /// If the store or the local disk fails, so that the state of the backup is unknown.
 pub async fn verify(store: &Store, timeline: &Timeline, work_dir: &Path) -> Result<Verified> {
-    let (mut verified, mut ledger) = (Verified::default(), Ledger::new(work_dir)?);
+    let mut verified = Verified::default();
+    let mut ledger = Ledger::new(work_dir)?;
     let mut sealed_segments = 0;
     let checking = check_segments(store, timeline, |segment| {
         sealed_segments += u64::from(segment.is_none());

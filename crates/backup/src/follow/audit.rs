@@ -115,7 +115,9 @@ impl<'a> Audit<'a> {
             Err(error) => return warn!(%error, "cannot record a hash"),
         };
         self.hashes.send_modify(|hashes| {
-            if matches!(hashes[..], [.., ref earlier, ref last] if between(earlier.time, last.time) < SPACING) {
+            if let [.., earlier, last] = &hashes[..]
+                && between(earlier.time, last.time) < SPACING
+            {
                 hashes.pop();
             }
             hashes.push(hash);
@@ -130,7 +132,9 @@ pub(super) async fn dissenters(context: Context<'_>, members: &[Member]) -> Vec<
         return Vec::new();
     }
     let votes = timeout(DELAY_MAX, Votes::collect(members, common_revision(members), 0)).await;
-    votes.map_or(Vec::new(), |votes| judge(context, &votes).1)
+    let Ok(votes) = votes else { return Vec::new() };
+    let (_, dissenters) = judge(context, &votes);
+    dissenters
 }
 
 /// A revision that all these members have applied.

@@ -107,7 +107,7 @@ impl<'a> Bases<'a> {
         let Some(base) = &self.newest else { return Some("the timeline has none") };
         let stored = self.stored.borrow().revision;
         if let Some(loss) =
-            self.patrol.find_loss(self.context, self.past, (self.id, base), stored).await
+            self.patrol.find_loss(self.context, self.past, self.id, base, stored).await
         {
             warn!(loss, "the store has lost a piece that the newest revision needs");
             self.context.status.note_loss(loss);
@@ -119,8 +119,8 @@ impl<'a> Bases<'a> {
         if let Some(reason) = self.past.needs_base.get() {
             return Some(reason);
         }
-        let (age, interval) =
-            (between(base.mark.reached, now()), self.context.options.base_interval);
+        let age = between(base.mark.reached, now());
+        let interval = self.context.options.base_interval;
         if base.is_disputed && age >= interval.min(PAUSE_MAX) {
             return Some("members have contradicted the last one");
         }
@@ -152,7 +152,8 @@ impl<'a> Bases<'a> {
     async fn fetch_from_any(&self) -> Result<(File, Base, Duration)> {
         let Context { options, status, writer } = self.context;
         let mut backoff = Backoff::up_to(PAUSE_MAX);
-        let (mut was_unknown, mut was_all_disputed) = (false, false);
+        let mut accepts_unknown = false;
+        let mut had_only_ties = false;
         loop {
             let Ok(mut members) = members::survey(options, &[self.id.cluster]).await else {
                 // The probes report an outage.
@@ -163,7 +164,8 @@ impl<'a> Bases<'a> {
             let mut has_majority = false;
             let mut has_tie = false;
             for member in members {
-                let (begun, endpoint) = (Instant::now(), &member.endpoint.name);
+                let begun = Instant::now();
+                let endpoint = &member.endpoint.name;
                 let (file, mut base, verdict) = match self.fetch_from(&member).await {
                     Ok(fetched) => fetched,
                     Err(error) if is_fatal(&error) => return Err(error),
@@ -177,20 +179,21 @@ impl<'a> Bases<'a> {
                     Verdict::Confirmed(hash) => {
                         base.hash = Some(RecordedHash::seal(writer.store, hash).await?)
                     }
-                    Verdict::Unknown if was_unknown => {
+                    Verdict::Unknown if accepts_unknown => {
                         warn!(
                             endpoint,
                             "storing a base that could not be compared with other members"
                         );
                     }
                     Verdict::Unknown => {
-                        was_unknown = true;
+                        accepts_unknown = true;
                         continue;
                     }
                     Verdict::Contradicted { hashes, is_tie } => {
                         status.count(Failure::Dispute);
-                        base.is_disputed = is_tie && was_all_disputed && self.newest.is_none();
-                        (has_tie, has_majority) = (has_tie || is_tie, has_majority || !is_tie);
+                        base.is_disputed = is_tie && had_only_ties && self.newest.is_none();
+                        has_tie |= is_tie;
+                        has_majority |= !is_tie;
                         let message = match base.is_disputed {
                             true => {
                                 "storing a base that members contradict, since the timeline has no other"
@@ -207,7 +210,7 @@ impl<'a> Bases<'a> {
                 }
                 return Ok((file, base, begun.elapsed()));
             }
-            was_all_disputed = has_tie && !has_majority;
+            had_only_ties = has_tie && !has_majority;
             backoff.wait().await;
         }
     }
@@ -232,7 +235,7 @@ impl<'a> Bases<'a> {
                 .await?;
             progress.advance(length);
         }
-        // A base that is ahead of the segments would leave a hole before it if the follower were killed now.
+        // A base that is ahead of the segments would leave a hole before it if the backup process were killed now.
         let caught_up = self.stored.wait_for(|stored| stored.revision >= base.mark.revision);
         caught_up.await.expect("the recorder outlives this loop");
         self.context.writer.put(&self.id.path(Name::Base(base.mark)), base).await

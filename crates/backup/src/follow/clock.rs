@@ -91,7 +91,8 @@ impl Clock {
                 Err(error) if is_fatal(&error) => return Err(error),
                 Err(error) => {
                     status.count(Failure::Cluster);
-                    if self.is_answered.replace(false) {
+                    let was_answered = self.is_answered.replace(false);
+                    if was_answered {
                         warn!(%error, "the member does not answer; times will be imprecise");
                     }
                     match Box::pin(members::survey(options, &[cluster])).await {
@@ -104,7 +105,8 @@ impl Clock {
             if probe.cluster != cluster {
                 return Err(client::Error::Unexpected("an answer of another cluster").into());
             }
-            probe.check_follows(self.newest.replace(probe))?;
+            let earlier = self.newest.replace(probe);
+            probe.check_follows(earlier)?;
             self.is_answered.set(true);
             self.add(probe.mark);
             status.note_probe(probe.mark);

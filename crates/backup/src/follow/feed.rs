@@ -1,7 +1,7 @@
 //! Reads whole revisions from one watch stream.
 //!
 //! The client's own watcher resumes by itself, even on a cluster that was restored in the meantime. A feed ends with its
-//! stream instead, so that the follower checks the history first. While it is not read, flow control stops the member.
+//! stream instead, so that the backup process checks the history first. While it is not read, flow control stops the member.
 
 use std::collections::VecDeque;
 

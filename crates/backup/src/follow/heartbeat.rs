@@ -1,4 +1,4 @@
-//! Decides when an idle follower writes its head, and when it checks that it still owns the store.
+//! Decides when an idle backup process writes its head, and when it checks that it still owns the store.
 //!
 //! The pause between two heads doubles up to the idle interval. So a reader's knowledge is never much older than the last change.
 
@@ -38,7 +38,8 @@ impl Heartbeat {
         if self.is_due(now) {
             self.pause = self.pause.saturating_mul(2).clamp(self.flush_interval, self.pause_max);
         }
-        (self.written, self.checked) = (now, now);
+        self.written = now;
+        self.checked = now;
         self.pause
     }
 
@@ -58,9 +59,12 @@ mod tests {
 
     #[test]
     fn an_idle_day_has_few_requests_and_keeps_each_promise() {
-        let (flush, start) = (Duration::from_secs(5), Instant::now());
+        let flush = Duration::from_secs(5);
+        let start = Instant::now();
         let mut heartbeat = Heartbeat::new(flush, Duration::from_secs(1800), start);
-        let (mut promise, mut writes, mut reads) = (start + flush, 0, 0);
+        let mut promise = start + flush;
+        let mut writes = 0;
+        let mut reads = 0;
         for now in (1..=17_280).map(|flushes| start + flushes * flush) {
             assert!(now <= promise);
             if heartbeat.is_due(now) {

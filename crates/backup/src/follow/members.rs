@@ -1,7 +1,7 @@
-//! Finds the members that can serve the follower.
+//! Finds the members that can serve the backup process.
 //!
 //! The client's own balancer takes any endpoint that is connected, even one that is cut off, frozen, lagging or a learner. So
-//! the follower gives each endpoint a client of its own, and uses only those that answer a linearizable read.
+//! the backup process gives each endpoint a client of its own, and uses only those that answer a linearizable read.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -49,7 +49,7 @@ impl Member {
     }
 
     /// Returns two bounds of the cluster's [surplus](crate::lineage). It is at least the first from now on, and was at most the
-    /// second when the follower connected.
+    /// second when the backup process connected.
     pub(super) async fn surplus(&self) -> Result<RangeInclusive<i64>> {
         let status = Box::pin(self.client.status(&self.endpoint.name)).await?;
         let later = Box::pin(Probe::send(&self.client)).await?;
@@ -66,7 +66,9 @@ pub(super) async fn survey(options: &FollowOptions, clusters: &[u64]) -> Result<
     let attempts = options.endpoints.iter().enumerate();
     let mut attempts: FuturesUnordered<_> =
         attempts.map(async |(index, endpoint)| (index, Member::connect(endpoint).await)).collect();
-    let (mut answers, mut errors, mut deadline) = (Vec::new(), Vec::new(), None);
+    let mut answers = Vec::new();
+    let mut errors = Vec::new();
+    let mut deadline = None;
     loop {
         let next = match deadline {
             Some(deadline) => timeout_at(deadline, attempts.next()).await.unwrap_or(None),
@@ -83,7 +85,9 @@ pub(super) async fn survey(options: &FollowOptions, clusters: &[u64]) -> Result<
         }
         let is_wanted =
             |member: &Member| clusters.first().is_none_or(|it| *it == member.probe.cluster);
-        if 2 * answers.iter().filter(|it| is_wanted(&it.1)).count() > options.endpoints.len() {
+        let wanted = answers.iter().filter(|(_, member)| is_wanted(member)).count();
+        let have_most_answered = 2 * wanted > options.endpoints.len();
+        if have_most_answered {
             deadline.get_or_insert_with(|| Instant::now() + GRACE);
         }
     }
@@ -109,7 +113,8 @@ pub(super) async fn survey(options: &FollowOptions, clusters: &[u64]) -> Result<
 }
 
 fn other_cluster(member: &Member, expected: u64) -> Error {
-    let (endpoint, found) = (&member.endpoint.name, member.probe.cluster);
+    let endpoint = &member.endpoint.name;
+    let found = member.probe.cluster;
     Error::OtherCluster(format!(
         "the store holds the backup of cluster {expected:x}, but {endpoint} belongs to cluster {found:x}. Correct \
          --endpoints, or give that cluster its own store. If the cluster was restored or replaced, start the follower \

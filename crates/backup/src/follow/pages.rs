@@ -51,7 +51,8 @@ async fn bind(address: &str) -> std::io::Result<TcpListener> {
 }
 
 async fn accept(listener: TcpListener, status: Arc<Status>) {
-    let (mut tasks, mut open) = (JoinSet::new(), VecDeque::<AbortHandle>::new());
+    let mut tasks = JoinSet::new();
+    let mut open = VecDeque::<AbortHandle>::new();
     loop {
         let Ok((socket, _)) = listener.accept().await else {
             sleep(ACCEPT_PAUSE).await;

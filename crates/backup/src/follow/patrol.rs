@@ -17,8 +17,14 @@ const FLUSHES_MAX: u32 = 360;
 
 #[derive(Default)]
 pub(super) struct Patrol {
-    /// When the last round ended, and the stored revision at its start.
-    last: Option<(Instant, i64)>,
+    last: Option<Round>,
+}
+
+#[derive(Clone, Copy)]
+struct Round {
+    ended: Instant,
+    /// The newest stored revision at its start.
+    revision: i64,
 }
 
 impl Patrol {
@@ -27,19 +33,20 @@ impl Patrol {
         &mut self,
         Context { options, writer, .. }: Context<'_>,
         past: &Past,
-        (id, base): (TimelineId, &Base),
+        id: TimelineId,
+        base: &Base,
         stored: i64,
     ) -> Option<String> {
-        if let Some((ended, revision)) = self.last {
-            let [min, max] =
-                [FLUSHES_MIN, FLUSHES_MAX].map(|it| options.flush_interval.saturating_mul(it));
+        if let Some(Round { ended, revision }) = self.last {
+            let min = options.flush_interval.saturating_mul(FLUSHES_MIN);
+            let max = options.flush_interval.saturating_mul(FLUSHES_MAX);
             let pause = if revision == stored { options.idle_interval } else { Duration::ZERO };
             if ended.elapsed() < pause.clamp(min, max) {
                 return None;
             }
         }
         let found = Box::pin(inspect(writer.store, past, id, base, stored)).await;
-        self.last = Some((Instant::now(), stored));
+        self.last = Some(Round { ended: Instant::now(), revision: stored });
         found.unwrap_or_else(|error| {
             warn!(%error, "cannot check that the newest revision is restorable; trying again later");
             None

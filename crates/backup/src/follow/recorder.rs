@@ -64,7 +64,8 @@ impl<'a> Recorder<'a> {
         clock: &'a Clock,
         id: TimelineId,
         head: Head,
-        (bases, hashes): (watch::Receiver<Vec<Mark>>, watch::Receiver<Vec<RecordedHash>>),
+        bases: watch::Receiver<Vec<Mark>>,
+        hashes: watch::Receiver<Vec<RecordedHash>>,
     ) -> Self {
         let options = context.options;
         Self {
@@ -94,7 +95,8 @@ impl<'a> Recorder<'a> {
     }
 
     pub(super) async fn run(&mut self, feed: &mut Feed, past: &Past) -> Result<Infallible> {
-        let (interval, mut silence) = (self.context.options.flush_interval, Duration::ZERO);
+        let interval = self.context.options.flush_interval;
+        let mut silence = Duration::ZERO;
         while silence < past.patience() {
             let is_behind = self.head.mark.revision < self.clock.cluster_revision();
             let responses = feed.responses;
@@ -103,7 +105,7 @@ impl<'a> Recorder<'a> {
                 is_behind && self.segment.revisions.is_empty() && feed.responses == responses;
             silence = if is_silent { silence + interval } else { Duration::ZERO };
             self.write_segment().await?;
-            self.keep_head().await?;
+            self.update_head().await?;
         }
         Err(past.note_stall())
     }
@@ -169,7 +171,8 @@ impl<'a> Recorder<'a> {
             self.context.status.note_segment(*mark);
             let bytes = self.stored.borrow().bytes + self.segment_bytes as u64;
             self.stored.send_replace(Stored { revision: mark.revision, bytes });
-            (self.segment, self.segment_bytes) = Default::default();
+            self.segment = Segment::default();
+            self.segment_bytes = 0;
             self.is_head_outdated = true;
             self.heartbeat.reset();
         }
@@ -177,15 +180,17 @@ impl<'a> Recorder<'a> {
     }
 
     /// Writes the head if it has news, or if its promise is to be made, renewed or withdrawn.
-    async fn keep_head(&mut self) -> Result {
-        let (instant, is_current) = (Instant::now(), self.clock.confirms(self.head.mark.revision));
+    async fn update_head(&mut self) -> Result {
+        let instant = Instant::now();
+        let is_current = self.clock.confirms(self.head.mark.revision);
+        let has_promised = self.presence.promise != 0;
         let has_news = self.is_head_outdated
             || *self.bases.borrow() != self.head.bases
             || *self.hashes.borrow() != self.head.hashes
-            || is_current != (self.presence.promise != 0);
+            || is_current != has_promised;
         if has_news || (is_current && self.heartbeat.is_due(instant)) {
-            let pause =
-                Nanos::try_from(self.heartbeat.beat(instant).as_nanos()).unwrap_or(Nanos::MAX);
+            let pause = self.heartbeat.beat(instant);
+            let pause = Nanos::try_from(pause.as_nanos()).unwrap_or(Nanos::MAX);
             self.presence.promise = if is_current { now().saturating_add(pause) } else { 0 };
             self.write_head(Some(self.presence.clone())).await?;
         } else if self.heartbeat.take_owner_check(instant) {

@@ -26,14 +26,16 @@ pub(super) async fn fetch(member: &Client, cluster: u64, work_dir: &Path) -> Res
     let auth = member.auth_status().await?;
     let probe = Probe::send(member).await?;
     let snapshot = Box::pin(member.with_timeout(STALL_TIMEOUT).snapshot()).await?;
-    let (reached, bytes) = (now(), snapshot.total_bytes);
+    let reached = now();
+    let bytes = snapshot.total_bytes;
     receive(snapshot, &file).await?;
     let (revision, fingerprint) = on_thread(&file, inspect).await?;
     if probe.cluster != cluster || revision < probe.mark.revision {
         return Err(invalid("it is outdated, or from another cluster"));
     }
     let mark = Mark { revision, reached, until: probe.mark.until };
-    let (auth_revision, auth_enabled) = (auth.auth_revision, auth.enabled);
+    let auth_revision = auth.auth_revision;
+    let auth_enabled = auth.enabled;
     Ok((file, Base { mark, bytes, fingerprint, auth_revision, auth_enabled, ..Base::default() }))
 }
 
@@ -48,7 +50,8 @@ pub(super) async fn on_thread<T: Send + 'static>(
 
 /// Writes the database to a file, and compares it with the SHA-256 that follows it.
 async fn receive(mut snapshot: Snapshot, mut file: &File) -> Result {
-    let (mut hasher, mut remaining) = (Sha256::new(), snapshot.total_bytes);
+    let mut hasher = Sha256::new();
+    let mut remaining = snapshot.total_bytes;
     let mut progress = Progress::new("receiving a snapshot", remaining);
     let mut behind = WriteBehind::cached();
     loop {

@@ -1,6 +1,6 @@
 //! Starts a session: continues the newest timeline if the cluster still has its last revision, or begins another.
 //!
-//! A follower that takes over a store ends the one that works there. So the first session only reads the store, until it has
+//! A backup process that takes over a store ends the one that works there. So the first session only reads the store, until it has
 //! shown that it can do the job.
 
 use std::cell::{Cell, RefCell};
@@ -35,9 +35,16 @@ pub(super) struct Past {
     pub(super) needs_base: Cell<Option<&'static str>>,
     /// The base that this process has written, or whose checksums it has checked.
     pub(super) checked_base: Cell<Option<Mark>>,
-    /// The members and endpoints that sessions were tried on, the most recent last.
-    tried: RefCell<Vec<(u64, String)>>,
+    /// The routes that sessions were tried on, the most recent last.
+    tried: RefCell<Vec<Route>>,
     stalls: Cell<u32>,
+}
+
+/// A member, and the endpoint that has led to it.
+#[derive(PartialEq, Eq)]
+struct Route {
+    member: u64,
+    endpoint: String,
 }
 
 impl Past {
@@ -54,16 +61,29 @@ impl Past {
     /// Prefers a member that agrees with the majority, has the stored revision, and has not failed lately.
     fn choose(&self, members: Vec<Member>, dissenters: &[u64], revision: i64) -> Member {
         let mut tried = self.tried.borrow_mut();
-        let route = |member: &Member| (member.probe.member, member.endpoint.name.clone());
+        let route = |member: &Member| Route {
+            member: member.probe.member,
+            endpoint: member.endpoint.name.clone(),
+        };
         let best = members.into_iter().min_by_key(|member| {
-            let turn = tried.iter().position(|it| *it == route(member));
-            (dissenters.contains(&member.probe.member), member.probe.mark.revision < revision, turn)
+            let dissents = dissenters.contains(&member.probe.member);
+            let is_behind = member.probe.mark.revision < revision;
+            let last_tried = tried.iter().position(|it| *it == route(member));
+            (dissents, is_behind, last_tried)
         });
         let best = best.expect("a survey finds a member");
         tried.retain(|it| *it != route(&best));
         tried.push(route(&best));
         best
     }
+}
+
+/// The two connections of a session, to the same endpoint.
+struct Connections {
+    /// For the watch.
+    source: Member,
+    /// For probes and other short calls.
+    member: Member,
 }
 
 /// The state with which a session begins.
@@ -92,29 +112,10 @@ impl Start {
             Some(id) => Some(Timeline::load(writer.store, id).await?),
             None => None,
         };
-        let is_rival =
+        let has_rival =
             !writer.has_claimed() && previous.as_ref().is_some_and(Timeline::is_followed);
         if !writer.has_claimed() {
-            check_recipients(writer.store).await?;
-            let last_base = previous.as_ref().and_then(|timeline| timeline.bases.last());
-            if is_rival
-                && last_base.is_some_and(|it| it.recipients != writer.store.encryption().labels())
-            {
-                return Err(Error::Refused(
-                    "another follower seems to be at work on the store, with other recipients. Correct --recipient, \
-                     or stop that follower first to change the keys"
-                        .to_owned(),
-                ));
-            }
-            if let Some(base) = last_base {
-                warn_of_other_keys(&base.recipients, &writer.store.encryption().labels());
-            }
-            match try_snapshot(options, &members).await {
-                Err(error) if is_rival || is_fatal(&error) => return Err(error),
-                // Without another follower, segments alone are better than nothing.
-                Err(error) => warn!(%error, "taking a base may fail"),
-                Ok(()) => {}
-            }
+            check_takeover(context, previous.as_ref(), &members, has_rival).await?;
         }
         let end = previous.as_ref().map_or(0, |timeline| timeline.end().revision);
         let source = past.choose(members, &dissenters, end);
@@ -135,27 +136,29 @@ impl Start {
                 );
             }
         }
+        let connections = Connections { source, member };
         match previous {
             Some(timeline) if past.discontinuity.is_none() => {
-                Self::resume(context, (source, member), timeline, past, is_rival).await
+                Self::resume(context, connections, timeline, past, has_rival).await
             }
-            previous => Self::begin(context, (source, member), previous, past, is_rival).await,
+            previous => Self::begin(context, connections, previous, past, has_rival).await,
         }
     }
 
-    /// `is_rival` says that another follower seems to be writing to the timeline.
+    /// `has_rival` says that another backup process seems to be writing to the timeline.
     async fn resume(
         Context { options, writer, .. }: Context<'_>,
-        (source, member): (Member, Member),
+        Connections { source, member }: Connections,
         timeline: Timeline,
         past: &Past,
-        is_rival: bool,
+        has_rival: bool,
     ) -> Result<Self> {
-        let (id, probe) = (timeline.id, member.probe);
+        let id = timeline.id;
+        let probe = member.probe;
         // Clusters with the same initial settings have the same id, so only the history tells them apart.
-        let guard = |error| match error {
+        let refuse_if_rival = |error| match error {
             Error::Discontinuity(reason)
-                if is_rival && options.accepted_cluster != Some(probe.cluster) =>
+                if has_rival && options.accepted_cluster != Some(probe.cluster) =>
             {
                 Error::OtherCluster(format!(
                     "another follower seems to be at work on the store, and this cluster does not continue its backup: \
@@ -168,28 +171,29 @@ impl Start {
         };
         probe
             .check_follows(Probe { cluster: id.cluster, mark: timeline.end(), ..probe })
-            .map_err(guard)?;
+            .map_err(refuse_if_rival)?;
         let (mut head, fingerprint) = head_of(writer.store, &timeline).await?;
         let surplus = member.surplus().await?;
         let is_same_log = head.surplus.is_some() && !timeline.has_other_log(*surplus.end());
-        let last = Last { revision: head.mark.revision, fingerprint: &fingerprint, is_same_log };
-        let feed = feed_after(writer.store, source, last, past).await.map_err(guard)?;
+        let last =
+            LastRevision { revision: head.mark.revision, fingerprint: &fingerprint, is_same_log };
+        let feed = feed_after(writer.store, source, last, past).await.map_err(refuse_if_rival)?;
         head.surplus = Some(*surplus.start());
         if let Some(stored) = timeline.head.as_ref().filter(|_| !writer.has_claimed()) {
             // The folder of the timeline may have other permissions than the store.
             writer.store.put(&id.path(Name::Head), stored).await?;
-            writer.claim(is_rival).await?;
-            writer.put(&id.path(Name::Head), &signed(stored, options)).await?;
+            writer.claim(has_rival).await?;
+            writer.put(&id.path(Name::Head), &with_presence(stored, options)).await?;
         }
         Ok(Self { member, feed, timeline, head })
     }
 
     async fn begin(
         Context { options, writer, .. }: Context<'_>,
-        (source, member): (Member, Member),
+        Connections { source, member }: Connections,
         previous: Option<Timeline>,
         past: &Past,
-        is_rival: bool,
+        has_rival: bool,
     ) -> Result<Self> {
         let number = previous.as_ref().map_or(1, |it| it.id.number.saturating_add(1));
         let id = TimelineId { number, cluster: member.probe.cluster };
@@ -208,12 +212,13 @@ impl Start {
             surplus: Some(*surplus.start()),
             ..Head::default()
         };
-        let last = Last { revision: head.mark.revision, fingerprint: &[], is_same_log: true };
+        let last =
+            LastRevision { revision: head.mark.revision, fingerprint: &[], is_same_log: true };
         let feed = feed_after(writer.store, source, last, past).await?;
         if !writer.has_claimed() {
-            writer.claim(is_rival).await?;
+            writer.claim(has_rival).await?;
         }
-        writer.put(&id.path(Name::Head), &signed(&head, options)).await?;
+        writer.put(&id.path(Name::Head), &with_presence(&head, options)).await?;
         match previous {
             Some(_) => warn!(
                 timeline = number,
@@ -226,21 +231,48 @@ impl Start {
     }
 }
 
-/// A head that names this follower. Without it, a second follower would take the store for unattended until the first flush.
-fn signed(head: &Head, options: &FollowOptions) -> Head {
+/// Checks that this process can do the job, before it takes over the store.
+async fn check_takeover(
+    Context { options, writer, .. }: Context<'_>,
+    previous: Option<&Timeline>,
+    members: &[Member],
+    has_rival: bool,
+) -> Result {
+    check_recipients(writer.store).await?;
+    let recipients = writer.store.encryption().labels();
+    if let Some(base) = previous.and_then(|timeline| timeline.bases.last())
+        && base.recipients != recipients
+    {
+        if has_rival {
+            return Err(Error::Refused(
+                "another follower seems to be at work on the store, with other recipients. Correct --recipient, \
+                 or stop that follower first to change the keys"
+                    .to_owned(),
+            ));
+        }
+        warn_of_other_keys(&base.recipients, &recipients);
+    }
+    match try_snapshot(options, members).await {
+        Err(error) if has_rival || is_fatal(&error) => return Err(error),
+        // Without another backup process, segments alone are better than nothing.
+        Err(error) => warn!(%error, "taking a base may fail"),
+        Ok(()) => {}
+    }
+    Ok(())
+}
+
+/// A head that names this backup process. Without it, a second backup process would take the store for unattended until the first flush.
+fn with_presence(head: &Head, options: &FollowOptions) -> Head {
     Head { presence: Some(Presence::of_this_process(options.flush_interval)), ..head.clone() }
 }
 
 fn warn_of_other_keys(old: &[String], new: &[String]) {
-    if old != new {
-        let [old, new] =
-            [old, new].map(|keys| if keys.is_empty() { "none".to_owned() } else { keys.join(" ") });
-        warn!(
-            old,
-            new,
-            "the recipients differ from those of the last base. Only the new keys will restore later points"
-        );
-    }
+    let list = |keys: &[String]| if keys.is_empty() { "none".to_owned() } else { keys.join(" ") };
+    warn!(
+        old = list(old),
+        new = list(new),
+        "the recipients differ from those of the last base. Only the new keys will restore later points"
+    );
 }
 
 /// Checks that a member begins to send a snapshot, and that the work directory has room for it.
@@ -256,7 +288,8 @@ async fn try_snapshot(options: &FollowOptions, members: &[Member]) -> Result {
             break;
         }
     }
-    let (bytes, work_dir) = (result?, &options.work_dir);
+    let bytes = result?;
+    let work_dir = &options.work_dir;
     if OsDisk.free_bytes(work_dir).is_some_and(|free| free < bytes) {
         let problem = format!("{work_dir:?} has less than {} free", gotext::size(bytes));
         return Err(std::io::Error::other(problem).into());
@@ -291,7 +324,7 @@ async fn head_of(store: &Store, timeline: &Timeline) -> Result<(Head, Vec<u8>)> 
 
 /// The last revision of a timeline.
 #[derive(Clone, Copy)]
-struct Last<'a> {
+struct LastRevision<'a> {
     revision: i64,
     /// Empty if it is unknown.
     fingerprint: &'a [u8],
@@ -301,9 +334,14 @@ struct Last<'a> {
 
 /// Opens the feed after a revision. If that has a fingerprint, it is read again and compared, since a restored cluster may
 /// have the same id and other changes.
-async fn feed_after(store: &Store, source: Member, last: Last<'_>, past: &Past) -> Result<Feed> {
+async fn feed_after(
+    store: &Store,
+    source: Member,
+    last: LastRevision<'_>,
+    past: &Past,
+) -> Result<Feed> {
     let Member { client, probe: Probe { cluster, .. }, .. } = source;
-    let Last { revision, fingerprint, is_same_log } = last;
+    let LastRevision { revision, fingerprint, is_same_log } = last;
     let opening = async {
         if !fingerprint.is_empty() {
             let mut feed = Feed::open(client.clone(), cluster, revision).await?;

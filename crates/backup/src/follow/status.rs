@@ -1,4 +1,4 @@
-//! The follower's metrics, and its health.
+//! The backup process's metrics, and its health.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::FollowOptions;
 use crate::time::between;
 use crate::{Base, Error, Mark, Nanos, Pruned, TimelineId, now};
 
-/// How much time a healthy follower may lose to an election or a slow write.
+/// How much time a healthy backup process may lose to an election or a slow write.
 const SLACK: Duration = Duration::from_secs(5);
 
 /// The values of the label `kind`.

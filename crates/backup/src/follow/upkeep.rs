@@ -1,7 +1,7 @@
-//! Prunes and merges beside the follower. A failure is logged and counted, and never stops the backup.
+//! Prunes and merges beside the backup process. A failure is logged and counted, and never stops the backup.
 //!
-//! Only the follower's own timeline is touched. A new timeline may be that of an emptied cluster, and then an earlier one is the
-//! only copy of the data. The follower cannot tell, so it leaves earlier timelines to the operator.
+//! Only the backup process's own timeline is touched. A new timeline may be that of an emptied cluster, and then an earlier one is the
+//! only copy of the data. The backup process cannot tell, so it leaves earlier timelines to the operator.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(super) async fn run(context: Context<'_>) -> Infallible {
     let ages = options.retention.map(|it| it.everything).into_iter().chain(options.merge_after);
     let Some(age) = ages.min() else { return std::future::pending().await };
     let pause = (age / RUNS_PER_AGE).min(PAUSE_MAX).max(options.flush_interval);
-    let mut announced = None;
+    let mut last_pruned = None;
     let clock = SteadyClock::start();
     loop {
         let Some(id) = status.sound_timeline() else {
@@ -36,17 +36,14 @@ pub(super) async fn run(context: Context<'_>) -> Infallible {
         if writer.check_owner().await.is_ok() {
             if let Some(retention) = options.retention
                 && !writer.is_on_probation()
-                && let Err(error) = Box::pin(prune(
-                    context,
-                    id,
-                    retention,
-                    clock.now(),
-                    announced.replace(id) != Some(id),
-                ))
-                .await
             {
-                status.count(Failure::Retention);
-                warn!(%error, "retention has failed; the backup goes on");
+                let is_first = last_pruned != Some(id);
+                last_pruned = Some(id);
+                let pruning = prune(context, id, retention, clock.now(), is_first);
+                if let Err(error) = Box::pin(pruning).await {
+                    status.count(Failure::Retention);
+                    warn!(%error, "retention has failed; the backup goes on");
+                }
             }
             if let Some(age) = options.merge_after
                 && let Err(error) = Box::pin(merge(writer.store, id, age)).await
@@ -59,6 +56,7 @@ pub(super) async fn run(context: Context<'_>) -> Infallible {
     }
 }
 
+/// `is_first` says that this process has not pruned the timeline before.
 async fn prune(
     context: Context<'_>,
     id: TimelineId,

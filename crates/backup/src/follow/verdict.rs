@@ -33,7 +33,8 @@ pub(super) async fn of(
     let voters = members::discover(options, &mut members).await;
     let compact = hash::compact_revision(&resident::open(file)?)?;
     let votes = Votes::collect(&members, revision, compact).await;
-    let (tally, work_dir) = (votes.tally(), options.work_dir.clone());
+    let tally = votes.tally();
+    let work_dir = options.work_dir.clone();
     let compare = move |file: &File| {
         let database = resident::open(file)?;
         let compared =
@@ -41,20 +42,22 @@ pub(super) async fn of(
         compared.collect::<Result<Vec<_>>>()
     };
     let compared = snapshot::on_thread(file, compare).await?;
-    let with = |outcome| compared.iter().filter(move |it| it.1 == Some(outcome)).map(|it| it.0);
-    let [agree, differ] =
-        [true, false].map(|outcome| with(outcome).map(|it| it.members).sum::<u32>());
+    let hashes_where = |outcome: bool| {
+        compared.iter().filter(move |(_, matches)| *matches == Some(outcome)).map(|(hash, _)| *hash)
+    };
+    let agreeing: u32 = hashes_where(true).map(|hash| hash.members).sum();
+    let differing: u32 = hashes_where(false).map(|hash| hash.members).sum();
+    if differing > 0 && differing >= agreeing {
+        let is_tie = hashes_where(false).all(|hash| hash.members <= agreeing.max(1));
+        return Ok(Verdict::Contradicted { hashes: votes.describe(), is_tie });
+    }
     let has_others = members.iter().any(|it| it.probe.member != members[0].probe.member);
-    Ok(match with(true).next() {
-        _ if differ > 0 && differ >= agree => {
-            let is_tie = with(false).all(|it| it.members <= agree.max(1));
-            Verdict::Contradicted { hashes: votes.describe(), is_tie }
-        }
-        Some(hash) if agree > 1 || !has_others => {
-            if agree == 1 && voters > 1 {
+    Ok(match hashes_where(true).next() {
+        Some(hash) if agreeing > 1 || !has_others => {
+            if agreeing == 1 && voters > 1 {
                 warn!("only its own member confirms the snapshot. List all members in --endpoints");
             }
-            Verdict::Confirmed(ClusterHash { members: agree, ..hash })
+            Verdict::Confirmed(ClusterHash { members: agreeing, ..hash })
         }
         _ => Verdict::Unknown,
     })

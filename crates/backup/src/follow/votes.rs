@@ -35,7 +35,9 @@ impl Votes {
             match answer {
                 Ok((id, hash)) => {
                     let is_new = votes.0.iter().all(|(other, _)| *other != id);
-                    votes.0.extend((is_new && is_usable(&hash)).then_some((id, hash)));
+                    if is_new && is_usable(&hash) {
+                        votes.0.push((id, hash));
+                    }
                 }
                 Err(error) => warn!(endpoint = member.endpoint.name, %error, "cannot get a hash"),
             }

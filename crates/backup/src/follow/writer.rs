@@ -1,6 +1,6 @@
-//! Writes to the store for a follower: waits out failures, and notices when another follower has taken over.
+//! Writes to the store for a backup process: waits out failures, and notices when another backup process has taken over.
 //!
-//! The follower that was last to prove that it can do the job owns the store, so a killed one leaves no lock behind.
+//! The backup process that was last to prove that it can do the job owns the store, so a killed one leaves no lock behind.
 //! The previous owner may complete one more write, which at worst makes two segments overlap.
 
 use std::cell::Cell;
@@ -16,7 +16,7 @@ use crate::name::OWNER;
 use crate::{Error, Result, Store, format_time, now};
 
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// How long the operator has to notice a follower that was started by mistake, before it removes anything.
+/// How long the operator has to notice a backup process that was started by mistake, before it removes anything.
 const PROBATION: Duration = Duration::from_secs(3600);
 
 pub(super) struct Writer<'a> {
@@ -43,7 +43,7 @@ impl<'a> Writer<'a> {
         self.has_claimed.get()
     }
 
-    /// Whether this follower must not prune yet, because its retention or its clock may be wrong.
+    /// Whether this backup process must not prune yet, because its retention or its clock may be wrong.
     pub(super) fn is_on_probation(&self) -> bool {
         self.probation_since.get().is_some_and(|time| time.elapsed() < PROBATION)
     }
@@ -53,10 +53,10 @@ impl<'a> Writer<'a> {
     }
 
     /// Takes over the store. The previous owner exits when it notices that.
-    pub(super) async fn claim(&self, is_rival: bool) -> Result {
+    pub(super) async fn claim(&self, has_rival: bool) -> Result {
         self.store.put(OWNER, &self.identity).await?;
         self.has_claimed.set(true);
-        if is_rival {
+        if has_rival {
             self.begin_probation();
             warn!(
                 "taking over from a follower that was at work. Retention removes nothing for an hour; check --keep"
@@ -67,7 +67,8 @@ impl<'a> Writer<'a> {
 
     /// Writes an object, and tries again for as long as the store fails.
     pub(super) async fn put(&self, name: &str, message: &impl Message) -> Result {
-        let (mut backoff, mut failures) = (Backoff::up_to(PAUSE_MAX), 0_u64);
+        let mut backoff = Backoff::up_to(PAUSE_MAX);
+        let mut failures = 0_u64;
         loop {
             match self.try_put(name, message).await {
                 Err(error @ Error::Store { .. }) => {
@@ -91,7 +92,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Fails unless this follower still owns the store.
+    /// Fails unless this backup process still owns the store.
     pub(super) async fn check_owner(&self) -> Result {
         match self.store.get::<String>(OWNER).await {
             Ok(owner) if owner == self.identity => Ok(()),

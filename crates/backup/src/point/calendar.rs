@@ -22,7 +22,8 @@ pub(super) fn parse(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String
         return Err(format!("contradicts itself: {date} is a {}", date.strftime("%A")));
     }
     let time = fields.time.ok_or("has no time of day. Add one, such as 14:00")?;
-    let (local, zone) = (date.to_datetime(time), now.time_zone());
+    let local = date.to_datetime(time);
+    let zone = now.time_zone();
     match fields.zone {
         Some(Zone::Offset(offset)) => offset.to_timestamp(local).map_err(|_| NOT_A_POINT.into()),
         Some(Zone::Name(name)) => in_named_zone(local, name, zone),

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
 
 use api::mvccpb::KeyValue;
 use client::{Client, Code, EtcdError, RECEIVE_BYTES_MAX, ResponseHeader};
@@ -26,8 +27,8 @@ pub(super) struct Cluster {
     id: u64,
     /// Whether the backup is of this cluster. In another, the same lease id may belong to another owner.
     is_origin: bool,
-    /// The first key of the prefix, and the end of its range.
-    range: (Vec<u8>, Vec<u8>),
+    /// The keys with the prefix, as etcd's requests name them.
+    range: Range<Vec<u8>>,
     /// Whether each lease that was looked up exists.
     leases: RefCell<HashMap<i64, bool>>,
 }
@@ -39,10 +40,10 @@ impl Cluster {
         let client = Client::connect(config().send_bytes_max(RECEIVE_BYTES_MAX)).await?;
         let pager = Client::connect(config().receive_bytes_max(PAGE_BYTES_MAX)).await?;
         let range = match options.prefix {
-            [] => (vec![0], vec![0]),
-            prefix => (prefix.to_vec(), client::prefix_end(prefix).into()),
+            [] => vec![0]..vec![0],
+            prefix => prefix.to_vec()..client::prefix_end(prefix).into(),
         };
-        let id = header(&client, &range.0).await?.cluster_id;
+        let id = header(&client, &range.start).await?.cluster_id;
         if id != origin && !options.allow_other_cluster {
             return Err(Error::Refused(format!(
                 "the backup is of cluster {origin:x}, but the endpoints belong to cluster {id:x}. Check \
@@ -53,7 +54,7 @@ impl Cluster {
     }
 
     pub(super) async fn revision(&self) -> Result<i64> {
-        let header = header(&self.client, &self.range.0).await?;
+        let header = header(&self.client, &self.range.start).await?;
         self.check_id(Some(header))?;
         Ok(header.revision)
     }
@@ -129,7 +130,8 @@ pub(super) struct Pages<'a> {
 
 impl<'a> Pages<'a> {
     pub(super) fn new(cluster: &'a Cluster, revision: i64) -> Self {
-        let (from, page) = (Some(cluster.range.0.clone()), VecDeque::new());
+        let from = Some(cluster.range.start.clone());
+        let page = VecDeque::new();
         Self { cluster, revision, from, limit: FIRST_PAGE_KEYS, page, progress: None }
     }
 
@@ -139,7 +141,7 @@ impl<'a> Pages<'a> {
         {
             let Cluster { client, pager, range, .. } = self.cluster;
             let reader = if self.limit == 1 { client } else { pager };
-            let get = reader.get(from).range(range.1.clone());
+            let get = reader.get(from).range(range.end.clone());
             match get.revision(self.revision).limit(self.limit as i64).await {
                 Ok(response) => self.accept(response)?,
                 Err(error) if is_too_large(&error) && self.limit > 1 => {
@@ -158,7 +160,8 @@ impl<'a> Pages<'a> {
 
     fn accept(&mut self, response: client::GetResponse) -> Result {
         self.cluster.check_id(response.header)?;
-        let (keys, total) = (response.kvs.len(), response.count.unsigned_abs());
+        let keys = response.kvs.len();
+        let total = response.count.unsigned_abs();
         let fitting = PAGE_BYTES.saturating_mul(keys) / response.encoded_len().max(1);
         self.limit = fitting.min(self.limit * 4).clamp(1, PAGE_KEYS_MAX);
         let last = response.kvs.last().filter(|_| response.more);

@@ -39,8 +39,14 @@ pub(super) struct Writer<'a, F> {
 
 impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
     pub(super) fn new(cluster: &'a Cluster, done: F) -> Self {
-        let (queue, operations_max, bytes_max) = (VecDeque::new(), OPERATIONS_MAX, BYTES_MAX);
-        Self { cluster, done, queue, operations_max, bytes_max, attempts: 0 }
+        Self {
+            cluster,
+            done,
+            queue: VecDeque::new(),
+            operations_max: OPERATIONS_MAX,
+            bytes_max: BYTES_MAX,
+            attempts: 0,
+        }
     }
 
     pub(super) async fn write_all(mut self, mut remaining: Remaining<'_>) -> Result {
@@ -97,7 +103,7 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
             }
             self.bytes_max = self.queue.iter().take(count).map(size).sum::<usize>() / 2;
             info!(bytes = self.bytes_max, "the server needs smaller transactions");
-        } else if !may_pass(&error) {
+        } else if !is_transient(&error) {
             return Err(explain(error));
         } else {
             warn!(%error, "a transaction has no result; its comparisons make it safe to repeat");
@@ -124,7 +130,8 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
 
     /// Reads the keys of a transaction whose comparisons have failed. Fails if another client has changed one.
     async fn settle(&mut self, count: usize) -> Result {
-        let (before, mut conflict) = (self.queue.len(), None);
+        let before = self.queue.len();
+        let mut conflict = None;
         let mut unchanged: Vec<Difference> = Vec::new();
         for difference in Vec::from_iter(self.queue.drain(..count)) {
             let response = self.cluster.client.get(&difference.key[..]).await.map_err(explain)?;
@@ -170,7 +177,7 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
 }
 
 /// Whether a failure may be over at the next attempt.
-fn may_pass(error: &client::Error) -> bool {
+fn is_transient(error: &client::Error) -> bool {
     error.may_have_taken_effect()
         || error.is(EtcdError::TooManyRequests)
         || matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded)

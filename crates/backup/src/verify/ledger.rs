@@ -47,21 +47,32 @@ impl Ledger {
         let mut records = BufReader::new(self.file.get_ref());
         records.rewind()?;
         let compact = hash::compact_revision(database)?;
-        let (mut next, mut passed, mut first) = (read(&mut records)?, None, None);
+        let mut next = read(&mut records)?;
+        // The revision of the last record before `next`.
+        let mut passed = None;
+        let mut first = None;
         resident::scan(database, |row| {
             let Some(change) = row.change(database)? else { return Ok(()) };
+            // These changes are only in the segments.
             while let Some((rev, _)) = next.filter(|(rev, _)| *rev < row.rev) {
-                first = first.or((rev.main > compact).then_some(rev.main));
-                (next, passed) = (read(&mut records)?, Some(rev.main));
+                if rev.main > compact {
+                    first.get_or_insert(rev.main);
+                }
+                passed = Some(rev.main);
+                next = read(&mut records)?;
             }
             let differs = match next.filter(|(rev, _)| *rev == row.rev) {
                 Some((rev, expected)) => {
-                    (next, passed) = (read(&mut records)?, Some(rev.main));
+                    passed = Some(rev.main);
+                    next = read(&mut records)?;
                     expected != digest(&change)
                 }
+                // The change is only in the base. That counts if the segments have its revision.
                 None => passed == Some(row.rev.main) && row.rev.main > compact,
             };
-            first = first.or(differs.then_some(row.rev.main));
+            if differs {
+                first.get_or_insert(row.rev.main);
+            }
             Ok(())
         })?;
         let lacking =

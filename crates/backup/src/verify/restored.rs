@@ -44,7 +44,8 @@ pub async fn verify_restore(
         && next.revision <= timeline.reach(used).revision
     {
         let further = Target { timeline, revision: next.revision, bases: vec![used] };
-        matched.extend(compare(store, &further, later[..1].iter(), work_dir).await?.1);
+        let (_, found) = compare(store, &further, later[..1].iter(), work_dir).await?;
+        matched.extend(found);
     }
     Ok(Restored { base, matched })
 }

@@ -33,7 +33,7 @@ fn options(input: &Input) -> Result<FollowOptions> {
     if base_interval.is_zero() {
         return Err(invalid("base-interval", "it must be greater than 0"));
     }
-    // A follower that does not start backs up nothing, so it refuses only what cannot be meant as days.
+    // A backup process that does not start backs up nothing, so it refuses only what cannot be meant as days.
     let retention = input.changed("keep").then(|| retention(input, DAY)).transpose()?;
     if retention.is_none() && input.changed("keep-daily") {
         return Err(invalid("keep-daily", "it needs --keep"));
@@ -57,7 +57,7 @@ fn options(input: &Input) -> Result<FollowOptions> {
         idle_interval: age(input, "idle-interval")?,
         hash_interval: Some(age(input, "hash-interval")?).filter(|it| !it.is_zero()),
         retention,
-        // Merging deletes objects, which the credentials of a follower without retention need not allow.
+        // Merging deletes objects, which the credentials of a backup process without retention need not allow.
         merge_after: given_age("merge-after")?.or(retention.map(|_| MERGE_AFTER)),
         metrics_addresses: urls.iter().map(|url| metrics_address(url)).collect::<Result<_>>()?,
         endpoints: endpoints(input).into_iter().map(endpoint).collect(),
@@ -132,7 +132,7 @@ fn connection(input: &Input) -> Result<impl Fn(Vec<String>) -> Config> {
             .dial_timeout(timeout)
             .timeout(timeout)
             .keep_alive(ping_time, ping_timeout)
-            // Times are imprecise until the follower is back, so it reconnects sooner than other clients.
+            // Times are imprecise until the backup process is back, so it reconnects sooner than other clients.
             .reconnect_wait(Duration::from_millis(50), Duration::from_millis(500));
         let config = tls.iter().cloned().fold(config, Config::tls);
         login.iter().fold(config, |config, (name, password)| config.user(name, password))
