@@ -203,6 +203,7 @@ impl Member {
         }
         let clock = OsClock::new();
         let login = options::login(config)?;
+        announce::tokens(config);
         let ports = Ports::bind(config)?;
         let access_log = config.access_log.as_ref().map(AccessLogFile::open).transpose()?;
         announce::configuration(config, resources, launch.is_initialized);

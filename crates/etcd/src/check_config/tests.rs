@@ -85,6 +85,14 @@ fn only_an_unknown_flag_has_advice() {
     assert_eq!(problems, [unknown, invalid]);
 }
 
+#[test]
+fn the_default_tokens_are_no_problem_and_a_wrong_cost_is_one() {
+    let check = |flag: &str| check(&["--data-dir=unused", flag].map(String::from), &Vec::new());
+    assert_eq!(check("--auth-token=simple"), []);
+    let problems = check("--bcrypt-cost=1");
+    assert!(matches!(&problems[..], [only] if only.message.contains("bcrypt")), "{problems:?}");
+}
+
 fn shown(launch: Result<Launch, String>) -> String {
     launch.map_or_else(|why| why, |it| format!("{:?} {:?}", it.flags, it.variables))
 }

@@ -8,15 +8,12 @@ use tracing::{Event, Level, Metadata, Subscriber, span};
 
 use super::Problem;
 
-/// Each member logs this with the default settings, even without authentication.
-const ALWAYS: &str = "simple token is not cryptographically signed";
-
 /// Runs `work`, and returns its result with its warnings. Equal ones are returned once.
 pub(super) fn collect<T>(work: impl FnOnce() -> T) -> (T, Vec<Problem>) {
     let (sender, lines) = mpsc::channel();
     let result = tracing::subscriber::with_default(Collector(sender), work);
     let mut warnings = Vec::new();
-    for warning in lines.try_iter().filter(|warning| warning.message != ALWAYS) {
+    for warning in lines.try_iter() {
         if !warnings.contains(&warning) {
             warnings.push(warning);
         }

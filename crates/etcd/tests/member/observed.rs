@@ -57,6 +57,18 @@ fn a_foreign_file_in_the_data_directory_is_logged_and_kept() {
 }
 
 #[test]
+fn only_the_shadow_of_a_migration_does_not_warn_of_the_defaults() {
+    for (name, expected) in [("usual", 1), ("quorate-shadow", 0)] {
+        let scratch = Scratch::new("default-warnings");
+        let launch = Launch::new(&scratch.data()).flags(&[&format!("--name={name}")]);
+        let log = launch.start().terminate().log();
+        for warning in ["on single port", "not cryptographically signed"] {
+            assert_eq!(log.matches(warning).count(), expected, "{warning}: {log}");
+        }
+    }
+}
+
+#[test]
 fn a_start_logs_nothing_to_worry_about() {
     let scratch = Scratch::new("quiet");
     for start in ["first", "second"] {

@@ -26,7 +26,7 @@ const PRIVATE_MODE: u32 = 0o700;
 
 /// Logs warnings about the command line, before anything is touched.
 pub(crate) fn warnings(config: &Config) {
-    if config.listen_client_http_urls.is_empty() {
+    if config.listen_client_http_urls.is_empty() && warns_of_defaults(config) {
         warn!(
             "Running http and grpc server on single port. This is not recommended for production."
         );
@@ -42,6 +42,22 @@ pub(crate) fn warnings(config: &Config) {
             "it isn't recommended to use default name, please set a value for --name. Note that etcd might run into issue when multiple members have the same default name"
         );
     }
+}
+
+/// Warns of simple tokens. They are the default even without authentication, so a check of the settings does not call this.
+pub(crate) fn tokens(config: &Config) {
+    let kind = config.auth_token.split(',').next();
+    if kind == Some("simple") && warns_of_defaults(config) {
+        warn!("simple token is not cryptographically signed");
+    }
+}
+
+/// Whether the member warns of etcd's default settings. The shadow of a migration does not, because `etcdctl` shows its
+/// last warnings as the cause of a failure.
+///
+/// DIFF(etcd): a name means nothing to etcd.
+fn warns_of_defaults(config: &Config) -> bool {
+    config.name != cluster::SHADOW_NAME
 }
 
 /// Logs what is in the data directory. Returns whether a member has used it before.

@@ -109,10 +109,7 @@ impl LoginOptions {
         }
         match kind {
             "" => Ok(Provider::Disabled),
-            "simple" => {
-                warn!("simple token is not cryptographically signed");
-                Ok(Provider::Simple)
-            }
+            "simple" => Ok(Provider::Simple),
             "jwt" => signed(&options, files),
             kind => {
                 warn!("type" = kind, error = %LoginError::Options, "unknown token type");

@@ -29,11 +29,6 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much of the end of the log is searched for the last complaint.
 const LOG_TAIL_BYTES: u64 = 64 << 10;
 const COMPLAINTS_MAX: usize = 5;
-/// Each server logs these with the default settings.
-const USUAL_WARNINGS: [&str; 2] = [
-    "simple token is not cryptographically signed",
-    "Running http and grpc server on single port. This is not recommended for production.",
-];
 
 /// A running server. It is killed when this is dropped; its data is not needed afterwards.
 pub(super) struct Server {
@@ -208,7 +203,7 @@ fn last_complaints(log: &str) -> Vec<String> {
         // A mistake in the flags is reported in plain text, with the usage after it.
         complaints.extend(log.lines().next().map(str::to_owned));
     }
-    let mut seen = BTreeSet::from(USUAL_WARNINGS.map(str::to_owned));
+    let mut seen = BTreeSet::new();
     let new = complaints.into_iter().rev().filter(|complaint| seen.insert(complaint.clone()));
     let mut last: Vec<String> = new.take(COMPLAINTS_MAX).collect();
     last.reverse();
@@ -233,13 +228,11 @@ mod tests {
 
     #[test]
     fn a_complaint_comes_with_the_one_that_has_led_to_it() {
-        let usual = format!("{{\"msg\":\"{}\"}}\n", USUAL_WARNINGS[0]);
         let cause = "{\"msg\":\"no response\",\"error\":\"bad certificate\"}\n";
         let log =
-            format!("{cause}{cause}{usual}{{\"msg\":\"no members\"}}\n{{\"msg\":\"failed\"}}\n")
-                .repeat(9);
+            format!("{cause}{cause}{{\"msg\":\"no members\"}}\n{{\"msg\":\"failed\"}}\n").repeat(9);
         assert_eq!(last_complaints(&log), ["no response: bad certificate", "no members", "failed"]);
         assert_eq!(last_complaints("invalid value\nUsage:\n"), ["invalid value"]);
-        assert!(last_complaints(&usual).is_empty() && last_complaints("").is_empty());
+        assert!(last_complaints("").is_empty());
     }
 }
