@@ -48,8 +48,6 @@ pub struct Limits {
     pub enable_hot_spots: bool,
     /// The effective quota in bytes that `Status` and the metric show; 0 means no quota.
     pub quota_bytes: i64,
-    /// `--watch-progress-notify-interval`: how often a watcher without events may be notified of progress.
-    pub watch_progress_notify_interval: Duration,
     /// `--election-timeout`: how long a follower waits for the leader before it starts an election.
     pub election_timeout: Duration,
     /// The time that a request may need for the disks.
@@ -112,7 +110,6 @@ impl Default for Limits {
             access_log_reads: table::ACCESS_LOG_READS.default_value(),
             enable_hot_spots: table::ENABLE_HOT_SPOTS.default_value(),
             quota_bytes: DEFAULT_QUOTA_BYTES,
-            watch_progress_notify_interval: table::WATCH_PROGRESS_NOTIFY_INTERVAL.default_value(),
             election_timeout: Duration::from_millis(table::ELECTION_TIMEOUT.default_value()),
             disk_timeout: Duration::from_secs(5),
             strict_reconfig_check: table::STRICT_RECONFIG_CHECK.default_value(),

@@ -156,7 +156,6 @@ pub(crate) fn front_door(config: &Config, extra: &ExtraSettings, resources: Reso
         access_log_reads: config.access_log_reads,
         enable_hot_spots: config.enable_hot_spots,
         quota_bytes: config.quota().map_or(0, |bytes| bytes as i64),
-        watch_progress_notify_interval: config.watch_progress_notify_interval,
         election_timeout: Duration::from_millis(config.election_ms),
         strict_reconfig_check: config.strict_reconfig_check,
         cors: config.cors.clone(),
