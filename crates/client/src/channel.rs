@@ -12,6 +12,7 @@ mod driver;
 mod fields;
 mod socket;
 
+use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -193,7 +194,7 @@ impl Channel {
                 connection.send(call, &message, true);
             })
             .await?;
-        let Some(answer) = call.next().await? else {
+        let Some(answer) = poll_fn(|context| call.poll_next(context)).await? else {
             let status = Status::fixed(Code::Internal, "an answer without a message");
             return Err(Failure { status, is_unsent: false });
         };
@@ -225,7 +226,7 @@ impl Channel {
     ) -> Result<Call, Failure> {
         let fields = Fields::new(metadata)?;
         let length_max = self.options.receive_bytes_max;
-        let id = std::future::poll_fn(|context| {
+        let id = poll_fn(|context| {
             let mut state = self.handle.0.state();
             match state.connection.start(path, fields.list(), kind, length_max) {
                 Ok(id) => {
@@ -283,7 +284,7 @@ impl Call {
     /// # Errors
     /// If the response is only a status that is not OK.
     async fn wait_begun(&mut self) -> Result<(), Failure> {
-        std::future::poll_fn(|context| {
+        poll_fn(|context| {
             let mut state = self.handle.0.state();
             if state.connection.has_begun(self.id) {
                 return Poll::Ready(());
@@ -302,35 +303,29 @@ impl Call {
         }
     }
 
-    /// Returns the next message, or `None` after the last if the status is OK. If the future is dropped, no message is
-    /// lost.
-    async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
+    /// Polls for the next message. `None` follows the last if the status is OK.
+    fn poll_next(&mut self, context: &Context<'_>) -> Poll<Result<Option<Bytes>, Failure>> {
         if self.has_ended {
-            return Ok(None);
+            return Poll::Ready(Ok(None));
         }
-        let next = std::future::poll_fn(|context| {
-            let mut state = self.handle.0.state();
-            match state.connection.next(self.id) {
-                Next::Message(message) => {
-                    // Taking the message may have queued a window update for the server.
-                    if state.connection.has_output() {
-                        state.wake_task();
-                    }
-                    Poll::Ready(Ok(message))
+        let mut state = self.handle.0.state();
+        match state.connection.next(self.id) {
+            Next::Message(message) => {
+                // Taking the message may have queued a window update for the server.
+                if state.connection.has_output() {
+                    state.wake_task();
                 }
-                Next::End(end) => Poll::Ready(Err(end)),
-                Next::Pending => {
-                    state.wake_later(self.id, context);
-                    Poll::Pending
-                }
+                Poll::Ready(Ok(Some(message)))
             }
-        });
-        match next.await {
-            Ok(message) => Ok(Some(message)),
-            Err(end) => {
+            Next::End(end) => {
+                drop(state);
                 self.has_ended = true;
                 self.stop_pump();
-                if end.status.code == Code::Ok { Ok(None) } else { Err(end.into()) }
+                Poll::Ready(if end.status.code == Code::Ok { Ok(None) } else { Err(end.into()) })
+            }
+            Next::Pending => {
+                state.wake_later(self.id, context);
+                Poll::Pending
             }
         }
     }
@@ -368,10 +363,15 @@ impl<A: ResponseMessage> ResponseStream<A> {
     /// Returns the next message, or `None` after the last if the status is OK. If the future is dropped, no message is
     /// lost.
     pub(crate) async fn next(&mut self) -> Result<Option<A>, Status> {
-        match self.call.next().await {
-            Ok(message) => message.map(decode).transpose(),
-            Err(failure) => Err(failure.status),
-        }
+        poll_fn(|context| self.poll_next(context)).await.transpose()
+    }
+
+    /// Polls for the next message, in the form of a `Stream`.
+    pub(crate) fn poll_next(&mut self, context: &Context<'_>) -> Poll<Option<Result<A, Status>>> {
+        self.call.poll_next(context).map(|next| match next {
+            Ok(message) => message.map(decode),
+            Err(failure) => Some(Err(failure.status)),
+        })
     }
 
     /// As [`ResponseStream::next`], for a stream that is still being opened: never returns while it is `None`.

@@ -239,6 +239,11 @@ impl Error {
         is_reset || matches!(self.code(), Code::Unavailable | Code::Internal)
     }
 
+    /// The error of a call whose task has ended with the runtime.
+    pub(crate) fn stopped() -> Self {
+        Status::fixed(Code::Canceled, "the client is stopped").into()
+    }
+
     pub(crate) fn io(action: impl Into<String>, error: io::Error) -> Self {
         Self::Io { action: action.into(), error: Arc::new(error) }
     }

@@ -1,12 +1,16 @@
 //! Keys: reads, writes, transactions and compaction.
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use api::etcdserverpb::{
     CompactionRequest, CompactionResponse as CompactResponse, RangeRequest, RangeStreamResponse,
 };
 use bytes::Bytes;
+use futures_core::Stream;
 use tokio::time::Instant;
 
 use crate::call::{Method, Progress};
@@ -222,9 +226,18 @@ impl RangeStream {
     /// # Errors
     /// If the stream breaks. The parts that have arrived are then only a part of the range.
     pub async fn next(&mut self) -> Result<Option<GetResponse>> {
-        let Some(response) = self.responses.next().await? else { return Ok(None) };
-        let mut response = response.range_response.unwrap_or_default();
-        namespace::strip_all(&self.prefix, &mut response.kvs);
-        Ok(Some(response))
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await.transpose()
+    }
+}
+
+impl Stream for RangeStream {
+    type Item = Result<GetResponse>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.responses.poll_next(context).map_err(Error::from).map_ok(|response| {
+            let mut response = response.range_response.unwrap_or_default();
+            namespace::strip_all(&self.prefix, &mut response.kvs);
+            response
+        })
     }
 }

@@ -2,8 +2,9 @@
 
 mod keep_alive;
 
-use std::future::IntoFuture;
+use std::future::{IntoFuture, poll_fn};
 use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use api::Code;
@@ -12,6 +13,7 @@ use api::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest,
 };
+use futures_core::Stream;
 use tokio::sync::mpsc;
 
 use crate::call::{Method, Progress};
@@ -229,14 +231,22 @@ impl LeaseKeepAlive {
     ///
     /// If the future is dropped, nothing is lost: the next call continues where it stopped.
     pub async fn next(&mut self) -> Option<Result<LeaseKeepAliveResponse>> {
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
+    }
+}
+
+impl Stream for LeaseKeepAlive {
+    type Item = Result<LeaseKeepAliveResponse>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if self.is_over {
-            return None;
+            return Poll::Ready(None);
         }
-        if let Some(answer) = self.responses.recv().await {
-            return Some(Ok(answer));
+        if let Some(answer) = ready!(self.responses.poll_recv(context)) {
+            return Poll::Ready(Some(Ok(answer)));
         }
-        let error = self.end.recv().await.unwrap_or(Error::KeepAliveHalted);
+        let error = ready!(self.end.poll_recv(context)).unwrap_or(Error::KeepAliveHalted);
         self.is_over = true;
-        Some(Err(error))
+        Poll::Ready(Some(Err(error)))
     }
 }

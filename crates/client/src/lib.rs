@@ -79,6 +79,12 @@
 //! - A client with a [user name and password](Config::user) logs in again when its token is no longer valid, even while
 //!   calls, watches and lease renewals are in progress.
 //!
+//! # Streams
+//!
+//! Each type with a method `next`, such as [`Watcher`], [`LeaseKeepAlive`] and [`Observer`](concurrency::Observer), is also
+//! a [`Stream`](futures_core::Stream) of the same items, each in a `Result`. So the combinators of `futures` and
+//! `tokio-stream` work with it.
+//!
 //! # Dropped futures
 //!
 //! Any future of this crate can be dropped before it is ready, for example by a `select!` or a timeout. The
@@ -114,6 +120,7 @@ pub mod relay;
 mod secret;
 mod security;
 mod snapshot;
+mod step;
 mod watch;
 
 pub use api::Code;

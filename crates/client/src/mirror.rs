@@ -16,11 +16,17 @@
 //! # Ok(()) }
 //! ```
 
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
 use bytes::Bytes;
+use futures_core::Stream;
 
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::op::{Get, GetResponse, prefix_end};
+use crate::step::Step;
 use crate::watch::Watcher;
 
 /// The number of keys in each part of the base (as in clientv3).
@@ -60,7 +66,7 @@ impl Syncer {
             self.revision = answer.header.map_or(0, |header| header.revision);
         }
         let next = Some(self.prefix.clone());
-        Ok(BaseStream { syncer: self.clone(), next })
+        Ok(BaseStream { syncer: self.clone(), next, reading: Step::default() })
     }
 
     /// Watches the changes since the revision of the base.
@@ -96,6 +102,7 @@ pub struct BaseStream {
     syncer: Syncer,
     /// Where the next part begins.
     next: Option<Bytes>,
+    reading: Step<GetResponse>,
 }
 
 /// The former name of [`BaseStream`].
@@ -110,11 +117,24 @@ impl BaseStream {
     /// # Errors
     /// If the call fails. Calling this again repeats the same part.
     pub async fn next(&mut self) -> Result<Option<GetResponse>> {
-        let Some(from) = self.next.clone() else { return Ok(None) };
-        let part = self.syncer.range(from).limit(PART_KEYS).revision(self.syncer.revision).await?;
-        let behind = |key: &Bytes| Bytes::from([key, &[0][..]].concat());
+        self.reading.cancel();
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await.transpose()
+    }
+}
+
+/// An error does not end the stream: it then reads the same part again.
+impl Stream for BaseStream {
+    type Item = Result<GetResponse>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Self { syncer, next, reading } = self.get_mut();
+        let Some(from) = next else { return Poll::Ready(None) };
+        let read =
+            || syncer.range(from.clone()).limit(PART_KEYS).revision(syncer.revision).into_future();
+        let part = ready!(reading.poll(context, read))?;
+        let after = |key: &Bytes| Bytes::from([key, &[0][..]].concat());
         let last = part.kvs.last().filter(|_| part.more);
-        self.next = last.map(|kv| behind(&kv.key));
-        Ok(Some(part))
+        *next = last.map(|kv| after(&kv.key));
+        Poll::Ready(Some(Ok(part)))
     }
 }

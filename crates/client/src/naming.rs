@@ -16,10 +16,14 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
 use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 
 use api::mvccpb::event::EventType;
 use api::{Code, Status};
+use futures_core::Stream;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tracing::warn;
@@ -27,6 +31,7 @@ use tracing::warn;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::op::{Delete, Put, Txn};
+use crate::step::Step;
 use crate::watch::{Event, KeyValue, Watcher};
 
 /// An endpoint of a service.
@@ -183,11 +188,28 @@ impl Manager {
             known: BTreeSet::new(),
             initial_updates: None,
             watcher: None,
+            restart: Step::default(),
             is_over: false,
         };
-        endpoints.start().await?;
+        endpoints.continue_from(self.clone().start().await?);
         Ok(endpoints)
     }
+
+    /// Reads the endpoints that exist, and starts to watch for changes.
+    async fn start(self) -> Result<Start> {
+        let prefix = format!("{}/", self.target);
+        let answer = self.client.get(prefix.as_str()).prefix().serializable().await?;
+        let since = answer.header.map_or(0, |header| header.revision).saturating_add(1);
+        let watcher = self.client.watch(prefix).prefix().start_revision(since).await?;
+        Ok(Start { existing: answer.kvs.iter().filter_map(endpoint).collect(), watcher })
+    }
+}
+
+/// The endpoints at one revision, and the watch of their changes since.
+#[derive(Debug)]
+struct Start {
+    existing: BTreeMap<String, Endpoint>,
+    watcher: Watcher,
 }
 
 /// Follows the endpoints of a service; made by [`Manager::watch`].
@@ -199,6 +221,8 @@ pub struct EndpointWatcher {
     /// The changes up to the start of the watcher, which are reported first.
     initial_updates: Option<Vec<Update>>,
     watcher: Option<Watcher>,
+    /// Reads the endpoints again after a compaction.
+    restart: Step<Start>,
     is_over: bool,
 }
 
@@ -217,48 +241,17 @@ impl EndpointWatcher {
     ///
     /// If the future is dropped, nothing is lost: the next call continues where it stopped.
     pub async fn next(&mut self) -> Option<Result<Vec<Update>>> {
-        while !self.is_over {
-            let updates = match (self.initial_updates.take(), &mut self.watcher) {
-                (Some(initial_updates), _) => initial_updates,
-                (None, Some(watcher)) => match watcher.next().await? {
-                    Ok(response) => response.events.iter().filter_map(update).collect(),
-                    Err(Error::Compacted { .. }) => {
-                        self.watcher = None;
-                        continue;
-                    }
-                    Err(error) => return self.end(error),
-                },
-                (None, None) => match self.start().await {
-                    Ok(()) => continue,
-                    Err(error) => return self.end(error),
-                },
-            };
-            for update in &updates {
-                match update {
-                    Update::Add { key, .. } => self.known.insert(key.clone()),
-                    Update::Delete { key } => self.known.remove(key),
-                };
-            }
-            if !updates.is_empty() {
-                return Some(Ok(updates));
-            }
-        }
-        None
+        self.restart.cancel();
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
 
-    fn end(&mut self, error: Error) -> Option<Result<Vec<Update>>> {
+    fn end(&mut self, error: Error) -> Poll<Option<Result<Vec<Update>>>> {
         self.is_over = true;
-        Some(Err(error))
+        Poll::Ready(Some(Err(error)))
     }
 
-    /// Reads the endpoints that exist, and starts to watch for changes.
-    async fn start(&mut self) -> Result<()> {
-        let client = &self.manager.client;
-        let prefix = format!("{}/", self.manager.target);
-        let answer = client.get(prefix.as_str()).prefix().serializable().await?;
-        let since = answer.header.map_or(0, |header| header.revision).saturating_add(1);
-        let watcher = client.watch(prefix).prefix().start_revision(since).await?;
-        let existing: BTreeMap<String, Endpoint> = answer.kvs.iter().filter_map(endpoint).collect();
+    /// Takes over a new watch, and queues the changes up to its start.
+    fn continue_from(&mut self, Start { existing, watcher }: Start) {
         let gone = self.known.iter().filter(|key| !existing.contains_key(*key));
         let mut initial_updates: Vec<Update> =
             gone.map(|key| Update::Delete { key: key.clone() }).collect();
@@ -267,7 +260,45 @@ impl EndpointWatcher {
         }
         self.initial_updates = Some(initial_updates);
         self.watcher = Some(watcher);
-        Ok(())
+    }
+}
+
+impl Stream for EndpointWatcher {
+    type Item = Result<Vec<Update>>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        while !this.is_over {
+            let updates = match (this.initial_updates.take(), &mut this.watcher) {
+                (Some(initial_updates), _) => initial_updates,
+                (None, Some(watcher)) => match ready!(Pin::new(watcher).poll_next(context)) {
+                    Some(Ok(response)) => response.events.iter().filter_map(update).collect(),
+                    Some(Err(Error::Compacted { .. })) => {
+                        this.watcher = None;
+                        continue;
+                    }
+                    Some(Err(error)) => return this.end(error),
+                    None => break,
+                },
+                (None, None) => {
+                    match ready!(this.restart.poll(context, || this.manager.clone().start())) {
+                        Ok(start) => this.continue_from(start),
+                        Err(error) => return this.end(error),
+                    }
+                    continue;
+                }
+            };
+            for update in &updates {
+                match update {
+                    Update::Add { key, .. } => this.known.insert(key.clone()),
+                    Update::Delete { key } => this.known.remove(key),
+                };
+            }
+            if !updates.is_empty() {
+                return Poll::Ready(Some(Ok(updates)));
+            }
+        }
+        Poll::Ready(None)
     }
 }
 

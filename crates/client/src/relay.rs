@@ -4,7 +4,9 @@
 //! it stands for. It passes messages on as bytes, without decoding them.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use api::Status;
 use api::service::Rpc;
@@ -105,6 +107,14 @@ impl Stream {
     /// Returns the next response, or `None` after the last. If the future is dropped, no response is lost.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         Ok(self.responses.next().await?.map(|Encoded(bytes)| bytes))
+    }
+}
+
+impl futures_core::Stream for Stream {
+    type Item = Result<Bytes, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.responses.poll_next(context).map_ok(|Encoded(bytes)| bytes)
     }
 }
 

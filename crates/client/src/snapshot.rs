@@ -1,11 +1,15 @@
 //! Snapshots of a member's database, as a stream or saved to a file.
 
 use std::fs::{self, File, OpenOptions};
+use std::future::poll_fn;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 
 use api::etcdserverpb::{ResponseHeader, SnapshotRequest, SnapshotResponse};
 use bytes::Bytes;
+use futures_core::Stream;
 use platform::{CreateMode as _, Disk as _, OsDisk, WriteBehind};
 use sha2::{Digest as _, Sha256};
 
@@ -125,10 +129,18 @@ impl Snapshot {
     /// # Errors
     /// If the stream breaks. What has arrived is then not a valid snapshot.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await.transpose()
+    }
+}
+
+impl Stream for Snapshot {
+    type Item = Result<Bytes>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if let Some(first) = self.first.take() {
-            return Ok(Some(first));
+            return Poll::Ready(Some(Ok(first)));
         }
-        Ok(self.responses.next().await?.map(|response| response.blob))
+        self.responses.poll_next(context).map_err(Error::from).map_ok(|response| response.blob)
     }
 }
 

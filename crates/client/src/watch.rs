@@ -8,10 +8,11 @@
 mod queue;
 mod watches;
 
-use std::future::IntoFuture;
+use std::future::{IntoFuture, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use api::Code;
@@ -19,6 +20,7 @@ use api::Status;
 use api::etcdserverpb::watch_create_request::FilterType;
 use api::etcdserverpb::{self as pb, WatchCreateRequest, WatchRequest};
 use bytes::Bytes;
+use futures_core::Stream;
 use tokio::sync::mpsc;
 use tracing::debug;
 
@@ -160,10 +162,11 @@ impl Watch {
         let queue = Arc::new(Queue::new(key, self.created_notify, self.client.unread_bytes()));
         let commands = self.client.watch_stream();
         let create = Command::Create(Arc::clone(&queue), self.request);
-        commands.send(create).map_err(|_| stopped())?;
+        commands.send(create).map_err(|_| Error::stopped())?;
         let watcher = Watcher { queue, commands, prefix };
         let (caller, progress) = (self.client.caller(), Progress::default());
-        caller.within(self.client.options(), &progress, watcher.queue.created()).await?;
+        let created = poll_fn(|context| watcher.queue.poll_created(context));
+        caller.within(self.client.options(), &progress, created).await?;
         Ok(watcher)
     }
 }
@@ -190,18 +193,28 @@ impl Watcher {
     /// Returns the next response. An error is the last item. If the future is dropped, nothing is lost: the next call
     /// continues where it stopped.
     pub async fn next(&mut self) -> Option<Result<WatchResponse>> {
-        let Popped { response, has_room_again } = self.queue.pop().await?;
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
+    }
+}
+
+impl Stream for Watcher {
+    type Item = Result<WatchResponse>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Some(Popped { response, has_room_again }) = ready!(self.queue.poll_pop(context)) else {
+            return Poll::Ready(None);
+        };
         if has_room_again {
             // Sending fails only if the runtime is shutting down.
             let _ = self.commands.send(Command::Resume(self.queue.key()));
         }
-        Some(response.map(|mut response| {
+        Poll::Ready(Some(response.map(|mut response| {
             for event in &mut response.events {
                 let kvs = event.kv.iter_mut().chain(&mut event.prev_kv);
                 kvs.for_each(|kv| namespace::strip(&self.prefix, &mut kv.key));
             }
             response
-        }))
+        })))
     }
 }
 
@@ -234,10 +247,6 @@ impl WatchStream {
         let options = CallOptions { timeout: None, require_leader, token: None };
         self.0.commands(|commands| run(Arc::clone(caller), options, commands))
     }
-}
-
-fn stopped() -> Error {
-    Status::fixed(Code::Canceled, "the client is stopped").into()
 }
 
 /// Why a watch stream has ended.

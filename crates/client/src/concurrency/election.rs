@@ -1,7 +1,12 @@
 //! Elections of a leader.
 
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
+use futures_core::Stream;
 
 use super::Session;
 use super::attempt::Entered;
@@ -9,7 +14,8 @@ use super::key::{lease_name, revision, wait_event, wait_turn};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::op::{Compare, Comparison, Put, TxnResponse};
-use crate::watch::{KeyValue, Watcher};
+use crate::step::Step;
+use crate::watch::{Event, KeyValue, Watcher};
 use crate::{ResponseHeader, SortTarget};
 
 /// A candidate in an election. The candidate with the oldest key leads.
@@ -141,13 +147,7 @@ impl Election {
     /// Follows the leaders, and the values that they proclaim.
     #[must_use]
     pub fn observe(&self) -> Observer {
-        Observer {
-            client: self.session.client().clone(),
-            prefix: self.prefix.clone(),
-            leader: None,
-            heard: Vec::new(),
-            last: (Bytes::new(), 0),
-        }
+        Observer::with_prefix(self.session.client(), self.prefix.clone())
     }
 
     /// Returns the key with which this candidate leads, and the revision at which the key was created; `None` if it
@@ -164,13 +164,15 @@ impl Election {
     }
 }
 
-/// The leaders of an election, one after the other; made by [`Election::observe`].
+/// The leaders of an election, one after the other; made by [`Election::observe`] or [`Observer::new`].
 #[derive(Debug)]
 pub struct Observer {
     client: Client,
     prefix: String,
     /// The watch of the leader's key.
     leader: Option<Watcher>,
+    /// Finds the leader while there is no such watch.
+    search: Step<(KeyValue, Watcher)>,
     /// The values to return next, in reverse order.
     heard: Vec<KeyValue>,
     /// The key that was last returned or is about to be, and its revision.
@@ -178,6 +180,23 @@ pub struct Observer {
 }
 
 impl Observer {
+    /// Follows the election of this name, for a program that is no candidate and so needs no session.
+    #[must_use]
+    pub fn new(client: &Client, prefix: &str) -> Self {
+        Self::with_prefix(client, format!("{prefix}/"))
+    }
+
+    fn with_prefix(client: &Client, prefix: String) -> Self {
+        Self {
+            client: client.clone(),
+            prefix,
+            leader: None,
+            search: Step::default(),
+            heard: Vec::new(),
+            last: (Bytes::new(), 0),
+        }
+    }
+
     /// Returns the next leader, or the next value that a leader proclaims. Leaders that led only for a short time may
     /// be left out, but never the last one. This continues when connections break, members restart or the history is
     /// compacted.
@@ -187,63 +206,84 @@ impl Observer {
     /// # Errors
     /// If a call fails. The next call begins anew.
     pub async fn next(&mut self) -> Result<KeyValue> {
+        self.search.cancel();
+        poll_fn(|context| self.poll_leader(context)).await
+    }
+
+    fn poll_leader(&mut self, context: &mut Context<'_>) -> Poll<Result<KeyValue>> {
         loop {
             if let Some(kv) = self.heard.pop() {
-                return Ok(kv);
+                return Poll::Ready(Ok(kv));
             }
             let Some(watcher) = &mut self.leader else {
-                self.find().await?;
+                let search = || find_leader(self.client.clone(), self.prefix.clone());
+                let (kv, watcher) = ready!(self.search.poll(context, search))?;
+                self.follow(kv, watcher);
                 continue;
             };
-            let events = match watcher.next().await {
-                Some(Ok(response)) => response.events,
+            match ready!(Pin::new(watcher).poll_next(context)) {
+                Some(Ok(response)) => self.handle_events(response.events),
                 // Only old events were compacted, so read the current leader again.
-                None | Some(Err(Error::Compacted { .. })) => {
-                    self.leader = None;
-                    continue;
-                }
+                None | Some(Err(Error::Compacted { .. })) => self.leader = None,
                 Some(Err(error)) => {
                     self.leader = None;
-                    return Err(error);
+                    return Poll::Ready(Err(error));
                 }
-            };
-            for event in events {
-                if event.r#type() == EventType::Delete {
-                    self.leader = None;
-                    break;
-                }
-                self.heard.extend(event.kv);
             }
-            if let Some(kv) = self.heard.last() {
-                self.last = (kv.key.clone(), kv.mod_revision);
-            }
-            self.heard.reverse();
         }
     }
 
-    /// Reads the current leader, or waits for the first candidate.
-    async fn find(&mut self) -> Result<()> {
-        let answer = self.client.get(self.prefix.as_str()).first_by(SortTarget::Create).await?;
-        let mut since = revision(answer.header.as_ref());
-        let kv = match answer.kvs.into_iter().next() {
-            Some(kv) => kv,
-            None => {
-                let watch = self.client.watch(self.prefix.as_str()).prefix();
-                let watch = watch.start_revision(since.saturating_add(1));
-                let Some(event) = wait_event(watch, EventType::Put).await? else { return Ok(()) };
-                let kv = event.kv.ok_or(Error::Unexpected("an event without a key"))?;
-                since = kv.mod_revision;
-                kv
-            }
-        };
-        let watch = self.client.watch(kv.key.clone()).start_revision(since.saturating_add(1));
-        self.leader = Some(watch.await?);
+    fn follow(&mut self, kv: KeyValue, watcher: Watcher) {
+        self.leader = Some(watcher);
         // The leader may have been returned already, before the watch had to begin anew.
         let found = (kv.key.clone(), kv.mod_revision);
         if self.last != found {
             self.last = found;
             self.heard.push(kv);
         }
-        Ok(())
+    }
+
+    fn handle_events(&mut self, events: Vec<Event>) {
+        for event in events {
+            if event.r#type() == EventType::Delete {
+                self.leader = None;
+                break;
+            }
+            self.heard.extend(event.kv);
+        }
+        if let Some(kv) = self.heard.last() {
+            self.last = (kv.key.clone(), kv.mod_revision);
+        }
+        self.heard.reverse();
+    }
+}
+
+/// The stream never ends: after an error, it begins anew.
+impl Stream for Observer {
+    type Item = Result<KeyValue>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll_leader(context).map(Some)
+    }
+}
+
+/// Reads the current leader, or waits for the first candidate. Returns its key, and a watch of that key.
+async fn find_leader(client: Client, prefix: String) -> Result<(KeyValue, Watcher)> {
+    loop {
+        let answer = client.get(prefix.as_str()).first_by(SortTarget::Create).await?;
+        let mut since = revision(answer.header.as_ref());
+        let kv = match answer.kvs.into_iter().next() {
+            Some(kv) => kv,
+            None => {
+                let watch = client.watch(prefix.as_str()).prefix();
+                let watch = watch.start_revision(since.saturating_add(1));
+                let Some(event) = wait_event(watch, EventType::Put).await? else { continue };
+                let kv = event.kv.ok_or(Error::Unexpected("an event without a key"))?;
+                since = kv.mod_revision;
+                kv
+            }
+        };
+        let watcher = client.watch(kv.key.clone()).start_revision(since.saturating_add(1)).await?;
+        return Ok((kv, watcher));
     }
 }

@@ -3,8 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-use tokio::sync::Notify;
+use std::task::{Context, Poll, Waker};
 
 use super::WatchResponse;
 use crate::error::{Error, Result};
@@ -25,7 +24,6 @@ const EVENT_BYTES: usize = 128;
 pub(crate) struct Queue {
     key: u64,
     state: Mutex<State>,
-    wake: Notify,
     created_notify: bool,
     /// The bytes in all queues of the client.
     all_bytes: Arc<AtomicUsize>,
@@ -41,6 +39,8 @@ struct State {
     /// The error that ends the watch, until it is taken. Then `is_over` is set.
     end: Option<Error>,
     is_over: bool,
+    /// The waker of the owner, while it waits.
+    waker: Option<Waker>,
 }
 
 /// The next item of a queue.
@@ -53,7 +53,7 @@ pub(crate) struct Popped {
 
 impl Queue {
     pub(crate) fn new(key: u64, created_notify: bool, all_bytes: Arc<AtomicUsize>) -> Self {
-        Self { key, state: Mutex::default(), wake: Notify::new(), created_notify, all_bytes }
+        Self { key, state: Mutex::default(), created_notify, all_bytes }
     }
 
     /// Identifies the watcher on its stream. Later watchers have higher keys.
@@ -73,7 +73,7 @@ impl Queue {
             if self.created_notify {
                 state.responses.push_back((response, 0));
             }
-            self.wake.notify_one();
+            wake_owner(state);
         }
     }
 
@@ -85,8 +85,9 @@ impl Queue {
         state.bytes += bytes;
         let all_bytes = self.all_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         state.is_paused = state.bytes > QUEUE_BYTES_MAX && all_bytes > ALL_BYTES_MAX;
-        self.wake.notify_one();
-        !state.is_paused
+        let has_room = !state.is_paused;
+        wake_owner(state);
+        has_room
     }
 
     /// Whether the watcher is cancelled on the server until there is room.
@@ -100,50 +101,51 @@ impl Queue {
         if !state.is_over && state.end.is_none() {
             state.end = Some(error);
         }
-        self.wake.notify_one();
+        wake_owner(state);
     }
 
-    /// Waits until the server has created the watcher.
-    pub(crate) async fn created(&self) -> Result<()> {
-        loop {
-            {
-                let mut state = self.state();
-                if state.is_created {
-                    // The notification may have been for a response, so pass it on to the next reader.
-                    self.wake.notify_one();
-                    return Ok(());
-                }
-                if let Some(error) = state.end.take() {
-                    state.is_over = true;
-                    return Err(error);
-                }
-            }
-            self.wake.notified().await;
+    /// Ready when the server has created the watcher.
+    pub(crate) fn poll_created(&self, context: &Context<'_>) -> Poll<Result<()>> {
+        let mut state = self.state();
+        if state.is_created {
+            return Poll::Ready(Ok(()));
         }
+        if let Some(error) = state.end.take() {
+            state.is_over = true;
+            return Poll::Ready(Err(error));
+        }
+        state.waker = Some(context.waker().clone());
+        Poll::Pending
     }
 
-    /// Waits for the next response. Returns `None` after the last.
-    pub(crate) async fn pop(&self) -> Option<Popped> {
-        loop {
-            {
-                let mut state = self.state();
-                if let Some((response, bytes)) = state.responses.pop_front() {
-                    state.bytes -= bytes;
-                    self.all_bytes.fetch_sub(bytes, Ordering::Relaxed);
-                    let has_room_again = state.is_paused && state.bytes <= QUEUE_BYTES_MAX / 2;
-                    state.is_paused &= !has_room_again;
-                    return Some(Popped { response: Ok(response), has_room_again });
-                }
-                if let Some(error) = state.end.take() {
-                    state.is_over = true;
-                    return Some(Popped { response: Err(error), has_room_again: false });
-                }
-                if state.is_over {
-                    return None;
-                }
-            }
-            self.wake.notified().await;
+    /// Polls for the next response. `None` follows the last.
+    pub(crate) fn poll_pop(&self, context: &Context<'_>) -> Poll<Option<Popped>> {
+        let mut state = self.state();
+        if let Some((response, bytes)) = state.responses.pop_front() {
+            state.bytes -= bytes;
+            self.all_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            let has_room_again = state.is_paused && state.bytes <= QUEUE_BYTES_MAX / 2;
+            state.is_paused &= !has_room_again;
+            return Poll::Ready(Some(Popped { response: Ok(response), has_room_again }));
         }
+        if let Some(error) = state.end.take() {
+            state.is_over = true;
+            return Poll::Ready(Some(Popped { response: Err(error), has_room_again: false }));
+        }
+        if state.is_over {
+            return Poll::Ready(None);
+        }
+        state.waker = Some(context.waker().clone());
+        Poll::Pending
+    }
+}
+
+/// Releases the lock, and wakes the owner of the watcher if it waits.
+fn wake_owner(mut state: MutexGuard<'_, State>) {
+    let waker = state.waker.take();
+    drop(state);
+    if let Some(waker) = waker {
+        waker.wake();
     }
 }
 

@@ -13,6 +13,7 @@ mod limits;
 mod listener;
 mod operator;
 mod security;
+mod streams;
 mod support;
 mod users;
 mod watch;

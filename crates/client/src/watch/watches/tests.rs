@@ -1,5 +1,6 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
@@ -77,15 +78,9 @@ impl Played {
 
     /// Records what the owners of the watchers receive.
     fn deliveries(&mut self) {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+        let context = Context::from_waker(Waker::noop());
         for (number, queue) in self.queues.iter().enumerate() {
-            while let Some(Some(popped)) = runtime.block_on(async {
-                tokio::select! {
-                    biased;
-                    popped = queue.pop() => Some(popped),
-                    () = std::future::ready(()) => None,
-                }
-            }) {
+            while let Poll::Ready(Some(popped)) = queue.poll_pop(&context) {
                 let text = match popped.response {
                     Ok(response) if response.events.is_empty() => {
                         format!("progress {}", response.header.revision)
