@@ -9,8 +9,9 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::debug;
 
-use crate::channel::{Channel, ConnectError, ConnectionOptions};
+use crate::channel::{Channel, ConnectionOptions};
 use crate::config::ReconnectWait;
+use crate::connect_error::{ConnectError, Unconnected};
 use crate::endpoint::{Scheme, Target};
 use crate::error::Result;
 use crate::jitter::jitter;
@@ -53,7 +54,7 @@ struct Table {
     slots: Vec<Slot>,
     /// The index at which the search for the next connection begins.
     next: usize,
-    last_error: Option<String>,
+    last_error: Option<ConnectError>,
 }
 
 /// An endpoint, and the task that keeps it connected.
@@ -145,14 +146,13 @@ impl Balancer {
         }
     }
 
-    /// Why the last attempt to connect failed; `None` if an endpoint is connected.
-    pub(crate) fn connection_error(&self) -> Option<String> {
+    /// Why no endpoint is connected; `None` if one is.
+    pub(crate) fn unconnected(&self) -> Option<Unconnected> {
         let mut table = self.shared.table();
         if table.next_channel().is_some() {
             return None;
         }
-        let reason = table.last_error.clone();
-        Some(reason.unwrap_or_else(|| format!("{}: no connection yet", table.names())))
+        Some(table.why_unconnected())
     }
 
     /// Whether any endpoint was ever connected.
@@ -162,14 +162,14 @@ impl Balancer {
 
     /// Waits until no server can be used by this client, or until `timeout` is over, and returns the reason.
     /// Never returns if an endpoint was connected before that.
-    pub(crate) async fn never_connected(&self, timeout: Duration) -> String {
+    pub(crate) async fn never_connected(&self, timeout: Duration) -> Unconnected {
         let mut connectivity = self.shared.connectivity.subscribe();
         let first = connectivity.wait_for(|now| now.connections > 0 || now.is_refused);
         let first = dial::timeout_awake(timeout, first).await;
         if first.is_ok_and(|now| now.is_ok_and(|now| now.connections > 0)) {
             std::future::pending::<()>().await;
         }
-        self.connection_error().unwrap_or_default()
+        self.shared.table().why_unconnected()
     }
 }
 
@@ -180,9 +180,12 @@ impl Shared {
 }
 
 impl Table {
-    fn names(&self) -> String {
+    fn why_unconnected(&self) -> Unconnected {
+        if let Some(error) = &self.last_error {
+            return Unconnected::Failed(error.clone());
+        }
         let names: Vec<&str> = self.slots.iter().map(|slot| slot.endpoint.as_str()).collect();
-        names.join(", ")
+        Unconnected::Connecting(names.join(", "))
     }
 
     fn next_channel(&mut self) -> Option<Channel> {
@@ -207,10 +210,10 @@ impl Table {
 
     /// Records a failed attempt to connect. Returns whether waiting is useless for all endpoints now.
     fn on_connect_failure(&mut self, endpoint: &str, failure: ConnectError) -> bool {
-        self.last_error = Some(failure.reason);
         if let Some(slot) = self.slots.iter_mut().find(|slot| slot.endpoint == endpoint) {
-            slot.is_refused = failure.is_permanent;
+            slot.is_refused = failure.is_permanent();
         }
+        self.last_error = Some(failure);
         self.slots.iter().all(|slot| slot.is_refused)
     }
 }
@@ -241,7 +244,7 @@ async fn keep_connected(
                 debug!(endpoint, "connection closed");
             }
             Err(failure) => {
-                debug!(endpoint, reason = failure.reason, "connection failed");
+                debug!(endpoint, reason = failure.to_string(), "connection failed");
                 let Some(balancer) = shared.upgrade() else { return };
                 let is_refused = balancer.table().on_connect_failure(&endpoint, failure);
                 balancer.connectivity.send_if_modified(|now| {

@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use crate::balancer::Balancer;
 use crate::channel::{ConnectionOptions, Failure, Metadata, ResponseStream};
 use crate::config::Config;
+use crate::connect_error::{ConnectError, Unconnected};
 use crate::endpoint::Scheme;
 use crate::error::{Error, Result};
 use crate::jitter::jitter;
@@ -143,6 +144,9 @@ pub(crate) struct Caller {
     config: Config,
     identity: Arc<Identity>,
     security: Security,
+    /// The failure to connect behind the last call that timed out or found no endpoint. Callers that are made from this
+    /// one share it. Behind a lock, since calls end on any thread.
+    last_connect_error: Arc<Mutex<Option<ConnectError>>>,
 }
 
 impl Caller {
@@ -152,7 +156,7 @@ impl Caller {
         let identity = Arc::new(Identity::new(config.credentials.take()));
         let security = Security::new(config.tls.as_ref())?;
         let endpoints = std::mem::take(&mut config.endpoints);
-        Self::with(config, &endpoints, identity, security)
+        Self::with(config, &endpoints, identity, security, Arc::default())
     }
 
     fn with(
@@ -160,27 +164,50 @@ impl Caller {
         endpoints: &[String],
         identity: Arc<Identity>,
         security: Security,
+        last_connect_error: Arc<Mutex<Option<ConnectError>>>,
     ) -> Result<Self> {
         let options = ConnectionOptions {
+            connect_timeout: config.connect_timeout,
             keep_alive: config.keep_alive,
             keep_alive_while_idle: config.keep_alive_while_idle,
             send_bytes_max: config.send_bytes_max,
             receive_bytes_max: config.receive_bytes_max,
         };
         let balancer = Balancer::new(endpoints, options, security.clone(), config.reconnect_wait)?;
-        Ok(Self { balancer, config, identity, security })
+        Ok(Self { balancer, config, identity, security, last_connect_error })
     }
 
     /// Returns a caller with the same settings and identity for a single endpoint.
     pub(crate) fn alone(&self, endpoint: &str) -> Result<Self> {
-        let (identity, security) = (Arc::clone(&self.identity), self.security.clone());
-        Self::with(self.config.clone(), &[endpoint.to_owned()], identity, security)
+        self.for_endpoints(&[endpoint.to_owned()])
     }
 
     /// Returns a caller with the same settings, identity and endpoints, but with connections of its own.
     pub(crate) fn with_own_connections(&self) -> Result<Self> {
-        let (identity, security) = (Arc::clone(&self.identity), self.security.clone());
-        Self::with(self.config.clone(), &self.balancer.endpoints(), identity, security)
+        self.for_endpoints(&self.balancer.endpoints())
+    }
+
+    fn for_endpoints(&self, endpoints: &[String]) -> Result<Self> {
+        Self::with(
+            self.config.clone(),
+            endpoints,
+            Arc::clone(&self.identity),
+            self.security.clone(),
+            Arc::clone(&self.last_connect_error),
+        )
+    }
+
+    pub(crate) fn connect_timeout(&self) -> Duration {
+        self.config.connect_timeout
+    }
+
+    pub(crate) fn last_connect_error(&self) -> Option<ConnectError> {
+        self.last_connect_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Records the cause of a call that has timed out or found no endpoint.
+    pub(crate) fn set_connect_error(&self, error: Option<&ConnectError>) {
+        *self.last_connect_error.lock().unwrap_or_else(PoisonError::into_inner) = error.cloned();
     }
 
     /// Whether connections to an endpoint use TLS.
@@ -236,12 +263,19 @@ impl Caller {
         match (options.timeout, self.config.first_connection_timeout) {
             (Some(timeout), _) => {
                 let result = tokio::time::timeout(timeout, work).await;
-                result.unwrap_or_else(|_| Err(progress.timed_out(self.balancer.connection_error())))
+                result.unwrap_or_else(|_| {
+                    let why = self.balancer.unconnected();
+                    self.set_connect_error(why.as_ref().and_then(Unconnected::failure));
+                    Err(progress.timed_out(why.map(|why| why.to_string())))
+                })
             }
             (None, Some(timeout)) if !self.balancer.was_connected() => tokio::select! {
                 biased;
                 result = work => result,
-                reason = self.balancer.never_connected(timeout) => Err(Error::unreachable(&reason)),
+                why = self.balancer.never_connected(timeout) => {
+                    self.set_connect_error(why.failure());
+                    Err(Error::unreachable(&why))
+                }
             },
             (None, _) => work.await,
         }

@@ -29,19 +29,19 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
 use crate::config::KeepAlive;
+use crate::connect_error::{ConnectError, ConnectErrorKind, ConnectFailure};
 use crate::endpoint::Target;
 use crate::message::{RequestMessage, ResponseMessage};
 use fields::Fields;
 
 pub(crate) use fields::{Metadata, USER_AGENT};
-pub(crate) use socket::{ConnectError, Socket};
-
-/// How long it may take to connect, until the server's HTTP/2 SETTINGS have arrived (grpc-go's minimum).
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) use socket::Socket;
 
 /// The settings of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionOptions {
+    /// How long it may take to connect, until the server's HTTP/2 SETTINGS have arrived.
+    pub(crate) connect_timeout: Duration,
     pub(crate) keep_alive: Option<KeepAlive>,
     pub(crate) keep_alive_while_idle: bool,
     pub(crate) send_bytes_max: usize,
@@ -146,18 +146,13 @@ impl Channel {
         tls: Option<&Connector>,
         options: ConnectionOptions,
     ) -> Result<Self, ConnectError> {
-        if let Target::Nowhere(address, why) = target {
-            let address =
-                if address.is_empty() { String::new() } else { format!("address {address}: ") };
-            return Err(ConnectError::temporary(format!("{address}{why}")));
+        if let Target::Nowhere(_, why) = target {
+            return Err(ConnectFailure::temporary(ConnectErrorKind::InvalidAddress, why).at(target));
         }
-        dial::timeout_awake(CONNECT_TIMEOUT, Box::pin(driver::open(target, tls, options)))
+        dial::timeout_awake(options.connect_timeout, Box::pin(driver::open(target, tls, options)))
             .await
-            .unwrap_or_else(|_| Err(ConnectError::temporary("timed out")))
-            .map_err(|ConnectError { reason, is_permanent }| {
-                let reason = format!("{}: {reason}", target.shown());
-                ConnectError { reason, is_permanent }
-            })
+            .unwrap_or_else(|_| Err(ConnectFailure::timed_out()))
+            .map_err(|failure| failure.at(target))
     }
 
     /// Whether the connection takes no further calls.

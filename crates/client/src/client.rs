@@ -12,6 +12,7 @@ use tracing::{debug, info};
 use crate::call::{CallOptions, Caller, Method, Progress};
 use crate::concurrency::SessionKeysByLease;
 use crate::config::Config;
+use crate::connect_error::ConnectError;
 use crate::error::{Error, Result};
 use crate::lease::KeepAlives;
 use crate::message::{RequestMessage, ResponseMessage};
@@ -179,6 +180,27 @@ impl Client {
     #[must_use]
     pub fn endpoints(&self) -> Vec<String> {
         self.shared.caller.balancer.endpoints()
+    }
+
+    /// The failure to connect behind the last [`Error::Unreachable`] or [`Error::DeadlineExceeded`] of this client, or of a
+    /// handle that was made from it. `None` if there was no such error, or the last one had another cause, such as a slow
+    /// server.
+    ///
+    /// ```
+    /// # async fn example(client: client::Client) {
+    /// use client::ConnectErrorKind;
+    ///
+    /// if let Err(client::Error::Unreachable { .. }) = client.get("key").await
+    ///     && let Some(cause) = client.last_connect_error()
+    ///     && cause.kind() == ConnectErrorKind::Lookup
+    /// {
+    ///     println!("{} is not in DNS yet", cause.address());
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn last_connect_error(&self) -> Option<ConnectError> {
+        self.caller().last_connect_error()
     }
 
     /// Replaces the endpoints, for all clones.

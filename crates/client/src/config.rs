@@ -14,6 +14,9 @@ pub const SEND_BYTES_MAX: usize = 2 << 20;
 /// The default limit for responses, in bytes. It is 2 GiB, since a range may be large.
 pub const RECEIVE_BYTES_MAX: usize = i32::MAX as usize;
 
+/// The default for how long an attempt to connect may take (grpc-go's minimum).
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// The default for the maximum number of attempts of a call.
 const ATTEMPTS_MAX: u32 = 100;
 
@@ -55,6 +58,7 @@ pub(crate) struct ReconnectWait {
 pub struct Config {
     pub(crate) endpoints: Vec<String>,
     pub(crate) dial_timeout: Option<Duration>,
+    pub(crate) connect_timeout: Duration,
     pub(crate) timeout: Option<Duration>,
     pub(crate) first_connection_timeout: Option<Duration>,
     pub(crate) keep_alive: Option<KeepAlive>,
@@ -78,6 +82,7 @@ impl Config {
         Self {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
             dial_timeout: None,
+            connect_timeout: CONNECT_TIMEOUT,
             timeout: None,
             first_connection_timeout: None,
             keep_alive: None,
@@ -102,6 +107,14 @@ impl Config {
     #[must_use]
     pub fn dial_timeout(mut self, timeout: Duration) -> Self {
         self.dial_timeout = Some(timeout);
+        self
+    }
+
+    /// Sets how long one attempt to connect to an endpoint may take, from the lookup of its name to the server's first
+    /// message; 20 seconds by default. After a failed attempt the client tries again, and calls keep waiting.
+    #[must_use]
+    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
+        self.connect_timeout = timeout;
         self
     }
 
@@ -159,7 +172,7 @@ impl Config {
         self
     }
 
-    /// KeyUse a token that was obtained elsewhere, such as a JWT. The client never replaces it.
+    /// Uses a token that was obtained elsewhere, such as a JWT. The client never replaces it.
     #[must_use]
     pub fn token(mut self, token: impl Into<String>) -> Self {
         self.credentials = Some(Credentials::Token(token.into().into()));

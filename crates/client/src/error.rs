@@ -6,6 +6,7 @@ use std::sync::Arc;
 use api::{Code, Status};
 
 use crate::channel::Failure;
+use crate::connect_error::{ConnectError, GENERAL_ADVICE, Unconnected};
 
 /// A result of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -218,10 +219,11 @@ impl Error {
         Self::DeadlineExceeded { connection: reason.map(|reason| reason + end) }
     }
 
-    /// The error of a call while no endpoint was ever connected, for the reason of the last failure. The advice is part
-    /// of the field, since a `main` that returns an error prints its fields.
-    pub(crate) fn unreachable(reason: &str) -> Self {
-        Self::Unreachable { reason: format!("{reason}. {}", advice(reason)) }
+    /// The error of a call while no endpoint was ever connected. The advice is part of the field, since a `main` that
+    /// returns an error prints its fields.
+    pub(crate) fn unreachable(why: &Unconnected) -> Self {
+        let advice = why.failure().map_or(GENERAL_ADVICE, ConnectError::advice);
+        Self::Unreachable { reason: format!("{why}. {advice}") }
     }
 
     /// Converts the error of a preparation, such as a login, into that of the call that needed it. That call was not
@@ -251,35 +253,6 @@ impl Error {
 
 fn after_colon(reason: Option<&str>) -> String {
     reason.map_or_else(String::new, |reason| format!(": {reason}"))
-}
-
-/// Advice for the user if no endpoint can be reached for this reason.
-fn advice(reason: &str) -> &'static str {
-    const KNOWN: [(&str, &str); 9] = [
-        ("wants TLS", "Use https:// in front of its address"),
-        (
-            "look like a TLS handshake",
-            "The server has no TLS there: use http:// in front of its address",
-        ),
-        (
-            "handshake failed: EOF",
-            "Does the server use TLS on this port? If not, use http:// in front of its address",
-        ),
-        (
-            "unknown authority",
-            "Give the client the CA bundle that the server's certificate was signed with",
-        ),
-        (
-            "has expired or is not yet valid",
-            "Check the server's certificate and the clocks of both machines",
-        ),
-        ("certificate is ", "Use a name of the server that is in its certificate"),
-        ("certificate required", "Give the client a certificate and its key"),
-        ("remote error: tls", "The server rejects the client's certificate: its log says why"),
-        ("HTTP", "Is this the port for clients of an etcd server?"),
-    ];
-    let known = KNOWN.iter().find(|(text, _)| reason.contains(text));
-    known.map_or("Is the server running, and is this its address?", |(_, advice)| advice)
 }
 
 /// The message that clientv3 has for an error. It does not know some of the server's errors, and shows them as gRPC

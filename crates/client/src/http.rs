@@ -2,6 +2,7 @@
 
 use std::error::Error as StdError;
 use std::pin::pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
@@ -10,8 +11,10 @@ use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
-use crate::channel::{self, CONNECT_TIMEOUT, Socket};
+use crate::channel::{self, Socket};
 use crate::client::Client;
+use crate::config::CONNECT_TIMEOUT;
+use crate::connect_error::{ConnectError, ConnectFailure, Unconnected};
 use crate::endpoint::{Scheme, Target};
 use crate::error::{Error, Result};
 use crate::secret::Secret;
@@ -57,7 +60,10 @@ impl Client {
         // Boxed, since a TLS handshake and a login would make the future of every caller large.
         let work = Box::pin(self.http_with_login(endpoint, path, json_body));
         match self.options().timeout {
-            Some(limit) => timeout(limit, work).await.map_err(|_| Error::timed_out(None, true))?,
+            Some(limit) => timeout(limit, work).await.map_err(|_| {
+                self.caller().set_connect_error(None);
+                Error::timed_out(None, true)
+            })?,
             None => work.await,
         }
     }
@@ -76,7 +82,9 @@ impl Client {
         let mut is_repeated = false;
         loop {
             let request = request(&target, path, json_body, token.as_ref())?;
-            let response = send(&target, tls.as_ref(), request).await?;
+            let socket = connect(&target, tls.as_ref(), caller.connect_timeout()).await;
+            let socket = socket.inspect_err(|error| caller.set_connect_error(Some(error)));
+            let response = send(socket, request).await?;
             if response.status != StatusCode::UNAUTHORIZED.as_u16() || is_repeated {
                 return Ok(response);
             }
@@ -102,16 +110,16 @@ pub async fn http_get(endpoint: &str, path: &str, tls: &Tls) -> Result<HttpRespo
     let target = Target::parse(endpoint)?;
     let tls = (Scheme::of(endpoint) == Scheme::Tls).then(|| tls.http_connector()).transpose()?;
     let request = request(&target, path, None, None)?;
-    Box::pin(send(&target, tls.as_ref(), request)).await
+    let socket = connect(&target, tls.as_ref(), CONNECT_TIMEOUT).await;
+    Box::pin(send(socket, request)).await
 }
 
-/// Sends a request on a new connection.
+/// Sends a request on a new connection, if there is one.
 async fn send(
-    target: &Target,
-    tls: Option<&tls::Connector>,
+    socket: Result<Socket, ConnectError>,
     request: Request<Full<Bytes>>,
 ) -> Result<HttpResponse> {
-    let socket = connect(target, tls).await?;
+    let socket = socket.map_err(|error| Error::unreachable(&Unconnected::Failed(error)))?;
     exchange(socket, request).await.map_err(|error| failure(&*error))
 }
 
@@ -143,14 +151,15 @@ fn request(
         .map_err(|error| invalid(&error.to_string()))
 }
 
-async fn connect(target: &Target, tls: Option<&tls::Connector>) -> Result<Socket> {
-    let reason =
-        match dial::timeout_awake(CONNECT_TIMEOUT, Box::pin(Socket::connect(target, tls))).await {
-            Ok(Ok(socket)) => return Ok(socket),
-            Ok(Err(error)) => error.reason,
-            Err(_) => "timed out".to_owned(),
-        };
-    Err(Error::unreachable(&format!("{}: {reason}", target.shown())))
+async fn connect(
+    target: &Target,
+    tls: Option<&tls::Connector>,
+    limit: Duration,
+) -> Result<Socket, ConnectError> {
+    let socket = dial::timeout_awake(limit, Box::pin(Socket::connect(target, tls, limit))).await;
+    socket
+        .unwrap_or_else(|_| Err(ConnectFailure::timed_out()))
+        .map_err(|failure| failure.at(target))
 }
 
 /// Sends the request and reads the whole response.

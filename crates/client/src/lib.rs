@@ -79,6 +79,8 @@
 //! - A client with a [user name and password](Config::user) logs in again when its token is no longer valid, even while
 //!   calls, watches and lease renewals are in progress.
 //!
+//! If a call fails because no endpoint is connected, [`Client::last_connect_error`] has the cause as a value.
+//!
 //! # Streams
 //!
 //! Each type with a method `next`, such as [`Watcher`], [`LeaseKeepAlive`] and [`Observer`](concurrency::Observer), is also
@@ -100,6 +102,7 @@ mod client;
 pub mod cluster;
 pub mod concurrency;
 mod config;
+mod connect_error;
 mod endpoint;
 mod error;
 mod http;
@@ -134,6 +137,7 @@ pub use api::etcdserverpb::response_op;
 
 pub use client::Client;
 pub use config::{Config, RECEIVE_BYTES_MAX, SEND_BYTES_MAX};
+pub use connect_error::{ConnectError, ConnectErrorKind};
 pub use error::{Error, Result};
 pub use http::{HttpResponse, http_get};
 pub use kv::RangeStream;
@@ -144,6 +148,7 @@ pub use op::{
 };
 pub use security::Tls;
 pub use snapshot::{SavedSnapshot, Snapshot, SnapshotProgress};
+pub use tls::Failure as TlsFailure;
 pub use watch::{Event, EventType, KeyValue, Watch, WatchResponse, Watcher};
 
 /// The version of etcd's API that the client reports to servers with each request.

@@ -131,7 +131,7 @@ pub fn status(error: Error) -> Status {
 /// Why the client is connected to none of its endpoints; `None` if it is connected.
 #[must_use]
 pub fn connection_error(client: &Client) -> Option<String> {
-    client.caller().balancer.connection_error()
+    client.caller().balancer.unconnected().map(|why| why.to_string())
 }
 
 /// Connects to an endpoint for a protocol other than gRPC, with `tls` if the client would encrypt the connection.
@@ -145,8 +145,12 @@ pub async fn connect(
     let target = Target::parse(endpoint).map_err(io::Error::other)?;
     let connector = client.caller().is_secure(endpoint).then(|| tls::Connector::new(tls, &[]));
     let connector = connector.transpose().map_err(io::Error::other)?;
-    let socket = Socket::connect(&target, connector.as_ref()).await;
-    Ok((socket.map_err(|error| io::Error::other(error.reason))?, target.authority().to_owned()))
+    let socket =
+        Socket::connect(&target, connector.as_ref(), client.caller().connect_timeout()).await;
+    Ok((
+        socket.map_err(|error| io::Error::other(error.to_string()))?,
+        target.authority().to_owned(),
+    ))
 }
 
 /// Any message, in its encoded form.

@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use api::page::PeerPage;
+use client::{ConnectError, ConnectErrorKind, TlsFailure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Builder;
 use tokio::time::timeout;
@@ -18,23 +19,19 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Number of endpoints that are probed; the first few are enough to find the problem.
 const PROBED_MAX: usize = 3;
 
-/// Parts of error texts or of their reasons, and the hints for them.
+/// Parts of etcd's error texts, and the hints for them.
 #[rustfmt::skip]
-const KNOWN: [(&str, &str); 13] = [
+const KNOWN: [(&str, &str); 6] = [
     ("database space exceeded", "the quota is used up: `etcdctl compaction REVISION`, `etcdctl defrag`, then `etcdctl alarm disarm`"),
     ("user name is empty", "authentication is on: give --user NAME[:PASSWORD]"),
     ("permission denied", "`etcdctl user get NAME` and `etcdctl role get ROLE` show the permissions"),
     ("no leader", "`etcdctl endpoint status --cluster` shows which members are up; a majority is required"),
     ("revision has been compacted", "older revisions are gone: `etcdctl get KEY -w fields` shows the current one"),
     ("no available endpoints", "name one with --endpoints, such as 127.0.0.1:2379"),
-    ("look like a TLS handshake", "the server speaks no TLS there: --endpoints http://HOST:PORT, without --cacert, --cert and --key"),
-    ("unknown authority", "give the CA bundle that the server's certificate was signed with: --cacert FILE"),
-    ("has expired or is not yet valid", "the server's certificate is not valid now: check it and the clocks of both machines"),
-    ("failed to verify certificate", "the certificate is for other names: use one of them in --endpoints"),
-    ("certificate required", "the server wants a certificate: --cert FILE --key FILE"),
-    ("no application protocol", "the server has no gRPC there: is it the port for clients, that of --listen-client-urls, and not the one for peers?"),
-    ("remote error: tls", "the server rejects the certificate of --cert: its log says why"),
 ];
+
+/// Parts of the texts of Go and gRPC for a call that got no answer.
+const UNANSWERED: [&str; 4] = ["deadline exceeded", "connection", "Unavailable", "transport"];
 
 /// What a probe has found at an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,25 +47,28 @@ enum Found {
     Silence,
 }
 
-/// Writes the hint for an error, if standard error is a terminal.
-pub(crate) fn write(message: &str, reason: &str, peers: &[Peer]) {
+/// Writes the hint for an error, if standard error is a terminal. `reason` is what the message omits, and `cause` the last
+/// failure to connect.
+pub(crate) fn write(message: &str, reason: &str, cause: Option<&ConnectError>, peers: &[Peer]) {
     if !io::stderr().is_terminal() {
         return;
     }
-    for line in hints(message, reason, peers) {
+    for line in hints(message, reason, cause, peers) {
         let line = Paint::stderr().on(Style::Faint, &format!("Hint: {line}"));
         output::stderr(&format!("{line}\n"));
     }
 }
 
-fn hints(message: &str, reason: &str, peers: &[Peer]) -> Vec<String> {
-    let known = KNOWN.iter().find(|(text, _)| message.contains(text) || reason.contains(text));
-    if let Some((_, hint)) = known {
-        return vec![(*hint).to_owned()];
+fn hints(message: &str, reason: &str, cause: Option<&ConnectError>, peers: &[Peer]) -> Vec<String> {
+    let quotes = |text: &str| message.contains(text) || reason.contains(text);
+    // A command may go on after a failure to connect, and end with another error.
+    let cause = cause.filter(|cause| quotes(&cause.to_string()));
+    let known = KNOWN.iter().find(|(text, _)| quotes(text)).map(|(_, hint)| *hint);
+    if let Some(hint) = known.or_else(|| tls_hint(cause?.tls_failure()?)) {
+        return vec![hint.to_owned()];
     }
-    let is_unreachable =
-        ["deadline exceeded", "connection", "Unavailable", "transport", "wants TLS"];
-    if !is_unreachable.iter().any(|text| message.contains(text)) {
+    let wants_tls = cause.is_some_and(|cause| cause.kind() == ConnectErrorKind::WantsTls);
+    if !wants_tls && !UNANSWERED.iter().any(|text| message.contains(text)) {
         return Vec::new();
     }
     peers
@@ -77,6 +77,29 @@ fn hints(message: &str, reason: &str, peers: &[Peer]) -> Vec<String> {
         .filter(|peer| !peer.endpoint.starts_with("unix"))
         .map(look_at)
         .collect()
+}
+
+fn tls_hint(failure: TlsFailure) -> Option<&'static str> {
+    Some(match failure {
+        TlsFailure::NotTls => {
+            "the server speaks no TLS there: --endpoints http://HOST:PORT, without --cacert, --cert and --key"
+        }
+        TlsFailure::UnknownAuthority => {
+            "give the CA bundle that the server's certificate was signed with: --cacert FILE"
+        }
+        TlsFailure::Expired => {
+            "the server's certificate is not valid now: check it and the clocks of both machines"
+        }
+        TlsFailure::WrongHost | TlsFailure::InvalidCertificate => {
+            "the certificate is for other names: use one of them in --endpoints"
+        }
+        TlsFailure::CertificateRequired => "the server wants a certificate: --cert FILE --key FILE",
+        TlsFailure::NoApplicationProtocol => {
+            "the server has no gRPC there: is it the port for clients, that of --listen-client-urls, and not the one for peers?"
+        }
+        TlsFailure::Alert => "the server rejects the certificate of --cert: its log says why",
+        _ => return None,
+    })
 }
 
 /// Probes an endpoint, and says what is there.
@@ -166,9 +189,32 @@ mod tests {
     use super::{Found, Peer, hints, judge};
     use std::io::{Read, Write};
     use std::net::TcpListener;
+    use std::time::Duration;
+
+    use client::{Client, Config, ConnectError};
+    use tls::{Acceptor, Options};
 
     fn plain(endpoint: &str) -> [Peer; 1] {
         [Peer { endpoint: endpoint.to_owned(), speaks_tls: false }]
+    }
+
+    /// The failure of a client at a server whose certificate it does not trust.
+    #[tokio::main(flavor = "current_thread")]
+    async fn distrust() -> ConnectError {
+        let scratch = testkit::Scratch::new("hint");
+        let own = Options::self_signed(&scratch.join("tls"), &["127.0.0.1:1"], 1).expect("files");
+        let acceptor = Acceptor::new(&own, &["h2"]).expect("good files");
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let endpoint = format!("https://{}", listener.local_addr().expect("an address"));
+        tokio::spawn(async move {
+            while let Ok((socket, _)) = listener.accept().await {
+                let _ = acceptor.accept(socket).await;
+            }
+        });
+        let config = Config::new([endpoint]).first_connection_timeout(Duration::MAX);
+        let client = Client::connect(config).await.expect("a client");
+        client.get("k").await.expect_err("a stranger");
+        client.last_connect_error().expect("a cause")
     }
 
     #[test]
@@ -187,12 +233,14 @@ mod tests {
 
     #[test]
     fn errors_say_what_to_do() {
-        let full = hints("etcdserver: mvcc: database space exceeded", "", &[]);
+        let full = hints("etcdserver: mvcc: database space exceeded", "", None, &[]);
         assert!(full.iter().any(|hint| hint.contains("alarm disarm")), "{full:?}");
-        assert!(hints("key not found", "", &plain("127.0.0.1:1")).is_empty());
-        let why = "a:1: authentication handshake failed: tls: failed to verify certificate: x509: certificate signed by unknown authority";
-        let stranger = hints("context deadline exceeded", why, &plain("a:1"));
+        assert!(hints("key not found", "", None, &plain("127.0.0.1:1")).is_empty());
+        let cause = distrust();
+        let why = cause.to_string();
+        let stranger = hints("context deadline exceeded", &why, Some(&cause), &[]);
         assert!(stranger.len() == 1 && stranger[0].contains("--cacert"), "{stranger:?}");
+        assert!(hints("key not found", "", Some(&cause), &[]).is_empty());
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
         std::thread::spawn(move || {
@@ -205,12 +253,12 @@ mod tests {
         // On a busy machine, the answer may come after the probe has given up.
         testkit::eventually("the hint for TLS", || {
             let found =
-                hints("context deadline exceeded", "", &plain(&format!("http://{address}")));
+                hints("context deadline exceeded", "", None, &plain(&format!("http://{address}")));
             (found == [format!("{address} {}", Found::Tls.hint(false))]).then_some(())
         });
         let closed = testkit::Port::reserve();
         let address = closed.address();
-        let found = hints("context deadline exceeded", "", &plain(&address));
+        let found = hints("context deadline exceeded", "", None, &plain(&address));
         assert_eq!(found.len(), 1);
         assert!(found[0].starts_with(&format!("nothing listens at {address}")), "{found:?}");
     }

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
-use client::{Code, Error};
+use client::{Code, ConnectError, ConnectErrorKind, Error};
 use gotext::json::{self, Style};
 use gotext::zap::{Field, Line};
 use gotext::{log_time, quote};
@@ -57,13 +57,20 @@ pub(crate) struct Peer {
     pub(crate) speaks_tls: bool,
 }
 
-/// Logs a failed call.
-pub(crate) fn failed_call(logger: &str, peer: &Peer, method: &str, error: &Error) {
+/// Logs a failed call. `cause` is its client's last failure to connect.
+pub(crate) fn failed_call(
+    logger: &str,
+    peer: &Peer,
+    method: &str,
+    error: &Error,
+    cause: Option<&ConnectError>,
+) {
     let address = authority(&peer.endpoint);
     let (peer, status) = match (unconnected(error), error) {
-        (Some(why), _) => {
-            ("Peer{Addr: <nil>, LocalAddr: <nil>, AuthInfo: <nil>}".to_owned(), balancer_error(why))
-        }
+        (Some(why), _) => (
+            "Peer{Addr: <nil>, LocalAddr: <nil>, AuthInfo: <nil>}".to_owned(),
+            balancer_error(why, cause),
+        ),
         (None, error) => {
             let numeric = address.replace("localhost:", "127.0.0.1:");
             let kind = if peer.speaks_tls { "tls" } else { "insecure" };
@@ -92,8 +99,15 @@ fn unconnected(error: &Error) -> Option<&str> {
 }
 
 /// gRPC's error text for a missing connection, with the reason.
-fn balancer_error(why: &str) -> String {
-    let why = quote(connection_error(why).as_bytes());
+fn balancer_error(why: &str, cause: Option<&ConnectError>) -> String {
+    let in_go = cause.and_then(|cause| {
+        // The client adds a note to the cause if the call may have taken effect.
+        let note = why.strip_prefix(&cause.to_string())?;
+        let network = if cause.is_unix_socket() { "unix" } else { "tcp" };
+        let detail = format!("{}{note}", cause.cause());
+        connection_error(cause.kind(), network, cause.address(), &detail)
+    });
+    let why = quote(in_go.unwrap_or_else(|| format!("transport: {why}")).as_bytes());
     format!("latest balancer error: connection error: desc = {why}")
 }
 
@@ -103,9 +117,10 @@ pub(crate) fn is_answer(error: &Error) -> bool {
 }
 
 /// Logs that a stream could not be opened.
-pub(crate) fn failed_stream(logger: &str, error: &Error) {
+pub(crate) fn failed_stream(logger: &str, error: &Error, cause: Option<&ConnectError>) {
     let Some(why) = unconnected(error) else { return };
-    let status = format!("rpc error: code = DeadlineExceeded desc = {}", balancer_error(why));
+    let status =
+        format!("rpc error: code = DeadlineExceeded desc = {}", balancer_error(why, cause));
     let message = "streamer failed to create ClientStream";
     write(record("error", logger, STREAM, message).text("error", &status));
 }
@@ -124,33 +139,29 @@ fn message(error: &Error) -> String {
     }
 }
 
-/// Why a connection failed, in the words of Go's libraries if they are known.
-fn connection_error(why: &str) -> String {
-    let dialing = |what: &str| format!("transport: Error while dialing: dial {what}");
-    let dial = |address: &str, what: &str| {
-        let network = if address.starts_with("unix ") { "" } else { "tcp " };
-        dialing(&format!("{network}{address}: connect: {what}"))
-    };
-    let Some((address, reason)) = why.split_once(": connect: ") else {
-        let later = ["authentication handshake failed: ", "error reading server preface: "];
-        let found = later.iter().find_map(|text| Some((text, why.split_once(text)?.1)));
-        return match (found, why) {
-            (Some((text, what)), _) if text.starts_with("auth") => {
-                format!("transport: {text}{what}")
-            }
-            (Some((text, what)), _) => format!("{text}{what}"),
-            (_, "missing address") => dialing(&format!("tcp: {why}")),
-            (_, why) if why.starts_with("address ") => dialing(&format!("tcp: {why}")),
-            (_, why) if why.contains("the server closed the connection at once") => {
-                "error reading server preface: EOF".to_owned()
-            }
-            (_, why) => format!("transport: {why}"),
-        };
-    };
-    if reason.starts_with("lookup ") {
-        return dialing(&format!("tcp: {reason}"));
-    }
-    dial(address, &gotext::os_error(&io::Error::other(reason)))
+/// Why a connection failed, in the words of Go's libraries; `None` if they are not known.
+fn connection_error(
+    kind: ConnectErrorKind,
+    network: &str,
+    address: &str,
+    detail: &str,
+) -> Option<String> {
+    use ConnectErrorKind as K;
+    const DIALING: &str = "transport: Error while dialing: dial";
+    Some(match kind {
+        K::InvalidAddress if !address.is_empty() => {
+            format!("{DIALING} tcp: address {address}: {detail}")
+        }
+        K::InvalidAddress | K::Lookup => format!("{DIALING} tcp: {detail}"),
+        K::Dial => {
+            let detail = gotext::os_error(&io::Error::other(detail));
+            format!("{DIALING} {network} {address}: connect: {detail}")
+        }
+        K::Handshake => format!("transport: authentication handshake failed: {detail}"),
+        K::Preface => format!("error reading server preface: {detail}"),
+        K::ClosedAtOnce => "error reading server preface: EOF".to_owned(),
+        _ => return None,
+    })
 }
 
 /// Host and port of an endpoint; for a Unix socket, the name of its file.
@@ -164,34 +175,37 @@ pub(crate) fn authority(endpoint: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use client::ConnectErrorKind as K;
+
     use super::{authority, connection_error};
 
     #[test]
     fn logged_reasons_match_go() {
+        let in_go = |kind, network, address, detail| {
+            connection_error(kind, network, address, detail).expect("Go's words")
+        };
         assert_eq!(
-            connection_error("127.0.0.1:1: connect: Connection refused (os error 111)"),
+            in_go(K::Dial, "tcp", "127.0.0.1:1", "Connection refused (os error 111)"),
             "transport: Error while dialing: dial tcp 127.0.0.1:1: connect: connection refused"
         );
         assert_eq!(
-            connection_error("unix a/b: connect: No such file or directory (os error 2)"),
+            in_go(K::Dial, "unix", "a/b", "No such file or directory (os error 2)"),
             "transport: Error while dialing: dial unix a/b: connect: no such file or directory"
         );
         assert_eq!(
-            connection_error("a:1: connect: lookup a on 127.0.0.1:53: no such host"),
+            in_go(K::Lookup, "tcp", "a:1", "lookup a on 127.0.0.1:53: no such host"),
             "transport: Error while dialing: dial tcp: lookup a on 127.0.0.1:53: no such host"
         );
         assert_eq!(
-            connection_error("address a: missing port in address"),
+            in_go(K::InvalidAddress, "tcp", "a", "missing port in address"),
             "transport: Error while dialing: dial tcp: address a: missing port in address"
         );
         assert_eq!(
-            connection_error("a:1: authentication handshake failed: EOF"),
+            in_go(K::Handshake, "tcp", "a:1", "EOF"),
             "transport: authentication handshake failed: EOF"
         );
         assert_eq!(
-            connection_error(
-                "a:1: error reading server preface: remote error: tls: certificate required"
-            ),
+            in_go(K::Preface, "tcp", "a:1", "remote error: tls: certificate required"),
             "error reading server preface: remote error: tls: certificate required"
         );
         assert_eq!(authority("unix://a/b"), "b");

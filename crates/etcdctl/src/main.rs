@@ -60,7 +60,8 @@ fn main() -> ExitCode {
                     if let Some(message) = message {
                         let error = Paint::stderr().on(Style::Bad, &format!("Error: {message}"));
                         output::stderr(&format!("{error}\n"));
-                        hint::write(&message, &session.reason(), &session.peers());
+                        let cause = session.connect_error();
+                        hint::write(&message, &session.reason(), cause.as_ref(), &session.peers());
                     }
                     code.into()
                 }

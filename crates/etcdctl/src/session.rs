@@ -5,7 +5,7 @@ use std::env;
 use std::fmt::Display;
 use std::time::Duration;
 
-use client::{Client, Config, EtcdError, ResponseHeader};
+use client::{Client, Config, ConnectError, EtcdError, ResponseHeader};
 use cobra::Input;
 use tokio::runtime::{Builder, Runtime};
 
@@ -35,6 +35,10 @@ pub(crate) struct Session {
     endpoints: Vec<String>,
     access: Access,
     reason: RefCell<String>,
+    /// The client that was made last. It knows why its calls found no connection.
+    last_client: RefCell<Option<Client>>,
+    /// The last such cause of the clients before it.
+    earlier_connect_error: RefCell<Option<ConnectError>>,
     runtime: Runtime,
 }
 
@@ -47,10 +51,15 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// Connects and logs in. The login is a separate call, so that its failure can be logged, even if the reason is
-    /// that authentication is disabled.
+    /// Connects and logs in.
     pub(crate) async fn client(self, logger: &str) -> client::Result<Client> {
-        let client = Client::connect(self.config).await?;
+        let client = Client::connect(self.config.clone()).await?;
+        self.log_in(client, logger).await
+    }
+
+    /// The login is a separate call, so that its failure can be logged, even if the reason is that authentication is
+    /// disabled.
+    async fn log_in(self, client: Client, logger: &str) -> client::Result<Client> {
         if let Credentials::Password { name, password } = self.credentials {
             let hasty = client.with_timeout(self.login_timeout);
             let failure = match hasty.change_user(name, password).await {
@@ -59,7 +68,14 @@ impl Entry {
                 Err(error) => Err(error),
             };
             let (Ok(error) | Err(error)) = &failure;
-            log::failed_call(logger, &self.peer, "/etcdserverpb.Auth/Authenticate", error);
+            let method = "/etcdserverpb.Auth/Authenticate";
+            log::failed_call(
+                logger,
+                &self.peer,
+                method,
+                error,
+                client.last_connect_error().as_ref(),
+            );
             failure?;
         }
         Ok(client)
@@ -81,6 +97,8 @@ impl Session {
             endpoints: Vec::new(),
             access: Access::NONE,
             reason: RefCell::default(),
+            last_client: RefCell::default(),
+            earlier_connect_error: RefCell::default(),
             runtime: runtime.expect("a runtime of one thread needs nothing but an epoll"),
         }
     }
@@ -216,8 +234,22 @@ impl Session {
     pub(crate) fn connect_as(&self, endpoints: &[String], access: &Access) -> Result<Client, Exit> {
         access.check()?;
         let entry = self.entry(endpoints, access);
-        self.wait(entry.client(CLIENT_LOG))
+        self.wait(self.enter(entry))
             .map_err(|error| Exit::new(BAD_CONNECTION, self.without_reason(error)))
+    }
+
+    /// Like [`Entry::client`]. The session keeps the client, to explain its failures to connect.
+    pub(crate) async fn enter(&self, entry: Entry) -> client::Result<Client> {
+        let client = Client::connect(entry.config.clone()).await?;
+        self.earlier_connect_error.replace(self.connect_error());
+        self.last_client.replace(Some(client.clone()));
+        entry.log_in(client, CLIENT_LOG).await
+    }
+
+    /// The last failure to connect that made a call fail.
+    pub(crate) fn connect_error(&self) -> Option<ConnectError> {
+        let last = self.last_client.borrow().as_ref().and_then(Client::last_connect_error);
+        last.or_else(|| self.earlier_connect_error.borrow().clone())
     }
 
     /// The configured credentials and TLS options.
@@ -278,7 +310,7 @@ impl Session {
         self.runtime.block_on(async { work.await })
     }
 
-    /// Waits for a call, and logs its failure as etcd's client library does.
+    /// Waits for a call of the client that was made last, and logs its failure as etcd's client library does.
     pub(crate) fn ask<T>(
         &self,
         method: &str,
@@ -298,7 +330,8 @@ impl Session {
     ) -> client::Result<T> {
         self.wait(work).map_err(|error| {
             let peer = self.access.peer(endpoint);
-            log::failed_call(logger, &peer, &format!("/etcdserverpb.{method}"), &error);
+            let method = format!("/etcdserverpb.{method}");
+            log::failed_call(logger, &peer, &method, &error, self.connect_error().as_ref());
             self.without_reason(error)
         })
     }

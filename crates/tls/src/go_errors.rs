@@ -1,6 +1,7 @@
 //! Translates connection errors into the texts of Go's crypto/tls, which users of etcd search for.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use rustls::pki_types::{ServerName, UnixTime};
@@ -9,6 +10,7 @@ use x509::Error as Distrust;
 use x509::Validity;
 
 use crate::authorities::Authorities;
+use crate::failure::{Explained, Failure};
 use crate::sessions::seconds;
 
 /// Go's prefix for errors about certificates.
@@ -68,26 +70,60 @@ fn refuse_with_advice(error: &Distrust, authorities: &Authorities) -> Error {
         }
         _ => String::new(),
     };
-    refuse(format!("{VERIFY}{error}{advice}"))
+    let failure = match error {
+        Distrust::UnknownAuthority | Distrust::RefusedAuthority { .. } => Failure::UnknownAuthority,
+        Distrust::Expired { .. } => Failure::Expired,
+        Distrust::WrongHost(_) => Failure::WrongHost,
+        _ => Failure::InvalidCertificate,
+    };
+    refuse_as(mark(failure), format!("{VERIFY}{error}{advice}"))
 }
 
 /// An error with this text, for which the other side gets the alert "bad certificate".
-///
-/// rustls has no such error, so the text is stored in a field for the names of a certificate. No other errors of this
-/// kind occur, because this crate compares the names itself.
 pub(crate) fn refuse(text: String) -> Error {
-    let expected = ServerName::IpAddress(std::net::Ipv4Addr::UNSPECIFIED.into());
-    CertificateError::NotValidForNameContext { expected, presented: vec![text] }.into()
+    refuse_as(Ipv4Addr::BROADCAST.into(), text)
 }
 
-/// Replaces a connection error's text with Go's; the kind stays.
+/// rustls has no error with the alert "bad certificate" that keeps a text and a cause. So both are stored in the fields
+/// of its error for wrong names, which does not occur otherwise, because this crate compares the names itself.
+fn refuse_as(mark: ServerName<'static>, text: String) -> Error {
+    CertificateError::NotValidForNameContext { expected: mark, presented: vec![text] }.into()
+}
+
+/// The name that stands for a cause in an error of [`refuse_as`].
+fn mark(failure: Failure) -> ServerName<'static> {
+    Ipv4Addr::from_bits(failure as u32).into()
+}
+
+/// Replaces a connection error's text with Go's, and adds its cause; the kind stays.
 pub(crate) fn translate(error: io::Error) -> io::Error {
-    let text = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
-        Some(error) => message(error),
-        None if error.kind() == io::ErrorKind::UnexpectedEof => "EOF".to_owned(),
+    let explained = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
+        Some(error) => Explained { text: message(error), failure: failure(error) },
+        None if error.kind() == io::ErrorKind::UnexpectedEof => {
+            Explained { text: "EOF".to_owned(), failure: Some(Failure::Closed) }
+        }
         None => return error,
     };
-    io::Error::new(error.kind(), text)
+    io::Error::new(error.kind(), explained)
+}
+
+fn failure(error: &Error) -> Option<Failure> {
+    use Failure as F;
+    match error {
+        Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+            expected, ..
+        }) => {
+            let marked = [F::UnknownAuthority, F::Expired, F::WrongHost, F::InvalidCertificate];
+            marked.into_iter().find(|failure| mark(*failure) == *expected)
+        }
+        Error::AlertReceived(AlertDescription::CertificateRequired) => Some(F::CertificateRequired),
+        Error::AlertReceived(AlertDescription::NoApplicationProtocol) => {
+            Some(F::NoApplicationProtocol)
+        }
+        Error::AlertReceived(_) => Some(F::Alert),
+        Error::InvalidMessage(InvalidMessage::InvalidContentType) => Some(F::NotTls),
+        _ => None,
+    }
 }
 
 fn message(error: &Error) -> String {

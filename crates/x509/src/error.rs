@@ -51,6 +51,9 @@ pub enum Error {
         /// The size of its key.
         bits: usize,
     },
+    /// Its names or addresses do not include the host.
+    #[error("x509: {0}")]
+    WrongHost(String),
     /// It breaks another rule.
     #[error("x509: {0}")]
     Invalid(String),

@@ -19,7 +19,7 @@ impl Certificate {
             if self.addresses().iter().any(|own| own.to_canonical() == address) {
                 return Ok(());
             }
-            return Err(Error::Invalid(self.not_for_address(bare)));
+            return Err(self.not_for_address(bare));
         }
         let name = host.to_ascii_lowercase();
         let is_valid = is_valid_host(&name, false);
@@ -30,11 +30,7 @@ impl Certificate {
                 !matches!(name.as_str(), "" | ".") && own.eq_ignore_ascii_case(&name)
             }
         };
-        if self.dns_names().iter().any(matches) {
-            Ok(())
-        } else {
-            Err(Error::Invalid(self.not_for_name(host)))
-        }
+        if self.dns_names().iter().any(matches) { Ok(()) } else { Err(self.not_for_name(host)) }
     }
 
     fn relies_on_common_name(&self, host: &str) -> bool {
@@ -42,14 +38,16 @@ impl Certificate {
             && matches_pattern(self.common_name(), &host.to_ascii_lowercase())
     }
 
-    fn not_for_address(&self, address: &str) -> String {
+    fn not_for_address(&self, address: &str) -> Error {
         if self.relies_on_common_name(address) {
-            return LEGACY.to_owned();
+            return Error::invalid(LEGACY);
         }
-        match self.addresses().len() {
-            0 => format!(
+        if self.addresses().is_empty() {
+            return Error::Invalid(format!(
                 "cannot validate certificate for {address} because it doesn't contain any IP SANs"
-            ),
+            ));
+        }
+        Error::WrongHost(match self.addresses().len() {
             count @ NAMES_MAX.. => {
                 format!("certificate is valid for {count} IP SANs, but none matched {address}")
             }
@@ -58,15 +56,15 @@ impl Certificate {
                     self.addresses().iter().map(|own| own.to_canonical().to_string()).collect();
                 format!("certificate is valid for {}, not {address}", own.join(", "))
             }
-        }
+        })
     }
 
-    fn not_for_name(&self, host: &str) -> String {
+    fn not_for_name(&self, host: &str) -> Error {
         if self.relies_on_common_name(host) {
-            return LEGACY.to_owned();
+            return Error::invalid(LEGACY);
         }
         let names = self.dns_names().join(", ");
-        match self.dns_names().len() {
+        Error::WrongHost(match self.dns_names().len() {
             _ if names.is_empty() => {
                 format!("certificate is not valid for any names, but wanted to match {host}")
             }
@@ -76,7 +74,7 @@ impl Certificate {
             _ => {
                 format!("certificate is valid for {names}, not {host}")
             }
-        }
+        })
     }
 }
 

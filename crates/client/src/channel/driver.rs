@@ -14,8 +14,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
 use super::socket::Socket;
-use super::{Channel, ConnectError, ConnectionOptions, Handle, Shared, State};
+use super::{Channel, ConnectionOptions, Handle, Shared, State};
 use crate::config::KeepAlive;
+use crate::connect_error::{ConnectErrorKind, ConnectFailure};
 use crate::endpoint::Target;
 
 /// How many bytes are read and written at a time, at most.
@@ -35,8 +36,8 @@ pub(super) async fn open(
     target: &Target,
     tls: Option<&Connector>,
     options: ConnectionOptions,
-) -> Result<Channel, ConnectError> {
-    let mut socket = Socket::connect(target, tls).await?;
+) -> Result<Channel, ConnectFailure> {
+    let mut socket = Socket::connect(target, tls, options.connect_timeout).await?;
     let mut connection = Connection::new(target.authority());
     shake_hands(&mut socket, &mut connection).await?;
     let state = State {
@@ -63,7 +64,11 @@ pub(super) async fn open(
 }
 
 /// Sends the HTTP/2 preface, and waits for the server's SETTINGS.
-async fn shake_hands(socket: &mut Socket, connection: &mut Connection) -> Result<(), ConnectError> {
+async fn shake_hands(
+    socket: &mut Socket,
+    connection: &mut Connection,
+) -> Result<(), ConnectFailure> {
+    use ConnectErrorKind::{ClosedAtOnce, NotGrpc, Other, Preface, WantsTls};
     let is_plain = matches!(socket, Socket::Plain(_));
     let mut received = Vec::new();
     while !connection.is_established() {
@@ -73,26 +78,30 @@ async fn shake_hands(socket: &mut Socket, connection: &mut Connection) -> Result
             // A server that expects TLS closes the connection. If it has not read everything, the client sees a reset.
             Ok(0) | Err(_) if is_plain && received.is_empty() => {
                 let text = "the server closed the connection at once, perhaps since it wants TLS";
-                return Err(ConnectError::temporary(text));
+                return Err(ConnectFailure::temporary(ClosedAtOnce, text));
             }
-            Ok(0) => return Err(ConnectError::temporary("error reading server preface: EOF")),
-            Err(error) => {
-                let text = format!("error reading server preface: {error}");
-                return Err(ConnectError::of_tls(&error, text));
-            }
+            Ok(0) => return Err(ConnectFailure::temporary(Preface, "EOF")),
+            Err(error) => return Err(ConnectFailure::of_stream(Preface, &error)),
         }
         match received.first_chunk::<FRAME_TYPE_END>() {
             None if received.len() < FRAME_TYPE_END => {}
             Some([_, _, _, SETTINGS]) | None => {}
             // This may be temporary: a proxy may respond so until its server is available.
             Some(b"HTTP") => {
-                return Err(ConnectError::temporary("the server speaks HTTP/1 and not gRPC"));
+                return Err(ConnectFailure::temporary(
+                    NotGrpc,
+                    "the server speaks HTTP/1 and not gRPC",
+                ));
             }
-            Some([0x15, 3, ..]) => return Err(ConnectError::permanent("the server wants TLS")),
-            Some(_) => return Err(ConnectError::temporary("the server does not speak HTTP/2")),
+            Some([0x15, 3, ..]) => {
+                return Err(ConnectFailure::permanent(WantsTls, "the server wants TLS"));
+            }
+            Some(_) => {
+                return Err(ConnectFailure::temporary(NotGrpc, "the server does not speak HTTP/2"));
+            }
         }
         let mut input = received.get(before..).unwrap_or_default();
-        let invalid = |error| ConnectError::temporary(format!("{error}"));
+        let invalid = |error| ConnectFailure::temporary(Other, error);
         while connection.receive(0, &mut input).map_err(invalid)?.is_some() {}
     }
     Ok(())

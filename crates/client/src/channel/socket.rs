@@ -11,37 +11,11 @@ use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
 
-use super::CONNECT_TIMEOUT;
+use crate::connect_error::{ConnectErrorKind, ConnectFailure};
 use crate::endpoint::Target;
 
 /// How long the TLS handshake may take. Servers give their clients the same time.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Why a connection to an endpoint failed.
-#[derive(Clone, Debug)]
-pub(crate) struct ConnectError {
-    pub(crate) reason: String,
-    /// Whether there is a server that this client can't work with, such as one that wants TLS, so that waiting does not
-    /// help.
-    pub(crate) is_permanent: bool,
-}
-
-impl ConnectError {
-    pub(super) fn temporary(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), is_permanent: false }
-    }
-
-    pub(super) fn permanent(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), is_permanent: true }
-    }
-
-    /// Classifies an error of a TLS connection as temporary or lasting.
-    pub(super) fn of_tls(error: &io::Error, reason: String) -> Self {
-        // A broken connection says nothing about the next one. A problem with a certificate remains.
-        let is_permanent = matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::Other);
-        Self { reason, is_permanent }
-    }
-}
 
 /// A connected socket.
 #[derive(Debug)]
@@ -58,38 +32,46 @@ pub(crate) enum Plain {
 }
 
 impl Socket {
-    /// Connects, and speaks TLS if there is a connector.
+    /// Connects within `limit`, and then speaks TLS if there is a connector.
     pub(crate) async fn connect(
         target: &Target,
         tls: Option<&Connector>,
-    ) -> Result<Self, ConnectError> {
-        let plain = Plain::connect(target).await?;
+        limit: Duration,
+    ) -> Result<Self, ConnectFailure> {
+        let plain = Plain::connect(target, limit).await?;
         let Some(tls) = tls else { return Ok(Self::Plain(plain)) };
         let handshake = tls.connect(target.host(), plain);
-        let refused = |why: &str| format!("authentication handshake failed: {why}");
+        let kind = ConnectErrorKind::Handshake;
         match dial::timeout_awake(HANDSHAKE_TIMEOUT, Box::pin(handshake)).await {
             Ok(Ok(stream)) => Ok(Self::Tls(Box::new(stream))),
-            Ok(Err(error)) => Err(ConnectError::of_tls(&error, refused(&error.to_string()))),
-            Err(_) => Err(ConnectError::temporary(refused("the server did not answer in time"))),
+            Ok(Err(error)) => Err(ConnectFailure::of_stream(kind, &error)),
+            Err(_) => Err(ConnectFailure::temporary(kind, "the server did not answer in time")),
         }
     }
 }
 
 impl Plain {
-    async fn connect(target: &Target) -> Result<Self, ConnectError> {
+    async fn connect(target: &Target, limit: Duration) -> Result<Self, ConnectFailure> {
         let result = match target {
-            Target::Tcp(address) => dial::connect(address, CONNECT_TIMEOUT).await.map(Self::Tcp),
+            Target::Tcp(address) => dial::connect(address, limit).await.map(Self::Tcp),
             #[cfg(unix)]
             Target::Unix(path) => UnixStream::connect(path).await.map(Self::Unix),
             #[cfg(not(unix))]
             Target::Unix(_) => {
-                return Err(ConnectError::permanent(
+                return Err(ConnectFailure::permanent(
+                    ConnectErrorKind::Other,
                     "Unix sockets are not supported on this system; use an http:// or https:// endpoint",
                 ));
             }
             Target::Nowhere(_, why) => Err(io::Error::new(ErrorKind::InvalidInput, *why)),
         };
-        result.map_err(|error| ConnectError::temporary(format!("connect: {error}")))
+        result.map_err(|error| {
+            let kind = match dial::Error::within(&error) {
+                Some(dial::Error::Lookup { .. }) => ConnectErrorKind::Lookup,
+                _ => ConnectErrorKind::Dial,
+            };
+            ConnectFailure::temporary(kind, error)
+        })
     }
 }
 

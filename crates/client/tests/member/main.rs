@@ -1,6 +1,7 @@
 //! Tests of the client against members in the same process.
 
 mod concurrency;
+mod connect_errors;
 mod examples;
 mod failover;
 mod gate;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use client::{Client, Config, Error, Tls};
+use client::{Client, Config, Error, Tls, TlsFailure};
 use rcgen::date_time_ymd;
 use testkit::Scratch;
 use testkit::authority::{Authority, params};
@@ -79,16 +79,17 @@ impl Drop for Front {
     }
 }
 
-/// Returns the reason why a client can't use this endpoint.
-async fn refusal(endpoint: &str, tls: Option<Tls>) -> String {
+/// Returns the reason why a client can't use this endpoint, and checks its cause.
+async fn refusal(endpoint: &str, tls: Option<Tls>, cause: TlsFailure) -> String {
     let config = quick(Config::new([endpoint])).tls(tls.unwrap_or_default());
     let client =
         Client::connect(config.first_connection_timeout(Duration::MAX)).await.expect("a client");
     // The call has no timeout, so it ends only because of the reason.
-    match client.get("k").await.expect_err("they do not go together") {
-        Error::Unreachable { reason } => reason,
-        other => panic!("{other:?}"),
-    }
+    let error = client.get("k").await.expect_err("they do not go together");
+    let Error::Unreachable { reason } = error else { panic!("{error:?}") };
+    let failure = client.last_connect_error().expect("a failure");
+    assert_eq!(failure.tls_failure(), Some(cause), "{reason}");
+    reason
 }
 
 /// Does the same for a reason that could be temporary, which does not end a call before its timeout.
@@ -173,7 +174,8 @@ fn a_refusal_names_its_cause() {
 
         let plain = front(good.clone(), None).await;
         let stranger = write(scratch, &Authority::new("another CA").pem);
-        let reason = refusal(&plain.endpoint(), Some(Tls::new().authorities(&stranger))).await;
+        let stranger = Some(Tls::new().authorities(&stranger));
+        let reason = refusal(&plain.endpoint(), stranger, TlsFailure::UnknownAuthority).await;
         assert!(reason.contains("x509: certificate signed by unknown authority"), "{reason}");
         assert!(reason.contains("CA bundle"), "{reason}");
 
@@ -183,8 +185,11 @@ fn a_refusal_names_its_cause() {
         assert!(reason.contains("authentication handshake failed"), "{reason}");
 
         let other = front(sign(scratch, &authority, &["example.org"]), None).await;
-        let reason = refusal(&other.endpoint(), tls()).await;
+        let reason = refusal(&other.endpoint(), tls(), TlsFailure::InvalidCertificate).await;
         assert!(reason.contains("certificate"), "{reason}");
+        let misnamed = tls().map(|tls| tls.server_name("example.net"));
+        let reason = refusal(&other.endpoint(), misnamed, TlsFailure::WrongHost).await;
+        assert!(reason.ends_with("a name of the server that is in its certificate"), "{reason}");
         let named = tls().map(|tls| tls.server_name("example.org"));
         let config = Config::new([other.endpoint()]).tls(named.expect("it was given"));
         Client::connect(config).await.expect("a client").get("k").await.expect("get");
@@ -193,14 +198,18 @@ fn a_refusal_names_its_cause() {
         old.not_before = date_time_ymd(2001, 1, 1);
         old.not_after = date_time_ymd(2002, 1, 1);
         let old = front(write_pair(scratch, authority.sign(&old)), None).await;
-        let reason = refusal(&old.endpoint(), tls()).await;
+        let reason = refusal(&old.endpoint(), tls(), TlsFailure::Expired).await;
         assert!(reason.contains("certificate has expired or is not yet valid"), "{reason}");
         let careless = Config::new([old.endpoint()]).tls(Tls::new().skip_verification());
         Client::connect(careless).await.expect("a client").get("k").await.expect("get");
 
         let closed = front(good, Some(trusted.clone())).await;
-        let reason = refusal(&closed.endpoint(), tls()).await;
+        let reason = refusal(&closed.endpoint(), tls(), TlsFailure::CertificateRequired).await;
         assert!(reason.contains("certificate required"), "{reason}");
+        let (cert, key) = sign(scratch, &Authority::new("another CA"), &["ann"]);
+        let unknown = tls().map(|tls| tls.certificate(cert, key));
+        let reason = refusal(&closed.endpoint(), unknown, TlsFailure::Alert).await;
+        assert!(reason.ends_with("its log says why"), "{reason}");
     });
 }
 

@@ -98,7 +98,11 @@ impl Report {
 fn clients(session: &mut Session, load: Load) -> Result<Vec<Client>, Exit> {
     session.configure(&[])?;
     let endpoints = session.endpoints().to_vec();
-    (0..load.clients).map(|_| session.connect(&endpoints)).collect()
+    let clients = (0..load.clients).map(|_| session.connect(&endpoints));
+    let mut clients = clients.collect::<Result<Vec<_>, _>>()?;
+    // The first one is used with `Session::ask`, which expects the client that was made last.
+    clients.reverse();
+    Ok(clients)
 }
 
 /// Checks that no keys have the prefix, because all such keys are deleted at the end.

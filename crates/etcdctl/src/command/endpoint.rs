@@ -92,7 +92,7 @@ async fn look(endpoint: String, entry: Entry, timeout: Duration) -> Health {
         Err(error) => return Health { error: as_in_etcd(error).to_string(), ..health },
     };
     let logged = |method: &str, error: &client::Error| {
-        log::failed_call(NAMED_LOG, &peer, method, error);
+        log::failed_call(NAMED_LOG, &peer, method, error, client.last_connect_error().as_ref());
     };
     let begun = Instant::now();
     let answer = client.get("health").await;

@@ -70,7 +70,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     let saved = saved.map_err(|error| {
         if !has_begun && !matches!(error, Error::Io { .. }) {
             log::write(created());
-            log::failed_stream(NAMED_LOG, &error);
+            log::failed_stream(NAMED_LOG, &error, client.last_connect_error().as_ref());
         }
         if log::is_answer(&error) {
             // etcd's library considers the stream open before the server has sent anything.

@@ -15,7 +15,7 @@ use super::hashes::{HASH_TIMEOUT, Hash, HashError, Replica};
 use super::readings::Readings;
 use crate::command::cluster::NO_URL;
 use crate::exit::{BAD_CONNECTION, ERROR, Exit};
-use crate::session::{CLIENT_LOG, Session};
+use crate::session::Session;
 
 /// The oldest release whose members can read what quorate writes to the log.
 pub(super) const OLDEST: Version = Version::new(3, 5, 0);
@@ -206,7 +206,7 @@ impl Replica for Node {
 
 async fn log_in(session: &Session, endpoint: &str) -> Result<Client, String> {
     let entry = session.entry_of(endpoint).map_err(|exit| exit.message.unwrap_or_default())?;
-    let client = entry.client(CLIENT_LOG).await.map_err(|error| explain(&error))?;
+    let client = session.enter(entry).await.map_err(|error| explain(&error))?;
     Ok(client.with_timeout(session.timeout()))
 }
 

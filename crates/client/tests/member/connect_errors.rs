@@ -1,0 +1,112 @@
+//! The causes of failed connections as values. Those of TLS are in `security`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::{Client, Config, ConnectError, ConnectErrorKind, Error};
+use testkit::{Port, Scratch};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::listener::Listener;
+use crate::support::{SHORT, Wire, alone, eventually, quick, run};
+
+/// Reads until a call has failed because an attempt to connect has. Returns that failure and the call's text.
+async fn failure(config: Config) -> (ConnectError, String) {
+    let config = quick(config).first_connection_timeout(Duration::from_millis(20));
+    let client = Client::connect(config).await.expect("a client");
+    assert!(client.last_connect_error().is_none());
+    eventually(async || {
+        let error = client.get("k").await.expect_err("no server");
+        let Error::Unreachable { reason } = error else { panic!("{error:?}") };
+        Some((client.last_connect_error()?, reason))
+    })
+    .await
+}
+
+/// Sends the greeting, and keeps the connection open. Closes it if the greeting is `None`.
+async fn greet(mut socket: TcpStream, greeting: Arc<Option<&'static [u8]>>) {
+    let Some(greeting) = *greeting else { return };
+    let _ = socket.write_all(greeting).await;
+    let _ = socket.read_to_end(&mut Vec::new()).await;
+}
+
+#[test]
+fn a_wrong_server_has_a_kind_and_advice() {
+    use ConnectErrorKind::{ClosedAtOnce, NotGrpc, WantsTls};
+    run(async {
+        let https = "Use https:// in front of its address";
+        let port = "Is this the port for clients of an etcd server?";
+        let closed = "the server closed the connection at once, perhaps since it wants TLS";
+        for (greeting, kind, cause, advice) in [
+            (None, ClosedAtOnce, closed, https),
+            (Some(&b"\x15\x03\x01\0\x02\x02\x46"[..]), WantsTls, "the server wants TLS", https),
+            (Some(b"HTTP/1.1 400"), NotGrpc, "the server speaks HTTP/1 and not gRPC", port),
+            (Some(b"SSH-2.0"), NotGrpc, "the server does not speak HTTP/2", port),
+        ] {
+            let server = Listener::start(&Arc::new(greeting), greet).await;
+            let (error, text) = failure(Config::new([&server.endpoint])).await;
+            assert_eq!(error.kind(), kind);
+            assert_eq!(format!("http://{}", error.address()), server.endpoint);
+            assert_eq!(text, format!("{}: {cause}. {advice}", error.address()));
+        }
+    });
+}
+
+#[test]
+fn a_wrong_address_has_a_kind() {
+    run(async {
+        let (error, text) = failure(Config::new(["localhost"])).await;
+        assert_eq!(error.kind(), ConnectErrorKind::InvalidAddress);
+        assert!(text.starts_with("address localhost: missing port in address. "), "{text}");
+
+        let scratch = Scratch::new("client");
+        let path = scratch.join("none").display().to_string();
+        let (error, text) = failure(Config::new([format!("unix://{path}")])).await;
+        assert_eq!(error.kind(), ConnectErrorKind::Dial);
+        assert!(error.is_unix_socket());
+        assert_eq!(error.address(), path);
+        assert!(text.starts_with(&format!("unix {path}: connect: ")), "{text}");
+    });
+}
+
+#[test]
+fn an_attempt_to_connect_ends_at_its_timeout() {
+    run(async {
+        let silent = Listener::start(&Arc::new(Some(&b""[..])), greet).await;
+        let config = Config::new([&silent.endpoint]).connect_timeout(Duration::from_millis(50));
+        let client = Client::connect(quick(config)).await.expect("a client");
+        let hasty = client.with_timeout(SHORT);
+        eventually(async || {
+            hasty.get("k").await.expect_err("no answer");
+            client.last_connect_error().filter(|error| error.kind() == ConnectErrorKind::TimedOut)
+        })
+        .await;
+    });
+}
+
+#[test]
+fn the_last_failure_belongs_to_the_last_call_that_timed_out() {
+    run(async {
+        let (cluster, _) = alone().await;
+        let (wire, client) = Wire::with_client(&cluster).await;
+        client.get("k").await.expect("get");
+        let hasty = client.with_timeout(SHORT);
+        let closed = Port::reserve();
+        // This call has a connection of its own.
+        let error = eventually(async || {
+            hasty.status(&closed.address()).await.expect_err("nothing listens");
+            client.last_connect_error()
+        })
+        .await;
+        assert_eq!(error.kind(), ConnectErrorKind::Dial);
+        assert_eq!(error.address(), closed.address());
+
+        wire.mute(true);
+        hasty.get("k").await.expect_err("no answer");
+        assert!(client.last_connect_error().is_none());
+
+        client.http(&closed.address(), "/version", None).await.expect_err("nothing listens");
+        assert_eq!(client.last_connect_error().expect("a cause").address(), closed.address());
+    });
+}

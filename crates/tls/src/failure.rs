@@ -1,0 +1,52 @@
+//! The causes of failed TLS connections, as values.
+
+use std::{fmt, io};
+
+/// Why a client's TLS connection failed, for the causes that have a remedy of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Failure {
+    /// The other side closed the connection without an alert.
+    Closed,
+    /// The other side sent data that is not TLS.
+    NotTls,
+    /// No trusted authority has signed the server's certificate.
+    UnknownAuthority,
+    /// The server's certificate, or one of its chain, has expired or is not valid yet.
+    Expired,
+    /// The names or addresses in the server's certificate do not include its host.
+    WrongHost,
+    /// The server's certificate breaks another rule. For example, its key is too short, or the host is an IP address and
+    /// the certificate has none.
+    InvalidCertificate,
+    /// The server wants a certificate, and the client has sent none.
+    CertificateRequired,
+    /// The server speaks none of the client's application protocols.
+    NoApplicationProtocol,
+    /// The other side sent another alert, usually because it refuses this side's certificate.
+    Alert,
+}
+
+impl Failure {
+    /// The cause of an error of [`Connector::connect`](crate::Connector::connect) or of a [`Stream`](crate::Stream);
+    /// `None` if it is none of these.
+    #[must_use]
+    pub fn of(error: &io::Error) -> Option<Self> {
+        error.get_ref()?.downcast_ref::<Explained>()?.failure
+    }
+}
+
+/// The contents of a connection's `io::Error`.
+#[derive(thiserror::Error)]
+#[error("{text}")]
+pub(crate) struct Explained {
+    pub(crate) text: String,
+    pub(crate) failure: Option<Failure>,
+}
+
+/// Shows only the text, as an `io::Error` that was made from one does.
+impl fmt::Debug for Explained {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.text.fmt(f)
+    }
+}
