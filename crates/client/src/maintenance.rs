@@ -36,6 +36,19 @@ impl Client {
         self.unary(ALARM, AlarmRequest::default()).await
     }
 
+    /// Raises an alarm in the name of a member, for example to try out monitoring. It has the effect of a real one until
+    /// it is disarmed: with [`AlarmType::Nospace`], the cluster refuses writes that need space.
+    ///
+    /// If the future is dropped, the request may or may not take effect.
+    ///
+    /// # Errors
+    /// If the call fails.
+    pub async fn alarm_activate(&self, alarm: AlarmMember) -> Result<AlarmResponse> {
+        let AlarmMember { member_id, alarm } = alarm;
+        let action = AlarmAction::Activate.into();
+        self.unary(ALARM, AlarmRequest { action, member_id, alarm }).await
+    }
+
     /// Disarms an alarm of a member, and returns what was disarmed. Member 0 with [`AlarmType::None`] means all active
     /// alarms.
     ///

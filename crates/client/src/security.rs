@@ -17,7 +17,8 @@ const HTTP_PROTOCOLS: &[&str] = &["http/1.1"];
 /// How a client uses TLS: which servers it trusts, and which certificate it presents.
 ///
 /// Files are in PEM format. They are read again when they have changed, so that certificates can be replaced while the
-/// program runs. A new file that can't be used is reported in the log, and the previous one stays in use.
+/// program runs. A new file that can't be used is reported in the log, and the previous one stays in use. The methods
+/// that end in `_pem` take the contents from memory instead.
 ///
 /// ```no_run
 /// # async fn example() -> client::Result<()> {
@@ -46,12 +47,22 @@ impl Tls {
         self
     }
 
+    /// Like [`Tls::authorities`], with the bytes of such a file.
+    pub fn authorities_pem(self, pem: impl Into<Vec<u8>>) -> Self {
+        Self(self.0.with_trusted_ca_pem(pem))
+    }
+
     /// Presents this certificate to servers that ask for one.
     pub fn certificate(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         let path = |path: PathBuf| Some(path).filter(|path| !path.as_os_str().is_empty());
         self.0.cert = path(cert.into());
         self.0.key = path(key.into());
         self
+    }
+
+    /// Like [`Tls::certificate`], with the bytes of such files. `Debug` never shows them.
+    pub fn certificate_pem(self, cert: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
+        Self(self.0.with_cert_pem(cert, key))
     }
 
     /// Sets the name that the servers' certificates must be valid for. By default this is the host of the endpoint.

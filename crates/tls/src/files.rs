@@ -50,7 +50,7 @@ impl Eq for Pipes {}
 impl Pipes {
     /// Returns the contents of a pipe or device, and waits for them if they were not read before. `None` for any other
     /// path.
-    pub(crate) fn read(&self, path: &Path, max: u64) -> Option<Result<Contents, Error>> {
+    fn read(&self, path: &Path, max: u64) -> Option<Result<Contents, Error>> {
         let id = match fs::metadata(path) {
             Ok(file) if file.is_file() || file.is_dir() => return None,
             Ok(file) => Some(Inode::of(&file).map(|inode| inode.id)),
@@ -89,8 +89,13 @@ impl Options {
     /// # Errors
     /// If the file cannot be read or is too large.
     pub fn read_file(&self, path: &Path) -> Result<Vec<u8>, Error> {
-        let piped = self.pipes.read(path, PEM_BYTES_MAX);
-        piped.unwrap_or_else(|| read_regular(path, PEM_BYTES_MAX)).map(Arc::unwrap_or_clone)
+        let fixed = self.read_fixed(path, PEM_BYTES_MAX);
+        fixed.unwrap_or_else(|| read_regular(path, PEM_BYTES_MAX)).map(Arc::unwrap_or_clone)
+    }
+
+    /// Returns contents that never change: those in memory, or of a pipe or device. `None` for any other path.
+    pub(crate) fn read_fixed(&self, path: &Path, max: u64) -> Option<Result<Contents, Error>> {
+        self.memory.get(path).map(Ok).or_else(|| self.pipes.read(path, max))
     }
 }
 

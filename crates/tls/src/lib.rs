@@ -6,7 +6,8 @@
 //!
 //! Each handshake checks whether the files with the certificate, the key, the CA bundle or the revocation list have
 //! changed, and reads them again if so. An invalid new file is reported, and the previous contents stay in use. A pipe
-//! is read once: [`Options`] and their clones keep its contents.
+//! is read once: [`Options`] and their clones keep its contents. Certificates and keys can also come from memory:
+//! see [`Options::with_cert_pem`].
 //!
 //! rustls implements the protocol. The crate `x509` verifies certificates by Go's rules (`verifier`), and errors have Go's texts
 //! (`go_errors`), because that is what users of etcd search for.
@@ -23,6 +24,7 @@ mod go_errors;
 mod identity;
 mod in_use;
 mod key_pair;
+mod memory;
 mod options;
 mod reloaded;
 mod revocation;

@@ -8,6 +8,7 @@ use rustls::{CipherSuite as Id, SupportedCipherSuite, SupportedProtocolVersion, 
 
 use crate::Error;
 use crate::files::Pipes;
+use crate::memory::Memory;
 
 /// The options of a client or a server. With [`Options::default`], a client trusts the system's CAs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,6 +47,7 @@ pub struct Options {
     /// For clients: accept any certificate of a server.
     pub insecure_skip_verify: bool,
     pub(crate) pipes: Pipes,
+    pub(crate) memory: Memory,
     /// The validity in years with which `cert` is renewed, if it is self-signed.
     pub(crate) renewal_years: Option<u32>,
 }

@@ -26,7 +26,7 @@ type Report = Box<dyn Fn(&Error) + Send + Sync>;
 /// The files of one value.
 #[derive(Default)]
 pub(crate) struct Sources {
-    /// Each path, with its contents if it is a pipe or a device. Those are never read again.
+    /// Each path, with its contents if it is in memory, a pipe or a device. Those are never read again.
     files: Vec<(PathBuf, Option<Contents>)>,
     bytes_max: u64,
 }
@@ -144,7 +144,7 @@ impl Sources {
     /// Reads those of the paths that are pipes or devices, unless the options have their contents already.
     pub(crate) fn new(options: &Options, paths: &[&Path], bytes_max: u64) -> Result<Self, Error> {
         let file = |path: &&Path| {
-            Ok((path.to_path_buf(), options.pipes.read(path, bytes_max).transpose()?))
+            Ok((path.to_path_buf(), options.read_fixed(path, bytes_max).transpose()?))
         };
         Ok(Self { files: paths.iter().map(file).collect::<Result<_, Error>>()?, bytes_max })
     }

@@ -4,11 +4,13 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use client::auth::{KeyRange, PermissionType};
-use client::maintenance::AlarmMember;
+use client::maintenance::{AlarmMember, AlarmType};
 use client::{Client, EtcdError};
 use sha2::{Digest as _, Sha256};
 
-use crate::support::{Cluster, Wire, alone, connect, connect_to, eventually, run, start_with};
+use crate::support::{
+    Cluster, Wire, alone, connect, connect_to, eventually, run, start_with, with_member,
+};
 
 #[test]
 fn members_are_listed_and_changed() {
@@ -56,6 +58,18 @@ fn maintenance_targets_one_member_and_leadership_is_transferred() {
         assert_eq!(client.alarm_list().await.expect("alarms").alarms, []);
         assert_eq!(client.alarm_disarm(AlarmMember::default()).await.expect("none").alarms, []);
         hand_over(&cluster, &client).await;
+    });
+}
+
+#[test]
+fn an_activated_alarm_stops_writes_until_it_is_disarmed() {
+    with_member(async |client| {
+        let member_id = client.member_list().await.expect("members").members[0].id;
+        let alarm = AlarmMember { member_id, alarm: AlarmType::Nospace.into() };
+        assert_eq!(client.alarm_activate(alarm).await.expect("activate").alarms, [alarm]);
+        assert!(client.put("k", "v").await.expect_err("no space").is(EtcdError::NoSpace));
+        client.alarm_disarm(alarm).await.expect("disarm");
+        client.put("k", "v").await.expect("put");
     });
 }
 

@@ -133,6 +133,43 @@ fn calls_watches_and_streams_go_over_tls() {
 }
 
 #[test]
+fn certificates_come_from_memory_and_keys_are_never_shown() {
+    run(async {
+        let cluster = start(1).await;
+        let authority = Authority::new("CA");
+        let scratch = &cluster.scratch;
+        let server = sign(scratch, &authority, &["127.0.0.1"]);
+        let trusted = write(scratch, &authority.pem);
+        let front = Front::new(server, Some(trusted.clone()), cluster.address(0)).await;
+        let (cert, key) = authority.sign(&params("ann", &[]));
+        let own = Tls::new().certificate_pem(cert.clone(), key.clone());
+        let in_memory = own.clone().authorities_pem(authority.pem.clone());
+        // The last setting counts, whether it is a file or not.
+        let mixed = own.authorities_pem("nonsense").authorities(trusted);
+        let key_line = key.lines().nth(1).expect("a line of the key");
+        let key_numbers = format!("{:?}", key_line.as_bytes());
+        for tls in [in_memory, mixed] {
+            let config = Config::new([front.endpoint()]).tls(tls);
+            let client = Client::connect(config.clone()).await.expect("a client");
+            client.put("k", "v").await.expect("put");
+            let shown = format!("{config:?} {client:?}");
+            assert!(!shown.contains(key_line));
+            assert!(!shown.contains(key_numbers.trim_matches(['[', ']'])));
+        }
+
+        let (_, other_key) = authority.sign(&params("bob", &[]));
+        let error = Tls::new().certificate_pem(cert, other_key).check().expect_err("another key");
+        let expected = "tls: private key does not match public key of <certificate in memory> (<key in memory>)";
+        assert_eq!(error.to_string(), expected);
+        let error = Tls::new().authorities_pem("").check().expect_err("no authority");
+        assert_eq!(
+            error.to_string(),
+            "tls: no certificate in the CA bundle (<CA bundle in memory>)"
+        );
+    });
+}
+
+#[test]
 fn a_socket_speaks_tls_under_the_name_of_its_file() {
     run(async {
         let cluster = start(1).await;

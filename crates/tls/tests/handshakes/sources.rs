@@ -1,4 +1,4 @@
-//! Pipes, devices and files above the size limits.
+//! Memory, pipes, devices and files above the size limits.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -17,6 +17,20 @@ fn make_fifo(path: &Path) {
 
 fn make_huge(path: &Path) {
     File::create(path).and_then(|file| file.set_len(100_000_000)).expect("a sparse file");
+}
+
+#[test]
+fn both_sides_take_certificates_from_memory() {
+    let authority = Authority::new("CA");
+    let trusting = Options::default().with_trusted_ca_pem(authority.pem.clone());
+    let [server, client] = ["server", "ann"].map(|name| {
+        let (cert, key) = authority.sign(&params(name, HERE));
+        trusting.clone().with_cert_pem(cert, key)
+    });
+    assert_ne!(server, client);
+    assert_eq!(meet(&server, &client, "localhost").server_text(), "served ann");
+    let stranger = client.with_trusted_ca_pem(Authority::new("another CA").pem);
+    assert!(meet(&server, &stranger, "localhost").client_text().contains("unknown authority"));
 }
 
 #[test]
