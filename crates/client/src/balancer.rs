@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use tls::Connector;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -15,7 +14,7 @@ use crate::connect_error::{ConnectError, Unconnected};
 use crate::endpoint::{Scheme, Target};
 use crate::error::Result;
 use crate::jitter::jitter;
-use crate::security::Security;
+use crate::security::{Connector, Security};
 
 /// The factor by which the wait grows after each failure (grpc-go's value).
 const WAIT_GROWTH: f64 = 1.6;

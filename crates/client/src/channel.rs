@@ -24,7 +24,6 @@ use bytes::Bytes;
 use grpc::{CallId, Connection, End, Kind, Next, Unopened};
 use prost::Message;
 use rustc_hash::FxHashMap;
-use tls::Connector;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
@@ -32,6 +31,7 @@ use crate::config::KeepAlive;
 use crate::connect_error::{ConnectError, ConnectErrorKind, ConnectFailure};
 use crate::endpoint::Target;
 use crate::message::{RequestMessage, ResponseMessage};
+use crate::security::Connector;
 use fields::Fields;
 
 pub(crate) use fields::{Metadata, USER_AGENT};

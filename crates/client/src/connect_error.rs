@@ -42,6 +42,7 @@ pub enum ConnectErrorKind {
 pub(crate) struct ConnectFailure {
     kind: ConnectErrorKind,
     cause: String,
+    #[cfg(feature = "tls")]
     tls: Option<tls::Failure>,
     /// Whether there is a server that this client can't work with, such as one that wants TLS, so that waiting does not
     /// help.
@@ -69,7 +70,13 @@ impl Unconnected {
 
 impl ConnectFailure {
     pub(crate) fn temporary(kind: ConnectErrorKind, cause: impl fmt::Display) -> Self {
-        Self { kind, cause: cause.to_string(), tls: None, is_permanent: false }
+        Self {
+            kind,
+            cause: cause.to_string(),
+            #[cfg(feature = "tls")]
+            tls: None,
+            is_permanent: false,
+        }
     }
 
     pub(crate) fn permanent(kind: ConnectErrorKind, cause: impl fmt::Display) -> Self {
@@ -85,6 +92,7 @@ impl ConnectFailure {
         Self {
             kind,
             cause: error.to_string(),
+            #[cfg(feature = "tls")]
             tls: tls::Failure::of(error),
             // A broken connection says nothing about the next one. A problem with a certificate remains.
             is_permanent: matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::Other),
@@ -124,6 +132,7 @@ impl ConnectError {
     }
 
     /// What is wrong with TLS, if that is the cause.
+    #[cfg(feature = "tls")]
     #[must_use]
     pub fn tls_failure(&self) -> Option<tls::Failure> {
         self.failure.tls
@@ -135,6 +144,7 @@ impl ConnectError {
 
     /// What the user can check or change.
     pub(crate) fn advice(&self) -> &'static str {
+        #[cfg(feature = "tls")]
         if let Some(advice) = self.tls_advice() {
             return advice;
         }
@@ -147,6 +157,7 @@ impl ConnectError {
         }
     }
 
+    #[cfg(feature = "tls")]
     fn tls_advice(&self) -> Option<&'static str> {
         use tls::Failure as F;
         Some(match self.tls_failure()? {

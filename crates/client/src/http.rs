@@ -18,7 +18,7 @@ use crate::connect_error::{ConnectError, ConnectFailure, Unconnected};
 use crate::endpoint::{Scheme, Target};
 use crate::error::{Error, Result};
 use crate::secret::Secret;
-use crate::security::Tls;
+use crate::security::{Connector, Tls};
 
 /// The largest accepted body. The largest page of a member, `/metrics`, has a few hundred kilobytes.
 const BODY_BYTES_MAX: usize = 16 << 20;
@@ -153,7 +153,7 @@ fn request(
 
 async fn connect(
     target: &Target,
-    tls: Option<&tls::Connector>,
+    tls: Option<&Connector>,
     limit: Duration,
 ) -> Result<Socket, ConnectError> {
     let socket = dial::timeout_awake(limit, Box::pin(Socket::connect(target, tls, limit))).await;

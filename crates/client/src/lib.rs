@@ -87,6 +87,15 @@
 //! a [`Stream`](futures_core::Stream) of the same items, each in a `Result`. So the combinators of `futures` and
 //! `tokio-stream` work with it.
 //!
+//! # Features
+//!
+//! Both features are on by default.
+//!
+//! | Feature | Without it |
+//! |---|---|
+//! | `tls` | [`Tls`] has no settings, and an endpoint that needs TLS is an [`Error::Tls`] at once. |
+//! | `resolver` | The system looks up host names, instead of a resolver that follows Go's rules. |
+//!
 //! # Dropped futures
 //!
 //! Any future of this crate can be dropped before it is ready, for example by a `select!` or a timeout. The
@@ -148,8 +157,14 @@ pub use op::{
 };
 pub use security::Tls;
 pub use snapshot::{SavedSnapshot, Snapshot, SnapshotProgress};
+#[cfg(feature = "tls")]
 pub use tls::Failure as TlsFailure;
 pub use watch::{Event, EventType, KeyValue, Watch, WatchResponse, Watcher};
 
 /// The version of etcd's API that the client reports to servers with each request.
 pub const API_VERSION: &str = "3.7";
+
+/// Compiles the programs in the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/reference/rust-client.md")]
+struct Manual;

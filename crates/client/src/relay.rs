@@ -3,6 +3,7 @@
 //! A [`Relay`] uses the connections of a [`Client`] and its rules for retries, but sends the token of the client that
 //! it stands for. It passes messages on as bytes, without decoding them.
 
+#[cfg(feature = "tls")]
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,13 +14,15 @@ use api::service::Rpc;
 use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{DecodeContext, WireType, skip_field};
 use prost::{DecodeError, Message};
+#[cfg(feature = "tls")]
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 
 use crate::call::{CallOptions, Method, Progress};
-use crate::channel::{ResponseStream, Socket};
-use crate::endpoint::Target;
+use crate::channel::ResponseStream;
 use crate::{Client, Error, Kv, Op, OpResponse};
+#[cfg(feature = "tls")]
+use crate::{channel::Socket, endpoint::Target};
 
 /// When a failed call is sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,6 +139,7 @@ pub fn connection_error(client: &Client) -> Option<String> {
 
 /// Connects to an endpoint for a protocol other than gRPC, with `tls` if the client would encrypt the connection.
 /// Returns the socket and the endpoint's authority.
+#[cfg(feature = "tls")]
 #[deprecated(note = "use `Client::http` for a member's pages")]
 pub async fn connect(
     client: &Client,

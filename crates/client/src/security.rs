@@ -1,9 +1,13 @@
 //! How connections are encrypted: the settings of a client, and what follows from them for each endpoint.
 
+#[cfg(feature = "tls")]
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-use tls::{Connector, Options};
+#[cfg(feature = "tls")]
+pub(crate) use tls::Connector;
+#[cfg(feature = "tls")]
+use tls::Options;
 
 use crate::endpoint::Scheme;
 use crate::error::{Error, Result};
@@ -13,6 +17,11 @@ const GRPC_PROTOCOLS: &[&str] = &["h2"];
 
 /// The protocols that the client offers over TLS for HTTP pages.
 const HTTP_PROTOCOLS: &[&str] = &["http/1.1"];
+
+/// A build without TLS has no connectors.
+#[cfg(not(feature = "tls"))]
+#[derive(Clone, Debug)]
+pub(crate) enum Connector {}
 
 /// How a client uses TLS: which servers it trusts, and which certificate it presents.
 ///
@@ -32,7 +41,7 @@ const HTTP_PROTOCOLS: &[&str] = &["http/1.1"];
 /// ```
 #[derive(Clone, Debug, Default)]
 #[must_use = "it has no effect until it is passed to a `Config`"]
-pub struct Tls(Options);
+pub struct Tls(#[cfg(feature = "tls")] Options, #[cfg(not(feature = "tls"))] ());
 
 impl Tls {
     /// Trusts servers whose certificate was signed by an authority that this system trusts, and presents no
@@ -41,6 +50,35 @@ impl Tls {
         Self::default()
     }
 
+    /// Checks whether TLS can be used with these settings. [`Client::connect`](crate::Client::connect) checks the same.
+    ///
+    /// # Errors
+    /// If a file can't be used, or the settings contradict each other.
+    pub fn check(&self) -> Result<()> {
+        self.connector(GRPC_PROTOCOLS).map(drop)
+    }
+
+    /// A connector for HTTP pages, for a request that belongs to no client.
+    pub(crate) fn http_connector(&self) -> Result<Connector> {
+        self.connector(HTTP_PROTOCOLS)
+    }
+
+    #[cfg(feature = "tls")]
+    fn connector(&self, protocols: &[&str]) -> Result<Connector> {
+        Connector::new(&self.0, protocols).map_err(|error| Error::Tls(error.to_string()))
+    }
+
+    #[cfg(not(feature = "tls"))]
+    fn connector(&self, _: &[&str]) -> Result<Connector> {
+        let text = "this program was built without TLS: use http:// endpoints and no TLS settings, or turn on the \
+                    client's Cargo feature `tls`";
+        Err(Error::Tls(text.to_owned()))
+    }
+}
+
+// Without the feature, a program that needs these settings fails when it is built, and not when it runs.
+#[cfg(feature = "tls")]
+impl Tls {
     /// Trusts only servers whose certificate was signed by one of the authorities in this file.
     pub fn authorities(mut self, path: impl Into<PathBuf>) -> Self {
         self.0.trusted_ca = Some(path.into());
@@ -77,26 +115,10 @@ impl Tls {
         self.0.insecure_skip_verify = true;
         self
     }
-
-    /// Checks whether TLS can be used with these settings. [`Client::connect`](crate::Client::connect) checks the same.
-    ///
-    /// # Errors
-    /// If a file can't be used, or the settings contradict each other.
-    pub fn check(&self) -> Result<()> {
-        self.connector(GRPC_PROTOCOLS).map(drop)
-    }
-
-    /// A connector for HTTP pages, for a request that belongs to no client.
-    pub(crate) fn http_connector(&self) -> Result<Connector> {
-        self.connector(HTTP_PROTOCOLS)
-    }
-
-    fn connector(&self, protocols: &[&str]) -> Result<Connector> {
-        Connector::new(&self.0, protocols).map_err(|error| Error::Tls(error.to_string()))
-    }
 }
 
 /// For settings without a method of their own, such as versions and cipher suites.
+#[cfg(feature = "tls")]
 impl From<Options> for Tls {
     fn from(options: Options) -> Self {
         Self(options)

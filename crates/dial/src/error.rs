@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
+#[cfg(feature = "resolver")]
 use crate::srv::SERVERS_VARIABLE;
 
 /// Why nothing was found.
@@ -13,6 +14,7 @@ pub enum Error {
     #[error("address {0}: {1}")]
     Address(String, &'static str),
     /// [`SERVERS_VARIABLE`] has this entry, which is not an address.
+    #[cfg(feature = "resolver")]
     #[error("{SERVERS_VARIABLE}: {0:?} is not an address like 10.0.0.2 or 127.0.0.1:8600")]
     Server(String),
     /// The name has no records, or no server answered.

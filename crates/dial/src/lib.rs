@@ -11,28 +11,50 @@
 //! assert_eq!(found[0].port(), 2379);
 //! # Ok::<(), dial::Error>(())
 //! ```
+//!
+//! Without the feature `resolver`, the system looks up addresses, and [`names_of`], [`srv`] and [`wait`] are left out.
+
+#![cfg_attr(
+    not(feature = "resolver"),
+    allow(dead_code, rustdoc::broken_intra_doc_links, reason = "the resolver is left out")
+)]
 
 mod address;
 mod awake;
+#[cfg(feature = "resolver")]
 mod background;
 mod connect;
+#[cfg(feature = "resolver")]
 mod dns;
 mod error;
+#[cfg(feature = "resolver")]
 mod hosts;
+#[cfg(feature = "resolver")]
 pub mod mock;
+#[cfg(feature = "resolver")]
 mod order;
+#[cfg(feature = "resolver")]
 mod resolver;
+#[cfg(feature = "resolver")]
 mod settings;
+#[cfg(feature = "resolver")]
 mod sources;
+#[cfg(feature = "resolver")]
 pub mod srv;
+#[cfg(not(feature = "resolver"))]
+mod system;
 
-use std::net::{IpAddr, SocketAddr};
+#[cfg(feature = "resolver")]
+use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 pub use awake::{TIMEOUT_STEPS, timeout_awake};
+#[cfg(feature = "resolver")]
 pub use background::wait;
 pub use connect::{connect, connect_from};
 pub use error::{Error, Reason};
+#[cfg(feature = "resolver")]
 use resolver::Resolver;
 
 /// Returns the addresses of `host:port`, the best one first. There is at least one. An empty host means `0.0.0.0`.
@@ -55,7 +77,10 @@ pub async fn resolve_host(
 ) -> Result<Vec<SocketAddr>, Error> {
     let mut found = match address::literal(if host.is_empty() { "0.0.0.0" } else { host }) {
         Some(address) => vec![address],
+        #[cfg(feature = "resolver")]
         None => Box::pin(Resolver::system().addresses(host, limit)).await?,
+        #[cfg(not(feature = "resolver"))]
+        None => system::addresses(host, limit).await?,
     };
     found.iter_mut().for_each(|address| address.set_port(port));
     Ok(found)
@@ -65,6 +90,7 @@ pub async fn resolve_host(
 ///
 /// # Errors
 /// If none is found within `limit`.
+#[cfg(feature = "resolver")]
 pub async fn names_of(address: IpAddr, limit: Duration) -> Result<Vec<String>, Error> {
     Box::pin(Resolver::system().names(address.to_canonical(), limit)).await
 }

@@ -11,7 +11,15 @@
 //!
 //! rustls implements the protocol. The crate `x509` verifies certificates by Go's rules (`verifier`), and errors have Go's texts
 //! (`go_errors`), because that is what users of etcd search for.
+//!
+//! Without the feature `server`, the crate has only what clients need.
 
+#![cfg_attr(
+    not(feature = "server"),
+    allow(dead_code, rustdoc::broken_intra_doc_links, reason = "the server's side is left out")
+)]
+
+#[cfg(feature = "server")]
 mod acceptor;
 mod authorities;
 mod bundle;
@@ -22,23 +30,28 @@ mod failure;
 mod files;
 mod go_errors;
 mod identity;
+#[cfg(feature = "server")]
 mod in_use;
 mod key_pair;
 mod memory;
 mod options;
 mod reloaded;
+#[cfg(feature = "server")]
 mod revocation;
+#[cfg(feature = "server")]
 mod self_signed;
 mod sessions;
 mod stream;
 mod system;
 mod verifier;
 
+#[cfg(feature = "server")]
 pub use acceptor::{Acceptor, Refused, Socket, begins_handshake};
 pub use connector::Connector;
 pub use error::Error;
 pub use expiry::Expiry;
 pub use failure::Failure;
+#[cfg(feature = "server")]
 pub use in_use::InUse;
 pub use options::{CipherSuite, Options, Version};
 pub use stream::Stream;

@@ -8,7 +8,6 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, BufMut, BytesMut};
 use grpc::Connection;
 use rustc_hash::FxHashMap;
-use tls::Connector;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
@@ -18,6 +17,7 @@ use super::{Channel, ConnectionOptions, Handle, Shared, State};
 use crate::config::KeepAlive;
 use crate::connect_error::{ConnectErrorKind, ConnectFailure};
 use crate::endpoint::Target;
+use crate::security::Connector;
 
 /// How many bytes are read and written at a time, at most.
 const READ_BYTES: usize = 64 << 10;

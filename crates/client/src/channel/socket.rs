@@ -5,7 +5,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tls::{Connector, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 #[cfg(unix)]
@@ -13,15 +12,18 @@ use tokio::net::UnixStream;
 
 use crate::connect_error::{ConnectErrorKind, ConnectFailure};
 use crate::endpoint::Target;
+use crate::security::Connector;
 
 /// How long the TLS handshake may take. Servers give their clients the same time.
+#[cfg(feature = "tls")]
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connected socket.
 #[derive(Debug)]
 pub(crate) enum Socket {
     Plain(Plain),
-    Tls(Box<Stream<Plain>>),
+    #[cfg(feature = "tls")]
+    Tls(Box<tls::Stream<Plain>>),
 }
 
 #[derive(Debug)]
@@ -39,7 +41,21 @@ impl Socket {
         limit: Duration,
     ) -> Result<Self, ConnectFailure> {
         let plain = Plain::connect(target, limit).await?;
-        let Some(tls) = tls else { return Ok(Self::Plain(plain)) };
+        match tls {
+            None => Ok(Self::Plain(plain)),
+            #[cfg(feature = "tls")]
+            Some(tls) => Self::shake_hands(plain, target, tls).await,
+            #[cfg(not(feature = "tls"))]
+            Some(never) => match *never {},
+        }
+    }
+
+    #[cfg(feature = "tls")]
+    async fn shake_hands(
+        plain: Plain,
+        target: &Target,
+        tls: &Connector,
+    ) -> Result<Self, ConnectFailure> {
         let handshake = tls.connect(target.host(), plain);
         let kind = ConnectErrorKind::Handshake;
         match dial::timeout_awake(HANDSHAKE_TIMEOUT, Box::pin(handshake)).await {
@@ -126,4 +142,7 @@ macro_rules! delegate_io {
 delegate_io!(Plain { Tcp, Unix });
 #[cfg(not(unix))]
 delegate_io!(Plain { Tcp });
+#[cfg(feature = "tls")]
 delegate_io!(Socket { Plain, Tls });
+#[cfg(not(feature = "tls"))]
+delegate_io!(Socket { Plain });

@@ -1,0 +1,26 @@
+//! Has the system look up names, in builds without the feature `resolver`.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::net::lookup_host;
+use tokio::time::timeout;
+
+use crate::{Error, Reason};
+
+/// The addresses of a host name, with port 0. The system's lookup can't be cancelled: after `limit`, it goes on in one
+/// of the runtime's threads for blocking work.
+pub(crate) async fn addresses(host: &str, limit: Duration) -> Result<Vec<SocketAddr>, Error> {
+    let reason = match timeout(limit, lookup_host((host, 0))).await {
+        Ok(Ok(found)) => {
+            let found: Vec<SocketAddr> = found.collect();
+            if !found.is_empty() {
+                return Ok(found);
+            }
+            Reason::NotFound
+        }
+        Ok(Err(error)) => Reason::from(&error),
+        Err(_) => Reason::Timeout,
+    };
+    Err(Error::lookup(host, reason))
+}
