@@ -50,7 +50,7 @@ impl Eq for Pipes {}
 impl Pipes {
     /// Returns the contents of a pipe or device, and waits for them if they were not read before. `None` for any other
     /// path.
-    fn read(&self, path: &Path, max: u64) -> Option<Result<Contents, Error>> {
+    pub(crate) fn read(&self, path: &Path, max: u64) -> Option<Result<Contents, Error>> {
         let id = match fs::metadata(path) {
             Ok(file) if file.is_file() || file.is_dir() => return None,
             Ok(file) => Some(Inode::of(&file).map(|inode| inode.id)),
