@@ -1,7 +1,8 @@
 //! The decisions of `--self-heal`, which the server and the simulator both carry out.
 //!
-//! Raft's promises are in the log, so a member whose log is intact is *repaired* under its id. It mends damaged leaves with rows
-//! from any member ([`backend::Mender`]), and otherwise takes a copy of a database that a majority confirms.
+//! A member's vote and its acknowledged entries are in its log, so a member whose log is intact is *repaired* under its id. It mends
+//! damaged leaves with rows from any member ([`backend::Mender`]), and otherwise takes a copy of a database that a majority
+//! confirms.
 //!
 //! A member that has lost its log, or that no other gives data, is *replaced*: it is removed, and a *successor* with a new id
 //! joins as a learner. To raft the old member has crashed for good, so no quorum can count a vote or an entry that it has forgotten.
@@ -20,6 +21,17 @@
 //!
 //! [`Precheck`] and [`Admission`] decide before the member starts, and [`Monitor`] while it runs. They record the stage in a journal
 //! ([`Files`]) before they act on it, so each step can be repeated after a crash.
+//!
+//! | term | meaning |
+//! |---|---|
+//! | testimony | what a member with self-healing reports about its own data |
+//! | witness | another member's answers: its testimony and its hashes |
+//! | current | having just completed a linearizable read |
+//! | sound | not found damaged by its last audit |
+//! | foreign | having a history that contradicts this member's |
+//! | holdings | the data in the files of a stopped member |
+//! | stamp | the checksum of a term's first request, which tells two terms of the same number apart |
+//! | vacancy | the place of a member that has removed itself, which is kept for its successor |
 
 mod admission;
 mod audit;

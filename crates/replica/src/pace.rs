@@ -24,11 +24,17 @@ pub(crate) struct Pace {
     id: u64,
     tick: Duration,
     election_timeout: Duration,
-    /// The time of the last check, and the last index of the log then.
-    checked: Option<(Duration, u64)>,
+    last_check: Option<LastCheck>,
     round: Option<Round>,
     /// For how long all rounds have found the leader slow.
     slow_for: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LastCheck {
+    at: Duration,
+    /// The last index of the log then.
+    last_index: u64,
 }
 
 /// The finding that a leader has been slow for long enough to hand over.
@@ -68,7 +74,7 @@ struct Probe {
 impl Pace {
     pub(crate) fn new(id: u64, tick: Duration, election_ticks: u32) -> Self {
         let election_timeout = tick * election_ticks;
-        Self { id, tick, election_timeout, checked: None, round: None, slow_for: Duration::ZERO }
+        Self { id, tick, election_timeout, last_check: None, round: None, slow_for: Duration::ZERO }
     }
 
     /// When [`Pace::check`] must be called at the latest.
@@ -85,12 +91,15 @@ impl Pace {
         voters: impl FnOnce() -> Vec<(u64, u64)>,
     ) -> Option<Slowness> {
         let interval = self.tick / CHECKS_PER_TICK;
-        // New entries were sent off by the flush that followed the last check.
-        let (sent, index_before) = self.checked.replace((now, last_index))?;
-        if last_index > index_before {
+        let previous = self.last_check;
+        self.last_check = Some(LastCheck { at: now, last_index });
+        let previous = previous?;
+        if last_index > previous.last_index {
+            // New entries were sent off by the flush that followed the last check.
+            let sent = previous.at;
             let round = self.round.get_or_insert_with(|| Round::new(sent, sent + interval));
-            if round.probe.is_none() && (round.delays.is_empty() || sent >= round.probed + interval)
-            {
+            let is_probe_due = round.delays.is_empty() || sent >= round.probed + interval;
+            if round.probe.is_none() && is_probe_due {
                 round.probe = Some(Probe { index: last_index, stored: Vec::new() });
                 round.probed = sent;
             }

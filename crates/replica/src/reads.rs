@@ -144,7 +144,7 @@ impl Reads {
 
     /// The context for a new read index request, if one is needed.
     pub(crate) fn issue(&mut self) -> Option<[u8; 16]> {
-        if self.asked.is_empty() && !std::mem::take(&mut self.repeats) {
+        if self.asked.is_empty() && !self.repeats {
             return None;
         }
         self.repeats = false;

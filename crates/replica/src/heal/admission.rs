@@ -125,7 +125,7 @@ pub struct Admission<D> {
     /// The data of the member's own that a replacement would give up.
     holdings: Option<Holdings>,
     /// A copy from the leader that was never verified. It needs no proof, but the others may have lost their data since.
-    copy: Option<Holdings>,
+    unverified_copy: Option<Holdings>,
     repair: Repair,
     /// Whether a quorum of the others has shown that it has all of the holdings.
     is_proven: bool,
@@ -136,9 +136,9 @@ pub struct Admission<D> {
     /// Since when other members have run without a quorum.
     needed_since: Option<Duration>,
     /// The peer URLs in the last answers.
-    learned: BTreeSet<String>,
-    /// The members that have dialed this process, each with the id that it wanted to reach.
-    calls: BTreeMap<u64, u64>,
+    learned_urls: BTreeSet<String>,
+    /// For each member that has dialed this process, the id that it wanted to reach.
+    dialed_ids: BTreeMap<u64, u64>,
 }
 
 impl<D: Disk> Admission<D> {
@@ -161,7 +161,8 @@ impl<D: Disk> Admission<D> {
             files.save(&journal)?;
             return Ok(Some(Start::Forced));
         }
-        if is_sound && std::mem::take(&mut journal.notes.was_forced) {
+        if is_sound && journal.notes.was_forced {
+            journal.notes.was_forced = false;
             files.save(&journal)?;
         }
         Ok(match journal.stage {
@@ -184,23 +185,24 @@ impl<D: Disk> Admission<D> {
             files.save(&journal)?;
         }
         let mut holdings = Holdings::read(&files, &journal.notes.history)?;
-        let copy = holdings.take_if(|_| journal.notes.is_provisional);
+        let unverified_copy = if journal.notes.is_provisional { holdings.take() } else { None };
         let file = bolt::open_to_mend(&files.disk, &files.database_path()).ok();
         let has_log = holdings.as_ref().is_some_and(|it| it.log.is_some());
+        let may_mend = journal.stage == Stage::Damaged && has_log;
         Ok(Self {
-            repair: Repair::new(file, journal.stage == Stage::Damaged && has_log),
+            repair: Repair::new(file, may_mend),
             files,
             journal,
             applicant,
             join: None,
             is_proven: holdings.is_none(),
             holdings,
-            copy,
+            unverified_copy,
             may_resume,
             is_unlisted: false,
             needed_since: None,
-            learned: BTreeSet::new(),
-            calls: BTreeMap::new(),
+            learned_urls: BTreeSet::new(),
+            dialed_ids: BTreeMap::new(),
         })
     }
 
@@ -217,10 +219,10 @@ impl<D: Disk> Admission<D> {
     pub fn on_call(&mut self, from: u64, to: u64, peer_urls: Vec<String>) {
         /// More than any cluster has members. Any process can call.
         const CALLERS_MAX: usize = 256;
-        if self.calls.len() == CALLERS_MAX {
-            self.calls.clear();
+        if self.dialed_ids.len() == CALLERS_MAX {
+            self.dialed_ids.clear();
         }
-        self.calls.insert(from, to);
+        self.dialed_ids.insert(from, to);
         // The cluster has grown since this member founded it alone.
         if !self.knows_others() {
             self.applicant.others.push(Member { peer_urls, ..Member::default() });
@@ -235,7 +237,7 @@ impl<D: Disk> Admission<D> {
     /// The peer URLs to ask. The member's own are among them, since another process may run under its name.
     pub fn urls(&self) -> BTreeSet<String> {
         let known = self.applicant.others.iter().chain(&self.journal.members);
-        let others = known.flat_map(|member| &member.peer_urls).chain(&self.learned);
+        let others = known.flat_map(|member| &member.peer_urls).chain(&self.learned_urls);
         let own = &self.applicant.peer_urls;
         let mut urls: BTreeSet<_> = others.filter(|url| !own.contains(url)).cloned().collect();
         if !urls.is_empty() {
@@ -247,9 +249,11 @@ impl<D: Disk> Admission<D> {
     /// The revision for which each member that answers must also be heard as a [`Witness`].
     pub fn revision_to_compare(&self) -> Option<i64> {
         let holdings = self.holdings.as_ref().filter(|_| !self.is_proven);
-        let revision = holdings.or(self.copy.as_ref()).map(|holdings| holdings.revision);
+        let revision = holdings.or(self.unverified_copy.as_ref()).map(|holdings| holdings.revision);
         let is_replacing = matches!(self.journal.stage, Stage::Replacing { .. });
-        revision.or((self.is_unlisted || is_replacing).then_some(1))
+        // Without data to compare, the witnesses are still asked for their vacancies and histories. Any revision does for that.
+        let needs_testimonies = self.is_unlisted || is_replacing;
+        revision.or(needs_testimonies.then_some(1))
     }
 
     /// Whether a round needs [`Round::quorate_urls`] and [`Round::cluster_version`], because this member may be a second learner.
@@ -275,19 +279,28 @@ impl<D: Disk> Admission<D> {
         }
         let step = self.decide(round)?;
         // The others may lose their data, too, so each step of a replacement needs a proof of its own.
-        if matches!(
+        let uses_up_proof = matches!(
             step,
             Step::Propose { .. }
                 | Step::Copy(_)
                 | Step::Wait(Obstacle::NoQuorum | Obstacle::NoCopy)
-        ) {
+        );
+        if uses_up_proof {
             self.is_proven = self.holdings.is_none();
         }
         let is_needed = matches!(step, Step::Wait(Obstacle::NoQuorum | Obstacle::Overtaken))
             && round.answers.values().any(|answer| self.list_in(answer).is_some());
         self.needed_since = is_needed.then(|| self.needed_since.unwrap_or(round.elapsed));
+        self.resume_if_stuck(step, round)
+    }
+
+    /// Starts the member on its own data if it may, and `step` shows that the others cannot heal it. Otherwise returns `step`, in
+    /// which a more precise obstacle may replace a general one.
+    fn resume_if_stuck(&mut self, step: Step, round: &Round) -> io::Result<Step> {
         let reason = match &step {
-            Step::Wait(Obstacle::NoQuorum) if self.is_rolled_back() && self.has_turn(round) => {
+            Step::Wait(Obstacle::NoQuorum)
+                if self.is_rolled_back() && self.is_turn_to_return(round) =>
+            {
                 Obstacle::Needed.to_string()
             }
             Step::Wait(Obstacle::NoQuorum | Obstacle::Unanswered) if self.waits_to_join(round) => {
@@ -330,21 +343,21 @@ impl<D: Disk> Admission<D> {
     /// Whether a member whose log has gone back may vote again, because the others cannot replace it. Without self-healing it
     /// would do so at once. Here such members return one at a time, and only beside a running member. The first quorum then
     /// includes that member, and so elects no leader with a shorter log than its own.
-    fn has_turn(&self, round: &Round) -> bool {
+    fn is_turn_to_return(&self, round: &Round) -> bool {
         let Some(list) = round.answers.values().find_map(|answer| self.list_in(answer)) else {
             return false;
         };
         let Some(place) = list.voters().position(|voter| self.is_local(voter)) else {
             return false;
         };
-        self.needed_since.is_some_and(|since| {
-            round.elapsed.saturating_sub(since) >= self.applicant.patience / 2 * (place as u32 + 2)
-        })
+        let Some(since) = self.needed_since else { return false };
+        let wait = self.applicant.patience / 2 * (place as u32 + 2);
+        round.elapsed.saturating_sub(since) >= wait
     }
 
     fn decide(&mut self, round: &Round) -> io::Result<Step> {
         let lists = round.answers.values().filter_map(|answer| self.list_in(answer));
-        self.learned = lists.flat_map(Cluster::peer_urls).collect();
+        self.learned_urls = lists.flat_map(Cluster::peer_urls).collect();
         for url in &self.applicant.peer_urls {
             let answer = round.answers.get(url).filter(|_| !known_bug!("heal-copy"));
             if answer.is_some_and(|answer| self.list_in(answer).is_some()) {
@@ -370,7 +383,8 @@ impl<D: Disk> Admission<D> {
         else {
             return None;
         };
-        let is_ours = [0, cluster.id()].contains(&self.journal.cluster_id);
+        let own_id = self.journal.cluster_id;
+        let is_ours = own_id == 0 || own_id == cluster.id();
         (is_ours && cluster.members().len() > 0).then_some(cluster)
     }
 
@@ -393,7 +407,10 @@ impl<D: Disk> Admission<D> {
         round: &Round,
         condition: impl Fn(&Member, &str) -> bool,
     ) -> bool {
-        let is_current = |url: &String| matches!(round.answers.get(url), Some(Answer::Current(it)) if it.id() == cluster.id());
+        let is_current = |url: &String| match round.answers.get(url) {
+            Some(Answer::Current(theirs)) => theirs.id() == cluster.id(),
+            _ => false,
+        };
         let others = cluster.voters().filter(|voter| !self.is_local(voter));
         let counted = others.filter(|voter| {
             voter.peer_urls.iter().any(|url| is_current(url) && condition(voter, url))
@@ -401,48 +418,55 @@ impl<D: Disk> Admission<D> {
         is_majority(counted.count(), cluster)
     }
 
+    /// Decides the next step if another member has given a current answer.
     fn with_contact(&mut self, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
         if let Some(step) = self.withdraw(contact, round) {
             return Ok(step);
         }
         let cluster = contact.cluster;
         let listed = cluster.members().find(|member| self.is_local(member));
-        let has_room = self.has_room(cluster, round);
         let is_replacing = matches!(self.journal.stage, Stage::Replacing { .. });
         let vacancy = self.vacancy(round);
-        let was_unlisted =
-            std::mem::replace(&mut self.is_unlisted, listed.is_none() && !is_replacing);
-        let is_stranger = self.is_unlisted && vacancy.is_none();
-        let copying = listed.and_then(|member| self.plan_copy(member, contact, round));
+        let was_unlisted = self.is_unlisted;
+        self.is_unlisted = listed.is_none() && !is_replacing;
+        let has_no_place = self.is_unlisted && vacancy.is_none();
+
+        if let Some(member) = listed {
+            if self.is_new() && !may_have_run(member, cluster) {
+                return Ok(Step::Start(Start::First(member.id)));
+            }
+            if member.is_started() && member.name != self.applicant.name {
+                return Ok(Step::Refuse(Refusal::OtherName(member.name.clone())));
+            }
+        }
+        if has_no_place && !was_unlisted {
+            // The next round asks the others for their vacancies.
+            return Ok(Step::Wait(Obstacle::Unlisted));
+        }
+        if has_no_place && !self.may_join() {
+            return Ok(Step::Refuse(Refusal::NotListed));
+        }
+        if !self.has_quorum(cluster, round, |_, _| true) {
+            return Ok(Step::Wait(Obstacle::NoQuorum));
+        }
+        if !self.is_proven {
+            return Ok(Step::Wait(Obstacle::Unproven));
+        }
+
+        if let Stage::Replacing { old, new } = self.journal.stage
+            && listed.is_some_and(|member| member.id == new && !member.is_published())
+        {
+            return self.start_successor(Vacancy { old, new }, contact, round);
+        }
+        if let Some(step) = listed.and_then(|member| self.plan_copy(member, contact, round)) {
+            return Ok(step);
+        }
+        if !self.has_room(cluster, round) {
+            return Ok(Step::Wait(Obstacle::NoRoom));
+        }
         Ok(match (self.journal.stage, listed) {
-            (_, Some(member)) if self.is_new() && !may_have_run(member, cluster) => {
-                Step::Start(Start::First(member.id))
-            }
-            (_, Some(member)) if member.is_started() && member.name != self.applicant.name => {
-                Step::Refuse(Refusal::OtherName(member.name.clone()))
-            }
-            _ if is_stranger && !was_unlisted => Step::Wait(Obstacle::Unlisted),
-            _ if is_stranger && !self.may_join() => Step::Refuse(Refusal::NotListed),
-            _ if !self.has_quorum(cluster, round, |_, _| true) => Step::Wait(Obstacle::NoQuorum),
-            _ if !self.is_proven => Step::Wait(Obstacle::Unproven),
-            (Stage::Replacing { old, new }, Some(member))
-                if member.id == new && !member.is_published() =>
-            {
-                // A copy can come this far, too, if it has found the vacancy.
-                if !self.calls.values().any(|id| [old, new].contains(id)) {
-                    return Ok(Step::Wait(Obstacle::NotCalled));
-                }
-                match self.journal.notes.is_provisional {
-                    true => self.files.discard_data()?,
-                    false => self.files.set_aside()?,
-                }
-                let source = round.witnesses.get(contact.url).and_then(|it| it.testimony.as_ref());
-                self.take_data_from(cluster, new, source.map(|it| &it.history))?
-            }
-            _ if copying.is_some() => copying.expect("it is there"),
-            _ if !has_room => Step::Wait(Obstacle::NoRoom),
             (_, Some(member)) => self.remove(member, contact, round)?,
-            (_, None) if is_stranger || self.is_joining() => self.join(contact, round)?,
+            (_, None) if has_no_place || self.is_joining() => self.join(contact, round)?,
             (Stage::Replacing { new, .. }, None) => self.add(new, contact),
             (_, None) => {
                 let Vacancy { old, new } = vacancy.expect("others were refused");
@@ -453,6 +477,27 @@ impl<D: Disk> Admission<D> {
                 self.add(new, contact)
             }
         })
+    }
+
+    /// Gives up the member's files, and starts it as the successor that the cluster has added.
+    fn start_successor(
+        &mut self,
+        Vacancy { old, new }: Vacancy,
+        contact: &Contact<'_>,
+        round: &Round,
+    ) -> io::Result<Step> {
+        // A second process with this member's configuration can come this far, too, if it has found the vacancy.
+        let is_dialed = self.dialed_ids.values().any(|id| [old, new].contains(id));
+        if !is_dialed {
+            return Ok(Step::Wait(Obstacle::NotCalled));
+        }
+        if self.journal.notes.is_provisional {
+            self.files.discard_data()?;
+        } else {
+            self.files.set_aside()?;
+        }
+        let source = round.witnesses.get(contact.url).and_then(|it| it.testimony.as_ref());
+        self.take_data_from(contact.cluster, new, source.map(|it| &it.history))
     }
 
     /// Whether the cluster takes this member as a learner. Members of quorate are expected to have this one's `--max-learners`.
@@ -484,7 +529,7 @@ impl<D: Disk> Admission<D> {
     /// Removes the old member. That cannot cost the quorum: a majority is there without the member, and dials this process
     /// in its place, so it is not connected to another one.
     fn remove(&mut self, old: &Member, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
-        let has_called = |voter: &Member, _: &str| self.calls.get(&voter.id) == Some(&old.id);
+        let has_called = |voter: &Member, _: &str| self.dialed_ids.get(&voter.id) == Some(&old.id);
         if !self.has_quorum(contact.cluster, round, has_called) && !known_bug!("heal-copy") {
             return Ok(Step::Wait(Obstacle::NotCalled));
         }
@@ -515,12 +560,10 @@ impl<D: Disk> Admission<D> {
         }
         self.prepare_to_set_aside()?;
         let notes = &mut self.journal.notes;
-        let reason = match std::mem::take(&mut notes.reason) {
-            reason if reason.is_empty() => {
-                "the log or the whole data directory was gone".to_owned()
-            }
-            reason => reason,
-        };
+        let mut reason = std::mem::take(&mut notes.reason);
+        if reason.is_empty() {
+            reason.push_str("the log or the whole data directory was gone");
+        }
         notes.last_replacement = Some(Replacement { old_id, new_id, reason, verified_at: None });
         notes.replacements = notes.replacements.saturating_add(1);
         self.journal.attempts = self.journal.attempts.saturating_add(1);
@@ -529,14 +572,14 @@ impl<D: Disk> Admission<D> {
         Ok(())
     }
 
-    /// Makes room for the holdings among the files that are kept aside, and notes what has proved that they may go there.
+    /// Deletes the files that an earlier replacement has kept aside, and notes the history of the holdings in the journal.
     fn prepare_to_set_aside(&mut self) -> io::Result<()> {
         let Some(holdings) = &self.holdings else { return Ok(()) };
         if !matches!(self.journal.stage, Stage::Replacing { .. }) {
             // These files belong to a predecessor of verified data.
             self.files.discard_aside()?;
         }
-        // The proof can be repeated when some files have moved already.
+        // With these notes, the proof can be repeated after a crash that has left only some of the files in place.
         self.journal.notes.history = holdings.history.clone();
         self.journal.notes.has_known_origin = true;
         Ok(())

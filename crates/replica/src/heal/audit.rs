@@ -22,11 +22,12 @@ pub fn check_pages(backend: &backend::Reader) -> Result<(), String> {
 /// # Errors
 /// The first damage that was found.
 pub fn check_database(reader: &mvcc::Reader, revisions: &[i64]) -> Result<Vec<KvHash>, String> {
-    // Any page that is still damaged is met again.
+    // The mark of earlier damage can be cleared, because the checks below find any page that is still damaged.
     reader.backend().snapshot().forget_damage();
     let hashes = revisions.iter().map_while(|revision| local_hash(reader, *revision).transpose());
     let hashes = hashes.collect::<Result<_, _>>()?;
-    check_pages(reader.backend()).map(|()| hashes)
+    check_pages(reader.backend())?;
+    Ok(hashes)
 }
 
 /// This member's hash at a revision; `None` if it does not have the revision, or is installing a snapshot.
@@ -113,7 +114,8 @@ impl Audit {
         if self.damage.is_some() {
             return Verdict::Damaged;
         }
-        let mut verdicts = (0..self.hashes.len()).map(|at| count(&self.votes(at), cluster));
+        let mut verdicts =
+            (0..self.hashes.len()).map(|at| majority_verdict(&self.votes(at), cluster));
         // Only the first comparison covers the present data, so the others cannot confirm it.
         let first = verdicts.next().unwrap_or(Verdict::Unknown);
         // Tables count only against a majority: etcd 3.4 gave each member a password hash of its own.
@@ -155,7 +157,8 @@ impl Audit {
         self.hashes.iter().any(|own| are_comparable(*own, earlier) && *own != earlier)
     }
 
-    /// The comparable answers for one of the revisions. `None` stands for a member that has caught up and still lacks it.
+    /// The comparable answers for the requested revision at position `at`. `None` stands for a member that has caught up and
+    /// still lacks it.
     fn votes(&self, at: usize) -> Votes<Option<u32>> {
         let local = self.hashes[at];
         let vote = |witness: &Witness| match witness.hashes.get(at).copied()?? {
@@ -170,7 +173,7 @@ impl Audit {
     /// Whether this member has a hash that a majority contradicts.
     pub(super) fn is_outvoted_on(&self, hash: KvHash, cluster: &Cluster) -> bool {
         let at = self.hashes.iter().position(|own| *own == hash);
-        at.is_some_and(|at| count(&self.votes(at), cluster) == Verdict::Outvoted)
+        at.is_some_and(|at| majority_verdict(&self.votes(at), cluster) == Verdict::Outvoted)
     }
 
     fn tables_verdict(&self, cluster: &Cluster) -> Verdict {
@@ -179,7 +182,7 @@ impl Audit {
             let tables = witness.testimony.as_ref()?.tables?;
             tables.is_comparable(&local).then_some((*id, tables.hash))
         });
-        count(&Votes { local: local.hash, others: others.collect() }, cluster)
+        majority_verdict(&Votes { local: local.hash, others: others.collect() }, cluster)
     }
 
     /// Whether a majority of the voters stands in this relation to the member.
@@ -192,7 +195,7 @@ impl Audit {
         let mut groups: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         for voter in cluster.voters() {
             if let Some(witness) = self.witnesses.get(&voter.id)
-                && let Some(PeerHash::Known(hash)) = witness.present()
+                && let Some(PeerHash::Known(hash)) = witness.hash_at_local_revision()
                 && witness.is_current
                 && witness.is_sound()
                 && claim.relation(witness) == Relation::Contains
@@ -207,8 +210,7 @@ impl Audit {
     /// The voter that should lead in the place of this damaged one: a source, or else the sound voter with its revision that has
     /// come furthest. Without a quorum there are no sources.
     pub(super) fn next_leader(&self, claim: &Claim<'_>, cluster: &Cluster) -> Option<u64> {
-        let is_fit =
-            |it: &Witness| it.is_sound() && matches!(it.present(), Some(PeerHash::Known(_)));
+        let is_fit = |it: &Witness| it.is_sound() && it.has_any_hash();
         let voters = cluster.voters().filter_map(|it| self.witnesses.get_key_value(&it.id));
         let index = |it: &Witness| it.testimony.as_ref().map(|testimony| testimony.index);
         let furthest = voters.filter(|(_, it)| is_fit(it)).max_by_key(|(_, it)| index(it));
@@ -225,14 +227,16 @@ impl Audit {
     /// the history does not show if the terms have the same number.
     pub(super) fn has_foreign_voter(&self) -> bool {
         let local = self.hashes.first().copied().map(PeerHash::Known);
-        let mut others = self.witnesses.values().filter(|witness| witness.present() != local);
+        let mut others =
+            self.witnesses.values().filter(|witness| witness.hash_at_local_revision() != local);
         others.any(|witness| witness.conflicts_with(&self.own.history))
     }
 
     /// The other members that have this member's hash, with what they say about themselves.
     pub(super) fn agreeing(&self) -> impl Iterator<Item = (u64, &Testimony)> {
         let local = self.hashes.first().copied().map(PeerHash::Known);
-        let same = self.witnesses.iter().filter(move |(_, it)| it.present() == local);
+        let same =
+            self.witnesses.iter().filter(move |(_, it)| it.hash_at_local_revision() == local);
         same.filter_map(|(id, witness)| Some((*id, witness.testimony.as_ref()?)))
     }
 
@@ -246,9 +250,12 @@ impl Audit {
         let votes: Vec<_> = (0..self.hashes.len()).map(|at| self.votes(at)).collect();
         let Some(present) = votes.first() else { return false };
         let has_answered = |id| id == cluster.local_id() || present.others.contains_key(&id);
-        let mut accused = cluster.members().filter(|it| it.id == id || (id == 0 && !it.is_learner));
-        votes.iter().all(|votes| votes.others.values().all(|vote| *vote == votes.local))
-            && accused.all(|member| has_answered(member.id))
+        let is_for_all_voters = id == 0;
+        let mut accused =
+            cluster.members().filter(|it| it.id == id || (is_for_all_voters && !it.is_learner));
+        let is_unanimous =
+            votes.iter().all(|votes| votes.others.values().all(|vote| *vote == votes.local));
+        is_unanimous && accused.all(|member| has_answered(member.id))
     }
 }
 
@@ -258,7 +265,7 @@ struct Votes<T> {
     others: BTreeMap<u64, T>,
 }
 
-fn count<T: PartialEq>(votes: &Votes<T>, cluster: &Cluster) -> Verdict {
+fn majority_verdict<T: PartialEq>(votes: &Votes<T>, cluster: &Cluster) -> Verdict {
     let local = &votes.local;
     let vote = |id| if id == cluster.local_id() { Some(local) } else { votes.others.get(&id) };
     let cast: Vec<&T> = cluster.voters().filter_map(|voter| vote(voter.id)).collect();

@@ -38,7 +38,7 @@ pub(super) struct DatabaseCopy {
 impl DatabaseCopy {
     /// Reads the file at [`Files::copy_path`]. `None` if it is of no use.
     pub(super) fn read<D: Disk>(files: &Files<D>, log: &IntactLog) -> Option<Self> {
-        // A backend would create a missing file.
+        // This checks that the file exists, because a backend would create a missing one.
         drop(bolt::open_read_only(&files.disk, &files.copy_path()).ok()?);
         let options = backend::Options { map_bytes: 0, ..backend::Options::default() };
         let (backend, _) = Backend::open(files.disk.clone(), &files.copy_path(), options).ok()?;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use platform::{Disk, File, Open};
 
 use super::History;
-use super::holdings::{applied_in, catch_up};
+use super::holdings::{add_missing_stamp, applied_in};
 use super::journal::{Journal, Stage};
 
 /// The name of a folder with damaged files.
@@ -39,6 +39,13 @@ impl Loss {
     }
 }
 
+/// A folder with data.
+struct DataFolder {
+    path: PathBuf,
+    /// Where its files are kept aside, on the same file system.
+    aside: PathBuf,
+}
+
 /// The files of a member.
 #[derive(Clone, Debug)]
 pub struct Files<D> {
@@ -63,7 +70,8 @@ impl<D: Disk> Files<D> {
     pub fn record_loss(&self, loss: Loss, reason: &str) -> io::Result<()> {
         let mut journal = self.load()?;
         // A start that fails on damaged data is not tried again.
-        if (journal.stage, loss) != (Stage::Resuming, Loss::Damage) {
+        let has_failed_to_resume = journal.stage == Stage::Resuming && loss == Loss::Damage;
+        if !has_failed_to_resume {
             loss.record(reason, &mut journal);
         }
         self.save(&journal)
@@ -76,7 +84,8 @@ impl<D: Disk> Files<D> {
     pub fn history(&self) -> io::Result<History> {
         let mut history = self.load()?.notes.history;
         let file = bolt::open_read_only(&self.disk, &self.database_path()).ok();
-        catch_up(&mut history, self, file.and_then(|it| applied_in(&backend::Reader::of_file(it))));
+        let applied = file.and_then(|it| applied_in(&backend::Reader::of_file(it)));
+        add_missing_stamp(&mut history, self, applied);
         Ok(history)
     }
 
@@ -137,7 +146,8 @@ impl<D: Disk> Files<D> {
         self.make_dir(&self.snap_dir())?;
         let file = self.disk.open(&self.copy_path(), Open::Truncate(FILE_MODE))?;
         let snapshotter = wal::snap::Snapshotter::new(self.disk.clone(), &self.snap_dir());
-        snapshotter.check_room(bytes).map(|()| file).map_err(io::Error::other)
+        snapshotter.check_room(bytes).map_err(io::Error::other)?;
+        Ok(file)
     }
 
     pub(super) fn discard_copy(&self) -> io::Result<()> {
@@ -153,7 +163,7 @@ impl<D: Disk> Files<D> {
             return Ok(());
         }
         self.discard_aside()?;
-        let [_, (_, aside)] = self.folders();
+        let aside = self.snap_folder().aside;
         self.make_dir(&aside)?;
         self.disk.rename(&self.database_path(), &aside.join("db"))?;
         self.disk.sync_dir(&aside)
@@ -161,12 +171,12 @@ impl<D: Disk> Files<D> {
 
     /// Deletes what an earlier replacement has kept aside, so that there is never more than one copy.
     pub(super) fn discard_aside(&self) -> io::Result<()> {
-        self.folders().iter().try_for_each(|(_, aside)| self.disk.remove_dir_all(aside))
+        self.folders().iter().try_for_each(|folder| self.disk.remove_dir_all(&folder.aside))
     }
 
     /// Moves the log, the database and the snapshots aside. The folders stay, because they may be mount points.
     pub(super) fn set_aside(&self) -> io::Result<()> {
-        for (folder, aside) in self.folders() {
+        for DataFolder { path: folder, aside } in self.folders() {
             let names = self.data_in(&folder)?;
             if names.is_empty() {
                 continue;
@@ -183,7 +193,7 @@ impl<D: Disk> Files<D> {
 
     /// Deletes the log, the database and the snapshots of a successor that was never verified.
     pub(super) fn discard_data(&self) -> io::Result<()> {
-        for (folder, _) in self.folders() {
+        for DataFolder { path: folder, .. } in self.folders() {
             for name in self.data_in(&folder)? {
                 self.disk.remove(&folder.join(&name))?;
             }
@@ -203,12 +213,22 @@ impl<D: Disk> Files<D> {
         Ok(names)
     }
 
-    /// Each folder with data, and where its files are kept aside on the same file system.
-    fn folders(&self) -> [(PathBuf, PathBuf); 2] {
-        let aside = self.member_dir.join(ASIDE);
+    fn folders(&self) -> [DataFolder; 2] {
+        [self.log_folder(), self.snap_folder()]
+    }
+
+    fn log_folder(&self) -> DataFolder {
         let is_inside = self.wal_dir.starts_with(&self.member_dir);
-        let log_aside = if is_inside { aside.join("wal") } else { self.wal_dir.join(ASIDE) };
-        [(self.wal_dir.clone(), log_aside), (self.snap_dir(), aside.join("snap"))]
+        let aside = if is_inside {
+            self.member_dir.join(ASIDE).join("wal")
+        } else {
+            self.wal_dir.join(ASIDE)
+        };
+        DataFolder { path: self.wal_dir.clone(), aside }
+    }
+
+    fn snap_folder(&self) -> DataFolder {
+        DataFolder { path: self.snap_dir(), aside: self.member_dir.join(ASIDE).join("snap") }
     }
 
     /// Creates a folder and its missing parents, durably.

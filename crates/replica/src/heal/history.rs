@@ -120,8 +120,8 @@ impl From<History> for Stored {
 }
 
 impl History {
-    /// The history of an empty member that gets its data from a cluster with this one. It holds if the member ends before it has
-    /// noted anything else.
+    /// The history of an empty member that gets its data from a cluster with this one. If the process ends before it has
+    /// recorded any entry, the next start takes the terms from here.
     pub(super) fn awaiting(source: &Self) -> Self {
         Self { offered: source.spans.clone(), ..Self::default() }
     }
@@ -176,7 +176,9 @@ impl History {
     fn install(&mut self, snapshot: EntryId) {
         self.replace_by(snapshot);
         let offered = std::mem::take(&mut self.offered);
-        if !self.spans.iter().any(|own| offered.iter().any(|span| own.conflicts_with(span))) {
+        let conflicts_with_offered =
+            |own: &Span| offered.iter().any(|span| own.conflicts_with(span));
+        if !self.spans.iter().any(conflicts_with_offered) {
             self.add_past(&offered, snapshot.index);
             self.jump_to(snapshot);
         }
@@ -198,7 +200,7 @@ impl History {
     /// Records a snapshot. It may come from another history, so the earlier terms say nothing about the new data. They are
     /// adopted again from members with the same data.
     pub(super) fn replace_by(&mut self, snapshot: EntryId) {
-        // This counts a contradiction of the old terms.
+        // If the snapshot contradicts the old terms, this counts it in `rewrites` before they are dropped.
         self.jump_to(snapshot);
         self.spans.clear();
         self.vacancies = Vacancies::default();
@@ -209,7 +211,8 @@ impl History {
     pub(super) fn record(&mut self, entries: &[Entry]) {
         let Some(last) = entries.last() else { return };
         if let (Some(tip), Some(span)) = (&mut self.tip, self.spans.last_mut())
-            && [tip.term, span.term] == [last.term; 2]
+            && tip.term == last.term
+            && span.term == last.term
             && !self.awaits_stamp
         {
             tip.index = last.index;
@@ -226,7 +229,9 @@ impl History {
         let before = self.tip.filter(|tip| tip.index + 1 == first.index && tip.term > 0);
         self.awaits_stamp = before.is_some_and(|tip| tip.term != first.term || self.awaits_stamp);
         let stamp = self.awaits_stamp.then(|| opening::stamp(entries)).flatten();
-        self.awaits_stamp &= stamp.is_none();
+        if stamp.is_some() {
+            self.awaits_stamp = false;
+        }
         self.tip = Some(last.id());
         self.add(Span { term: first.term, first: first.index, last: last.index, stamp });
         if first.id() == (EntryId { term: FOUNDING_TERM, index: 1 }) {
@@ -251,7 +256,9 @@ impl History {
             Err(at) => self.spans.insert(at, span),
         }
         if self.spans.len() > SPANS_MAX {
-            self.spans.remove(usize::from(self.spans[0].term == FOUNDING_TERM));
+            // The founding term is kept, because its stamp shows which data the cluster began with.
+            let oldest = if self.spans[0].term == FOUNDING_TERM { 1 } else { 0 };
+            self.spans.remove(oldest);
         }
     }
 
@@ -278,16 +285,19 @@ impl History {
     }
 
     fn contradicts(&self, spans: impl Iterator<Item = Span> + Clone) -> bool {
-        self.doubts_origin_of(spans.clone().next().as_ref())
-            || spans.into_iter().any(|span| {
-                if self.opening.term == span.term && differ(self.opening.stamp, span.stamp) {
-                    return true;
-                }
-                // Indexes rise with the terms, so the nearest spans show any conflict.
-                let at = self.spans.partition_point(|own| own.term < span.term);
-                let mut nearest = self.spans.iter().skip(at.saturating_sub(1)).take(3);
-                nearest.any(|own| own.conflicts_with(&span))
-            })
+        let first = spans.clone().next();
+        self.doubts_origin_of(first.as_ref())
+            || spans.into_iter().any(|span| self.contradicts_span(&span))
+    }
+
+    fn contradicts_span(&self, span: &Span) -> bool {
+        if self.opening.term == span.term && differ(self.opening.stamp, span.stamp) {
+            return true;
+        }
+        // Indexes rise with the terms, so the nearest spans show any conflict.
+        let at = self.spans.partition_point(|own| own.term < span.term);
+        let mut nearest = self.spans.iter().skip(at.saturating_sub(1)).take(3);
+        nearest.any(|own| own.conflicts_with(span))
     }
 
     /// Whether this is a restored backup, and the history with this first span does not show which data it began with.
@@ -303,15 +313,15 @@ impl History {
     }
 
     /// What other members get ahead of this one's messages, for [`History::admits`]. It has the opening and then the spans, and
-    /// changes only with the outline.
+    /// does not change while the last term only grows.
     #[must_use]
     pub fn introduction(&self) -> Bytes {
         let Some((newest, earlier)) = self.spans.split_last() else { return Bytes::new() };
-        let recent = earlier.len().saturating_sub(INTRODUCED_MAX);
+        let (old, recent) = earlier.split_at(earlier.len().saturating_sub(INTRODUCED_MAX));
         let mut out = vec![INTRODUCTION_FORM];
         let Opening { term, index, stamp } = self.opening;
         Span { term, first: index, last: index, stamp }.encode(&mut out);
-        for span in earlier[..recent.min(1)].iter().chain(&earlier[recent..]) {
+        for span in old.first().into_iter().chain(recent) {
             span.encode(&mut out);
         }
         Span { last: newest.first, ..*newest }.encode(&mut out);
@@ -322,8 +332,9 @@ impl History {
     #[must_use]
     pub fn admits(&self, introduction: &[u8]) -> bool {
         let mut spans = introduced(introduction);
-        let is_foreign = spans.next().is_some_and(|opening| self.has_other_opening(&opening))
-            || self.contradicts(spans);
+        let opening = spans.next();
+        let is_foreign =
+            opening.is_some_and(|it| self.has_other_opening(&it)) || self.contradicts(spans);
         !is_foreign || known_bug!("heal-mixed")
     }
 
@@ -331,9 +342,13 @@ impl History {
     fn has_other_opening(&self, theirs: &Span) -> bool {
         let Opening { term, index, stamp } = self.opening;
         let applied = self.spans.binary_search_by_key(&theirs.term, |span| span.term);
-        applied.is_ok_and(|at| differ(self.spans[at].stamp, theirs.stamp))
-            || (theirs.term > term.max(self.last_term()) && theirs.first <= self.last_index())
-            || (term == theirs.term && (index != theirs.first || differ(stamp, theirs.stamp)))
+        let has_applied_another =
+            applied.is_ok_and(|at| differ(self.spans[at].stamp, theirs.stamp));
+        let is_new_term = theirs.term > term.max(self.last_term());
+        let overlaps_applied = is_new_term && theirs.first <= self.last_index();
+        let has_logged_another =
+            term == theirs.term && (index != theirs.first || differ(stamp, theirs.stamp));
+        has_applied_another || overlaps_applied || has_logged_another
     }
 
     /// Whether both members have applied the same first request of a term, which proves a common origin.

@@ -20,7 +20,8 @@ pub(super) struct Holdings {
     pub(super) hash: Option<KvHash>,
     /// Whether the log has committed requests that the database lacks, and that the hash therefore does not cover.
     pub(super) has_unapplied: bool,
-    /// The log, if it can be read to its end and has all entries of the history. Then the member has forgotten no promise.
+    /// The log, if it can be read to its end and has all entries of the history. Then the member has forgotten
+    /// no vote and no entry that it has acknowledged.
     pub(super) log: Option<IntactLog>,
 }
 
@@ -43,7 +44,7 @@ impl Holdings {
             return Err(io::Error::other("another process uses the database"));
         }
         let rows = database.ok().map(backend::Reader::of_file);
-        catch_up(&mut holdings.history, files, rows.as_ref().and_then(applied_in));
+        add_missing_stamp(&mut holdings.history, files, rows.as_ref().and_then(applied_in));
         let applied = rows.and_then(|rows| holdings.read_database(&rows));
         if files.has_log()? {
             holdings.read_log(files, applied);
@@ -92,14 +93,21 @@ impl Holdings {
         let applied = applied.unwrap_or_default();
         let snapshot = snapshots.last().filter(|snapshot| snapshot.index > applied.index);
         let after = snapshot.map_or(applied, |it| EntryId { index: it.index, term: it.term });
-        self.has_unapplied = record_log(&mut self.history, files, after) || snapshot.is_some();
+        let has_requests = record_log(&mut self.history, files, after);
+        self.has_unapplied = has_requests || snapshot.is_some();
     }
 }
 
-/// Adds the beginning of the term that the database has reached. The journal is written later than the database, and can lack it.
-pub(super) fn catch_up<D: Disk>(history: &mut History, files: &Files<D>, applied: Option<EntryId>) {
+/// Reads from the log the stamp of the term that the database has reached, if the history lacks it. That can happen because the
+/// journal is written later than the database.
+pub(super) fn add_missing_stamp<D: Disk>(
+    history: &mut History,
+    files: &Files<D>,
+    applied: Option<EntryId>,
+) {
     let noted = EntryId { index: history.last_index(), term: history.last_term() };
-    if noted.index > 0 && applied.is_some_and(|it| !history.has_stamp(it.term)) {
+    let lacks_stamp = applied.is_some_and(|it| !history.has_stamp(it.term));
+    if noted.index > 0 && lacks_stamp {
         record_log(history, files, noted);
     }
 }
@@ -155,7 +163,7 @@ mod tests {
 
             let mut history = History::default();
             history.jump_to(entries[0].id());
-            catch_up(&mut history, &files, Some(EntryId { index, term }));
+            add_missing_stamp(&mut history, &files, Some(EntryId { index, term }));
             assert_eq!(history.last_index(), expected);
         }
     }

@@ -23,24 +23,25 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const DOUBLINGS_MAX: u32 = 4;
 /// After running for this long, a member forgets its earlier replacements.
 const STABLE_AFTER: Duration = Duration::from_secs(60 * 60);
-/// How long a member runs on damaged data after it has stopped in vain. The time doubles with each such stop, up to 85 minutes.
+/// How long a member runs on damaged data after a stop that has not led to a repair. The time doubles with each such stop,
+/// up to 85 minutes.
 const RESUMED_PAUSE: Duration = Duration::from_secs(5);
 const RESUMED_DOUBLINGS_MAX: u32 = 10;
 /// After this many audits that could compare nothing, a snapshot is sent all the same. Members of some releases never give a
 /// comparable hash.
 const MISSED_COMPARISONS_MAX: u32 = 5;
-/// Refused messages are news again after this time without one.
+/// After this time without a refused message, the next one is reported again.
 const REFUSALS_OVER_AFTER: Duration = Duration::from_secs(60);
 /// How long a learner that has added itself may stay unreachable before that is an alarm.
-const LEARNER_PATIENCE: Duration = Duration::from_secs(30);
+const LEARNER_SILENCE_MAX: Duration = Duration::from_secs(30);
 
 const DISPUTED: &str = "the hashes differ, and none has a majority. Start all voters. If that does not decide it, find the \
                         damaged members with `etcdctl endpoint hashkv --cluster --rev` and a backup. Remove each with \
                         `etcdctl member remove` while it still runs, and then add it again with an empty data directory";
-const CHANGED: &str = "revisions that an audit has confirmed have another hash now";
+const HASH_CHANGED: &str = "revisions that an audit has confirmed have another hash now";
 const DRY_RUN: &str =
     "with --self-heal and no dry run, this member would now be repaired or replaced";
-const OUTLIVED: &str = "members of another history have all of this member's data";
+const HELD_BY_OTHER_HISTORY: &str = "members of another history have all of this member's data";
 
 /// The options of a [`Monitor`].
 #[derive(Clone, Copy, Debug)]
@@ -102,15 +103,15 @@ pub struct Monitor<D> {
     audit_at: Duration,
     promotion_at: Duration,
     /// The member does not stop before this time.
-    stop_at: Duration,
+    earliest_stop: Duration,
     /// The number of audits in a row that have left a question open.
     retries: u32,
     /// The revision of the running audit.
     revision: i64,
     /// Whether the last audit has found the data right, although a majority has other data.
-    is_right: bool,
-    /// Whether an audit has found that since the data was last confirmed.
-    was_right: bool,
+    is_right_but_outvoted: bool,
+    /// Whether any audit has had that result since the data was last confirmed.
+    was_right_but_outvoted: bool,
     /// The number of audits in a row that have kept snapshots back because they could compare nothing.
     missed_comparisons: u32,
     /// Whether the last audit has found damage, or damage has shown since.
@@ -122,9 +123,16 @@ pub struct Monitor<D> {
     alarms: Vec<u64>,
     /// Snapshots for other members, which wait for an audit.
     snapshots: Vec<Message>,
-    /// A learner that has added itself and has never answered, and since when.
-    silent_learner: Option<(u64, Duration)>,
+    silent_learner: Option<SilentLearner>,
     learner_alarm: Option<String>,
+}
+
+/// A learner that has added itself and has never answered.
+#[derive(Clone, Copy, Debug)]
+struct SilentLearner {
+    id: u64,
+    /// When the monitor first saw it.
+    since: Duration,
 }
 
 impl<D: Disk> Monitor<D> {
@@ -136,10 +144,11 @@ impl<D: Disk> Monitor<D> {
         let stored = files.load()?;
         let mut journal = stored.clone();
         journal.notes.has_known_origin |= matches!(start, Start::Founder | Start::First(_));
-        let mut stop_at = Duration::ZERO;
+        let mut earliest_stop = Duration::ZERO;
         if matches!(start, Start::Damaged(_)) {
             journal.stage = Stage::Sound;
-            stop_at = RESUMED_PAUSE * (1 << journal.notes.resumptions.min(RESUMED_DOUBLINGS_MAX));
+            earliest_stop =
+                RESUMED_PAUSE * (1 << journal.notes.resumptions.min(RESUMED_DOUBLINGS_MAX));
             journal.notes.resumptions = journal.notes.resumptions.saturating_add(1);
         }
         Ok(Self {
@@ -150,11 +159,11 @@ impl<D: Disk> Monitor<D> {
             status: Status { is_dry_run: options.is_dry_run, ..Status::default() },
             audit_at: Duration::ZERO,
             promotion_at: Duration::ZERO,
-            stop_at,
+            earliest_stop,
             retries: 0,
             revision: 0,
-            is_right: false,
-            was_right: false,
+            is_right_but_outvoted: false,
+            was_right_but_outvoted: false,
             missed_comparisons: 0,
             has_met_damage: false,
             refused_at: None,
@@ -210,14 +219,14 @@ impl<D: Disk> Monitor<D> {
         repairs.pages = repairs.pages.saturating_add(pages);
     }
 
-    /// Notes that [`History::admits`] has refused a message. Returns whether that is news.
+    /// Notes that [`History::admits`] has refused a message. Returns whether it is the first for a while, and so worth a report.
     pub fn note_refusal(&mut self, uptime: Duration) -> bool {
-        let is_news =
-            self.refused_at.replace(uptime).is_none_or(|at| uptime > at + REFUSALS_OVER_AFTER);
-        if is_news {
+        let is_first = self.refused_at.is_none_or(|at| uptime > at + REFUSALS_OVER_AFTER);
+        self.refused_at = Some(uptime);
+        if is_first {
             self.audit_soon();
         }
-        is_news
+        is_first
     }
 
     /// Like [`Files::record_loss`], but keeps what the member knows even if the journal was deleted.
@@ -267,14 +276,15 @@ impl<D: Disk> Monitor<D> {
         let Facts { uptime, cluster, .. } = facts;
         let has_met_damage =
             facts.reader.has_met_damage() || self.damage_outside_audits(facts).is_some();
-        if (has_met_damage && !self.has_met_damage) || facts.alarms != self.alarms {
+        let is_damage_new = has_met_damage && !self.has_met_damage;
+        if is_damage_new || facts.alarms != self.alarms {
             self.has_met_damage = has_met_damage;
             self.alarms = facts.alarms.to_vec();
             self.audit_soon();
         }
         self.update_journal(facts)?;
         self.watch_learners(facts);
-        let is_verified = self.verdict() == Some(Verdict::Confirmed) || self.is_right;
+        let is_verified = self.verdict() == Some(Verdict::Confirmed) || self.is_right_but_outvoted;
         let may_promote = is_verified && !self.options.is_dry_run && uptime >= self.promotion_at;
         if may_promote && awaits_promotion(cluster) {
             self.promotion_at = uptime + 4 * RETRY_PAUSE;
@@ -283,26 +293,33 @@ impl<D: Disk> Monitor<D> {
             let promotion = ConfProposal { needs_ready_learner: false, ..promotion };
             return Ok(Some(Action::Consensus(Event::ProposeConfChange(promotion))));
         }
-        // An audit would wait in vain for a quorum.
+        // If the quorum needs the receivers of the snapshots, no audit can end before they have them.
         let is_undoubted = self.verdict() < Some(Verdict::Disputed);
-        if !self.snapshots.is_empty() && is_undoubted && !self.could_spare_receivers(cluster) {
+        let must_skip_audit =
+            !self.snapshots.is_empty() && !self.has_quorum_without_receivers(cluster);
+        if is_undoubted && must_skip_audit {
             return Ok(self.snapshots.pop().map(Action::SendSnapshot));
         }
-        let has_reason = has_arrived(cluster)
+        let may_audit = is_local_published(cluster)
             || has_met_damage
             || self.refused_at.is_some()
             || !self.snapshots.is_empty();
-        if uptime >= self.audit_at && has_reason {
-            self.audit_at = uptime;
-            self.revision = facts.reader.current_revision();
-            let mut revisions = revisions_to_compare(self.revision, facts);
-            // The hash of that revision shows which side has changed since.
-            let is_in_doubt = self.verdict().is_some_and(|verdict| verdict != Verdict::Confirmed);
-            let confirmed = self.confirmed_hash().filter(|_| is_in_doubt);
-            revisions.extend(confirmed.map(|hash| hash.revision));
-            return Ok(Some(Action::Audit(revisions)));
+        if uptime >= self.audit_at && may_audit {
+            return Ok(Some(self.begin_audit(facts)));
         }
         Ok(None)
+    }
+
+    fn begin_audit(&mut self, facts: Facts<'_>) -> Action {
+        self.audit_at = facts.uptime;
+        self.revision = facts.reader.current_revision();
+        let mut revisions = revisions_to_compare(self.revision, facts);
+        let is_in_doubt = self.verdict().is_some_and(|verdict| verdict != Verdict::Confirmed);
+        if is_in_doubt && let Some(confirmed) = self.confirmed_hash() {
+            // The hash of the last confirmed revision shows which side has changed since.
+            revisions.push(confirmed.revision);
+        }
+        Action::Audit(revisions)
     }
 
     /// Raises an alarm for a learner that has added itself at a wrong URL, since it keeps others from healing.
@@ -312,10 +329,11 @@ impl<D: Disk> Monitor<D> {
                 member.is_learner && !member.is_started() && member.id != cluster.local_id();
             is_new && !releases.contains_key(&member.id) && Role::of(member.id).is_some()
         });
-        let known = self.silent_learner.filter(|(id, _)| silent.is_some_and(|it| it.id == *id));
-        let since = known.map_or(uptime, |(_, since)| since);
-        self.silent_learner = silent.map(|learner| (learner.id, since));
-        self.learner_alarm = silent.filter(|_| uptime >= since + LEARNER_PATIENCE).map(|learner| {
+        let known = self.silent_learner.filter(|known| silent.is_some_and(|it| it.id == known.id));
+        let since = known.map_or(uptime, |known| known.since);
+        self.silent_learner = silent.map(|learner| SilentLearner { id: learner.id, since });
+        let is_overdue = uptime >= since + LEARNER_SILENCE_MAX;
+        self.learner_alarm = silent.filter(|_| is_overdue).map(|learner| {
             format!(
                 "a learner has added itself at {:?} and never answered there, and may keep others from healing. Start it with \
                  the right peer URL, or run `etcdctl member remove {:x}`",
@@ -325,7 +343,7 @@ impl<D: Disk> Monitor<D> {
     }
 
     /// Whether the voters that wait for no snapshot are a majority.
-    fn could_spare_receivers(&self, cluster: &Cluster) -> bool {
+    fn has_quorum_without_receivers(&self, cluster: &Cluster) -> bool {
         let waits = |voter: &Member| self.snapshots.iter().any(|message| message.to == voter.id);
         is_majority(cluster.voters().filter(|voter| !waits(voter)).count(), cluster)
     }
@@ -339,7 +357,8 @@ impl<D: Disk> Monitor<D> {
 
     fn update_journal(&mut self, facts: Facts<'_>) -> io::Result<()> {
         let notes = &mut self.journal.notes;
-        if std::mem::replace(&mut self.rewrites, facts.history.rewrites()) != self.rewrites {
+        if facts.history.rewrites() != self.rewrites {
+            self.rewrites = facts.history.rewrites();
             notes.has_known_origin = false;
         }
         if !notes.history.has_same_outline(facts.history) {
@@ -348,7 +367,7 @@ impl<D: Disk> Monitor<D> {
         if facts.uptime > STABLE_AFTER {
             self.journal.attempts = 0;
         }
-        if has_arrived(facts.cluster) && !self.is_verifying() {
+        if is_local_published(facts.cluster) && !self.is_verifying() {
             self.journal.advance(Stage::Sound, facts.cluster);
         }
         // A journal says that the member has run, which a founder must not claim before the others know of it.
@@ -366,18 +385,13 @@ impl<D: Disk> Monitor<D> {
     /// If the journal cannot be written.
     pub fn on_audit(&mut self, facts: Facts<'_>, mut audit: Audit) -> io::Result<Vec<Action>> {
         let cluster = facts.cluster;
-        audit.damage = audit.damage.or(self.damage_outside_audits(facts).map(str::to_owned));
-        self.has_met_damage = audit.damage.is_some();
-        let is_undecided = matches!(audit.verdict(cluster), Verdict::Unknown | Verdict::Disputed);
-        if is_undecided && self.confirmed_hash().is_some_and(|hash| audit.has_changed(hash)) {
-            audit.damage = Some(CHANGED.to_owned());
-        }
+        self.add_other_damage(facts, &mut audit);
         let claim = self.claim(&audit);
         let was_sound = self.is_sound();
         let mut verdict = self.judge(&audit, &claim, cluster);
-        self.is_right =
+        self.is_right_but_outvoted =
             verdict == Verdict::Outvoted && !was_sound && self.proves_right(&audit, cluster);
-        if self.is_right {
+        if self.is_right_but_outvoted {
             verdict = Verdict::Diverged;
         }
         let last = LastAudit { time: facts.time, revision: self.revision, verdict };
@@ -387,11 +401,11 @@ impl<D: Disk> Monitor<D> {
         if verdict < Verdict::Disputed {
             self.journal.notes.copies = 0;
         }
-        // Only a member without a quorum is affected by those whose messages it refuses.
+        // Voters of another history, whose messages this member refuses, matter only if it has no quorum without them.
         let is_cut_off = !audit.is_current && audit.foreign(cluster).next().is_some();
-        if is_cut_off && self.is_outlived(facts, &audit) {
+        if is_cut_off && self.can_yield_to_other_history(facts, &audit) {
             self.journal.notes.resumptions = self.journal.notes.resumptions.saturating_add(1);
-            return Ok(vec![Action::Stop(Loss::Entries, OUTLIVED.to_owned())]);
+            return Ok(vec![Action::Stop(Loss::Entries, HELD_BY_OTHER_HISTORY.to_owned())]);
         }
 
         let mut actions = Vec::new();
@@ -402,26 +416,8 @@ impl<D: Disk> Monitor<D> {
             Verdict::Unknown => {}
             Verdict::Confirmed => actions = self.on_confirmed(facts, &audit),
             Verdict::Disputed => self.status.alarm = Some(DISPUTED.to_owned()),
-            Verdict::Diverged if self.is_right => {
-                // A successor takes its predecessor's vote back. The data is given up only by an operator, also after a restart.
-                self.journal.notes.is_provisional = false;
-                self.journal.notes.has_known_origin = false;
-                self.was_right = true;
-                self.status.alarm = Some(Obstacle::MajorityInDoubt.to_string());
-            }
-            Verdict::Diverged if self.was_right => {
-                self.is_right = true;
-                self.status.alarm = Some(Obstacle::MajorityInDoubt.to_string());
-            }
-            Verdict::Diverged => {
-                // The others may overtake this member, and it would then look merely damaged. A witness that only lags
-                // proves nothing.
-                if audit.has_majority(&claim, Relation::Differs, cluster) {
-                    self.journal.notes.has_known_origin = false;
-                }
-                self.status.alarm = Some(history_obstacle(&audit, &claim, cluster).to_string());
-            }
-            // It takes two audits, because the hash of an etcd member can be wrong during a compaction.
+            Verdict::Diverged => self.on_diverged(&audit, &claim, cluster),
+            // Only a second such verdict stops the member, because the hash of an etcd member can be wrong during a compaction.
             Verdict::Outvoted | Verdict::Damaged if was_sound => {}
             Verdict::Outvoted | Verdict::Damaged => {
                 let reason = self.describe(&audit);
@@ -435,27 +431,47 @@ impl<D: Disk> Monitor<D> {
                 self.status.alarm = Some(format!("{reason}; {advice}"));
             }
         }
-        self.journal.notes.has_known_origin &= !audit.has_foreign_voter();
-        actions.extend(self.release_snapshots(&audit, &claim, verdict, cluster));
+        if audit.has_foreign_voter() {
+            self.journal.notes.has_known_origin = false;
+        }
+        let snapshot_actions = self.release_snapshots(&audit, &claim, verdict, cluster);
+        actions.extend(snapshot_actions);
         self.schedule(facts.uptime, verdict, was_sound);
         self.update_journal(facts)?;
         Ok(actions)
     }
 
+    /// Adds damage that has shown outside audits, or as a change of a confirmed hash.
+    fn add_other_damage(&mut self, facts: Facts<'_>, audit: &mut Audit) {
+        let outside = self.damage_outside_audits(facts);
+        if audit.damage.is_none() {
+            audit.damage = outside.map(str::to_owned);
+        }
+        self.has_met_damage = audit.damage.is_some();
+        let is_undecided =
+            matches!(audit.verdict(facts.cluster), Verdict::Unknown | Verdict::Disputed);
+        if is_undecided && self.confirmed_hash().is_some_and(|hash| audit.has_changed(hash)) {
+            audit.damage = Some(HASH_CHANGED.to_owned());
+        }
+    }
+
     /// Whether voters of another history have all of this member's data, so that it can give way to them: a majority, or any
-    /// voter if the data is only a restored backup. The admission has the last word, so each such stop doubles the pause.
-    fn is_outlived(&self, facts: Facts<'_>, audit: &Audit) -> bool {
+    /// voter if the data is only a restored backup. The admission may decide otherwise after the stop, so each such stop doubles
+    /// the time for which the member must have run.
+    fn can_yield_to_other_history(&self, facts: Facts<'_>, audit: &Audit) -> bool {
         let hash = audit.hashes.first().copied();
-        let heirs = audit.foreign(facts.cluster).filter(|it| it.has_hash(hash)).count();
+        let holders = audit.foreign(facts.cluster).filter(|it| it.has_hash(hash)).count();
+        let are_enough =
+            is_majority(holders, facts.cluster) || (holders > 0 && audit.own.history.is_restored());
         let stops = self.journal.notes.resumptions.min(RESUMED_DOUBLINGS_MAX);
-        (is_majority(heirs, facts.cluster) || (heirs > 0 && audit.own.history.is_restored()))
-            && facts.uptime >= RESUMED_PAUSE * ((1 << stops) - 1)
-            && !self.options.is_dry_run
+        let has_run_long_enough = facts.uptime >= RESUMED_PAUSE * ((1 << stops) - 1);
+        are_enough && has_run_long_enough && !self.options.is_dry_run
     }
 
     fn claim<'a>(&self, audit: &'a Audit) -> Claim<'a> {
         let notes = &self.journal.notes;
-        // Members without self-healing show no history. But histories fork only at elections.
+        // Members without self-healing show no history. But histories fork only at elections, so they still share this member's
+        // if the term has not changed since a majority confirmed the data.
         let is_same_term = notes.confirmed_term == audit.own.history.last_term();
         let is_presumed = is_same_term || audit.damage.is_some() || self.is_verifying();
         Claim {
@@ -471,7 +487,7 @@ impl<D: Disk> Monitor<D> {
         let verdict = audit.verdict(cluster);
         let has_majority = |relation| audit.has_majority(claim, relation, cluster);
         match verdict {
-            // A copy from the leader has nothing of its own.
+            // An unverified copy from the leader has no changes that the others could lack, so it never counts as diverged.
             _ if self.is_verifying() => verdict,
             Verdict::Confirmed => verdict,
             _ if has_majority(Relation::Differs) => Verdict::Diverged,
@@ -494,25 +510,26 @@ impl<D: Disk> Monitor<D> {
 
     fn on_confirmed(&mut self, facts: Facts<'_>, audit: &Audit) -> Vec<Action> {
         self.status.alarm = None;
-        self.was_right = false;
+        self.was_right_but_outvoted = false;
         let notes = &mut self.journal.notes;
         notes.has_known_origin = true;
         notes.confirmed_term = audit.own.history.last_term();
         notes.confirmed_hash =
             audit.hashes.first().map(|it| (it.hash, it.compact_revision, it.revision));
         notes.resumptions = 0;
-        if std::mem::take(&mut notes.is_provisional)
+        if notes.is_provisional
             && let Some(replacement) = &mut notes.last_replacement
         {
             replacement.verified_at.get_or_insert(facts.time);
         }
+        notes.is_provisional = false;
         // Of two histories that contradict each other over the same data, that of the lower id prevails, if both members
         // follow a leader. The hashes say nothing about changes since the audit began.
         let is_unchanged = facts.reader.current_revision() == self.revision;
         let local_id = facts.cluster.local_id();
         let adopted = audit.agreeing().filter(|(id, testimony)| {
-            (is_unchanged && *id < local_id && audit.witnesses[id].is_current)
-                || !testimony.history.conflicts_with(&audit.own.history)
+            let prevails = is_unchanged && *id < local_id && audit.witnesses[id].is_current;
+            prevails || !testimony.history.conflicts_with(&audit.own.history)
         });
         let mut actions: Vec<_> =
             adopted.map(|(_, it)| Action::Adopt(it.history.clone())).collect();
@@ -521,6 +538,29 @@ impl<D: Disk> Monitor<D> {
             actions.extend(refuted.copied().map(Action::ClearAlarm));
         }
         actions
+    }
+
+    /// Raises the alarm of a member that keeps its data although a majority has other data.
+    fn on_diverged(&mut self, audit: &Audit, claim: &Claim<'_>, cluster: &Cluster) {
+        let notes = &mut self.journal.notes;
+        let obstacle = if self.is_right_but_outvoted {
+            // A successor takes its predecessor's vote back. The data is given up only by an operator, also after a restart.
+            notes.is_provisional = false;
+            notes.has_known_origin = false;
+            self.was_right_but_outvoted = true;
+            Obstacle::MajorityInDoubt
+        } else if self.was_right_but_outvoted {
+            self.is_right_but_outvoted = true;
+            Obstacle::MajorityInDoubt
+        } else if audit.has_majority(claim, Relation::Differs, cluster) {
+            // The others may overtake this member, and it would then look merely damaged.
+            notes.has_known_origin = false;
+            Obstacle::OtherHistory
+        } else {
+            // A witness that only lags proves nothing.
+            Obstacle::Unproven
+        };
+        self.status.alarm = Some(obstacle.to_string());
     }
 
     fn describe(&self, audit: &Audit) -> String {
@@ -539,11 +579,13 @@ impl<D: Disk> Monitor<D> {
     /// unable to start again.
     fn obstacle(&self, facts: Facts<'_>, audit: &Audit, claim: &Claim<'_>) -> Option<Obstacle> {
         let cluster = facts.cluster;
-        if (self.is_verifying() && cluster.is_local_learner()) || known_bug!("heal-needed") {
+        let is_unverified_learner = self.is_verifying() && cluster.is_local_learner();
+        if is_unverified_learner || known_bug!("heal-needed") {
             return None;
         }
         let current = audit.witnesses.values().filter(|witness| witness.is_current);
-        let sound = current.filter(|witness| witness.is_sound() && witness.present().is_some());
+        let sound = current
+            .filter(|witness| witness.is_sound() && witness.hash_at_local_revision().is_some());
         let claim =
             Claim { has_known_origin: claim.has_known_origin || self.is_verifying(), ..*claim };
         let sources = audit.sources(&claim, cluster);
@@ -557,11 +599,11 @@ impl<D: Disk> Monitor<D> {
         if !gets_copy && cluster.check_room_for_learner(facts.releases).is_err() {
             return Some(Obstacle::NoRoom);
         }
-        (facts.uptime < self.stop_at).then_some(Obstacle::Pause)
+        (facts.uptime < self.earliest_stop).then_some(Obstacle::Pause)
     }
 
     /// Sends the snapshots, or keeps them back. A leader whose data is in doubt sends none, even if the quorum needs their
-    /// receivers. One that is likely to be wrong hands over.
+    /// receivers. One whose data is likely to be wrong also transfers its leadership.
     fn release_snapshots(
         &mut self,
         audit: &Audit,
@@ -573,24 +615,29 @@ impl<D: Disk> Monitor<D> {
         // leader has sent the snapshot.
         let is_suspect = match verdict {
             Verdict::Diverged => {
-                !self.is_right && !audit.has_majority(claim, Relation::Differs, cluster)
+                !self.is_right_but_outvoted
+                    && !audit.has_majority(claim, Relation::Differs, cluster)
             }
             verdict => matches!(verdict, Verdict::Outvoted | Verdict::Damaged),
         };
         // A compaction during the audit spoils the comparison, but the next audit can ask the same voter.
-        let is_third = |id: u64| self.snapshots.iter().all(|message| message.to != id);
+        let is_no_receiver = |id: u64| self.snapshots.iter().all(|message| message.to != id);
         let may_differ = |it: &Witness| it.is_current && it.is_sound() && !it.has_hash(claim.hash);
-        let is_in_doubt = verdict == Verdict::Unknown
+        let awaits_comparison = verdict == Verdict::Unknown
             && !self.snapshots.is_empty()
             && self.missed_comparisons < MISSED_COMPARISONS_MAX
-            && audit.witnesses.iter().any(|(id, witness)| is_third(*id) && may_differ(witness));
-        if is_in_doubt {
+            && audit
+                .witnesses
+                .iter()
+                .any(|(id, witness)| is_no_receiver(*id) && may_differ(witness));
+        if awaits_comparison {
             self.missed_comparisons += 1;
         } else if verdict != Verdict::Unknown || !self.snapshots.is_empty() {
             self.missed_comparisons = 0;
         }
         let snapshots = self.snapshots.drain(..);
-        if (verdict < Verdict::Disputed && !is_in_doubt) || self.is_right {
+        let is_undoubted = verdict < Verdict::Disputed && !awaits_comparison;
+        if is_undoubted || self.is_right_but_outvoted {
             return snapshots.map(Action::SendSnapshot).collect();
         }
         let status = raft::SnapshotStatus::Failure;
@@ -602,11 +649,12 @@ impl<D: Disk> Monitor<D> {
         events.into_iter().map(Action::Consensus).collect()
     }
 
-    /// Sets the time of the next audit. Repetitions follow the duration of an audit, so that they do not keep members
-    /// with a large database hashing all the time.
+    /// Sets the time of the next audit. The pause before a repetition grows with the duration of an audit, so that members
+    /// with a large database do not hash all the time.
     fn schedule(&mut self, now: Duration, verdict: Verdict, was_sound: bool) {
         let took = now.saturating_sub(self.audit_at);
-        let retries = std::mem::take(&mut self.retries);
+        let retries = self.retries;
+        self.retries = 0;
         let interval = self.options.interval;
         let pause = match verdict {
             Verdict::Confirmed if self.alarms.is_empty() => interval,
@@ -620,20 +668,13 @@ impl<D: Disk> Monitor<D> {
     }
 }
 
-/// Until its own name is applied, a new member still replays the past of the cluster.
-fn has_arrived(cluster: &Cluster) -> bool {
+/// Whether the member has applied its own name and URLs. Until then, a new member still replays the past of the cluster.
+fn is_local_published(cluster: &Cluster) -> bool {
     cluster.member(cluster.local_id()).is_some_and(Member::is_published)
 }
 
 fn awaits_promotion(cluster: &Cluster) -> bool {
     cluster.is_local_learner() && Role::of(cluster.local_id()) == Some(Role::Voter)
-}
-
-fn history_obstacle(audit: &Audit, claim: &Claim<'_>, cluster: &Cluster) -> Obstacle {
-    match audit.has_majority(claim, Relation::Differs, cluster) {
-        true => Obstacle::OtherHistory,
-        false => Obstacle::Unproven,
-    }
 }
 
 /// The newest revision, and during an alarm that of the last compaction, whose hash may have caused the alarm.

@@ -32,7 +32,7 @@ impl<'a, D: Disk> Precheck<'a, D> {
     }
 
     /// Takes the testimonies by URL, and returns whether the member may start. Otherwise it needs an admission. Only a
-    /// majority keeps it out, because the quorum may need it against fewer.
+    /// majority of another history keeps it out. If those voters are fewer, the others may need it for their quorum.
     ///
     /// # Errors
     /// If the disk fails.
@@ -44,9 +44,13 @@ impl<'a, D: Disk> Precheck<'a, D> {
         let foreign = foreign.count();
         let may_start = foreign <= voters().count() / 2;
         if foreign > 0 {
-            // One of them may lead, and add its entries to this member's.
-            self.journal.notes.has_known_origin &= !may_start;
-            self.journal.stage = if may_start { Stage::Sound } else { Stage::Foreign };
+            if may_start {
+                // A voter of another history may lead, and add its entries to this member's.
+                self.journal.notes.has_known_origin = false;
+                self.journal.stage = Stage::Sound;
+            } else {
+                self.journal.stage = Stage::Foreign;
+            }
             self.files.save(&self.journal)?;
         }
         Ok(may_start)

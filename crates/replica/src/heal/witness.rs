@@ -91,7 +91,7 @@ pub struct Witness {
 
 impl Witness {
     /// Its answer for the revision that this member has reached.
-    pub(super) fn present(&self) -> Option<PeerHash> {
+    pub(super) fn hash_at_local_revision(&self) -> Option<PeerHash> {
         self.hashes.first().copied().flatten()
     }
 
@@ -106,9 +106,15 @@ impl Witness {
 
     /// Whether it has this hash for the revision that this member has reached.
     pub(super) fn has_hash(&self, hash: Option<KvHash>) -> bool {
-        hash.is_some() && self.present() == hash.map(PeerHash::Known)
+        hash.is_some() && self.hash_at_local_revision() == hash.map(PeerHash::Known)
     }
 
+    /// Whether it has given any hash for the revision that this member has reached.
+    pub(super) fn has_any_hash(&self) -> bool {
+        matches!(self.hash_at_local_revision(), Some(PeerHash::Known(_)))
+    }
+
+    /// See [`Testimony::is_sound`]. A member without self-healing counts as sound.
     pub(super) fn is_sound(&self) -> bool {
         self.testimony.as_ref().is_none_or(|testimony| testimony.is_sound)
     }
@@ -142,8 +148,8 @@ pub(super) struct Claim<'a> {
 impl Claim<'_> {
     pub(super) fn relation(&self, witness: &Witness) -> Relation {
         let testimony = witness.testimony.as_ref();
-        let is_behind = witness.present() == Some(PeerHash::Future)
-            || testimony.is_some_and(|it| it.index < self.index);
+        let lacks_revision = witness.hash_at_local_revision() == Some(PeerHash::Future);
+        let is_behind = lacks_revision || testimony.is_some_and(|it| it.index < self.index);
         if (is_behind && known_bug!("heal-ahead")) || (!is_behind && known_bug!("heal-votes")) {
             return Relation::Contains;
         }
@@ -153,17 +159,21 @@ impl Claim<'_> {
         if is_behind {
             return if witness.is_current { Relation::Differs } else { Relation::Unknown };
         }
-        match testimony {
-            _ if witness.has_hash(self.hash) => Relation::Contains,
-            _ if witness.present().is_none() || !self.has_known_origin => Relation::Unknown,
-            Some(it) if it.history.shares_a_term_with(self.history) => Relation::Contains,
-            _ => self.presumed,
+        if witness.has_hash(self.hash) {
+            return Relation::Contains;
         }
+        if witness.hash_at_local_revision().is_none() || !self.has_known_origin {
+            return Relation::Unknown;
+        }
+        let shares_a_term = testimony.is_some_and(|it| it.history.shares_a_term_with(self.history));
+        if shares_a_term { Relation::Contains } else { self.presumed }
     }
 
     /// Whether the witness has another hash over the same revisions.
     pub(super) fn is_contradicted_by(&self, witness: &Witness) -> bool {
-        let (Some(own), Some(PeerHash::Known(theirs))) = (self.hash, witness.present()) else {
+        let (Some(own), Some(PeerHash::Known(theirs))) =
+            (self.hash, witness.hash_at_local_revision())
+        else {
             return false;
         };
         are_comparable(own, theirs) && own != theirs
@@ -178,5 +188,5 @@ pub(super) fn comparable_revision(current: i64, compacted: i64) -> i64 {
 
 /// Whether two hashes cover the same revisions. Otherwise a difference proves nothing.
 pub(super) fn are_comparable(a: KvHash, b: KvHash) -> bool {
-    (a.compact_revision, a.revision) == (b.compact_revision, b.revision)
+    a.compact_revision == b.compact_revision && a.revision == b.revision
 }

@@ -113,7 +113,9 @@ impl Replica {
                 return true;
             }
             let ack = LeaderAck { term: response.term, index: response.index };
-            std::mem::replace(&mut self.leader_ack, ack) != ack || !has_committed
+            let is_new = ack != self.leader_ack;
+            self.leader_ack = ack;
+            is_new || !has_committed
         });
     }
 

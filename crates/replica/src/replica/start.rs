@@ -149,22 +149,7 @@ impl Replica {
                 }
             }
         }
-        let config = Config {
-            election_tick: options.election_ticks,
-            applied,
-            async_storage_writes: true,
-            max_size_per_msg: MESSAGE_BYTES_MAX,
-            max_committed_size_per_ready: COMMITTED_BYTES_MAX,
-            max_uncommitted_entries_size: UNCOMMITTED_BYTES_MAX,
-            max_inflight_msgs: options.inflight_messages_max,
-            max_inflight_bytes: options.log_bytes.map_or(0, |it| MESSAGE_BYTES_MAX.max(it as u64)),
-            check_quorum: true,
-            pre_vote: options.pre_vote,
-            seed: options.seed,
-            log_level: options.log_level,
-            ..Config::new(options.id)
-        };
-        let mut node = RawNode::new(config, storage)?;
+        let mut node = RawNode::new(raft_config(&options, applied), storage)?;
         if let Some(peers) = founders {
             node.bootstrap(&peers)?;
         }
@@ -202,6 +187,24 @@ impl Replica {
         };
         replica.campaign_alone();
         Ok(replica)
+    }
+}
+
+fn raft_config(options: &Options, applied: u64) -> Config {
+    Config {
+        election_tick: options.election_ticks,
+        applied,
+        async_storage_writes: true,
+        max_size_per_msg: MESSAGE_BYTES_MAX,
+        max_committed_size_per_ready: COMMITTED_BYTES_MAX,
+        max_uncommitted_entries_size: UNCOMMITTED_BYTES_MAX,
+        max_inflight_msgs: options.inflight_messages_max,
+        max_inflight_bytes: options.log_bytes.map_or(0, |it| MESSAGE_BYTES_MAX.max(it as u64)),
+        check_quorum: true,
+        pre_vote: options.pre_vote,
+        seed: options.seed,
+        log_level: options.log_level,
+        ..Config::new(options.id)
     }
 }
 

@@ -22,20 +22,23 @@ impl<D: Disk> Admission<D> {
         let lists: Vec<&Cluster> = answers.values().filter_map(|it| self.list_in(it)).collect();
         let (local, others): (Vec<&Member>, Vec<&Member>) =
             lists.iter().flat_map(|list| list.members()).partition(|member| self.is_local(member));
-        if lists.iter().any(|list| local.iter().any(|member| may_have_run(member, list))) {
+        let shows_earlier_run =
+            |list: &&Cluster| local.iter().any(|member| may_have_run(member, list));
+        if lists.iter().any(shows_earlier_run) {
             return Ok(Step::Wait(Obstacle::NoQuorum));
         }
-        let counts = |it: &Answer| matches!(it, Answer::Empty) || self.list_in(it).is_some();
+        let is_valid = |it: &Answer| matches!(it, Answer::Empty) || self.list_in(it).is_some();
         let has_answered = |member: &Member| {
-            member.peer_urls.iter().any(|url| answers.get(url).is_some_and(counts))
+            member.peer_urls.iter().any(|url| answers.get(url).is_some_and(is_valid))
         };
-        let is_unanimous = local.len() == lists.len()
-            && others.into_iter().chain(&self.applicant.others).all(has_answered);
+        let is_in_all_lists = local.len() == lists.len();
+        let is_unanimous =
+            is_in_all_lists && others.into_iter().chain(&self.applicant.others).all(has_answered);
         let is_needed = |list: &&Cluster| {
             let present = list.voters().filter(|it| self.is_local(it) || has_answered(it));
             list.members().any(Member::is_published) && is_majority(present.count(), list)
         };
-        let is_added = local.len() == lists.len()
+        let is_added = is_in_all_lists
             && local.iter().all(|member| member.id == local[0].id)
             && lists.iter().all(is_needed);
         if let Some(member) = local.first()

@@ -47,7 +47,7 @@ impl<D: Disk> Admission<D> {
 
     /// Whether the member may add itself: it has no data, or that of a member which was removed in an earlier incarnation.
     pub(super) fn may_join(&self) -> bool {
-        let is_empty = self.holdings.is_none() && self.copy.is_none();
+        let is_empty = self.holdings.is_none() && self.unverified_copy.is_none();
         self.join.as_ref().is_some_and(|join| join.is_wanted)
             && (is_empty || self.removed_in().is_some())
     }
@@ -65,13 +65,13 @@ impl<D: Disk> Admission<D> {
             && !members().any(|member| self.is_local(member))
     }
 
-    /// Removes the learner that this member has added under other peer URLs, and has never run as. It would keep the place.
+    /// Removes the learner that this member has added under other peer URLs, and has never run as. It would count against
+    /// `--max-learners`.
     pub(super) fn withdraw(&self, contact: &Contact<'_>, round: &Round) -> Option<Step> {
         let Stage::Replacing { old: NO_PREDECESSOR, new } = self.journal.stage else { return None };
         let learner = contact.cluster.member(new).filter(|it| it.is_learner && !it.is_started())?;
-        if self.is_local(learner)
-            || learner.peer_urls.iter().any(|url| round.answers.contains_key(url))
-        {
+        let is_running = learner.peer_urls.iter().any(|url| round.answers.contains_key(url));
+        if self.is_local(learner) || is_running {
             return None;
         }
         let change_type = ConfChangeType::RemoveNode;
@@ -81,8 +81,8 @@ impl<D: Disk> Admission<D> {
         Some(contact.propose(new, &change, purpose))
     }
 
-    /// Whether the token speaks against the cluster. It shows only in the ids of founders, which may have been replaced. So
-    /// a member that is meant to join an existing cluster stays out only if all founders are there to prove it wrong.
+    /// Whether the cluster seems to have another token. A token shows only in the ids of founders, which may have been replaced.
+    /// So a member that is meant to join an existing cluster stays out only if all founders are still members, and none has it.
     fn has_other_token(&self, cluster: &Cluster) -> bool {
         let Some(token) = self.join.as_ref().and_then(|join| join.token.as_ref()) else {
             return false;

@@ -12,7 +12,8 @@ use crate::heal::witness::{Claim, Relation};
 use crate::heal::{Obstacle, Witness};
 
 impl<D: Disk> Admission<D> {
-    /// Sets `is_proven` if the others have all that this member holds. Returns a step if they have another history, or had.
+    /// Sets `is_proven` if the others have all that this member holds. Returns a step if they have another history, or if a
+    /// member that has stayed away from one may run again.
     pub(super) fn compare_histories(
         &mut self,
         round: &Round,
@@ -21,31 +22,29 @@ impl<D: Disk> Admission<D> {
         let relation = |url: &str| self.relation(round.witnesses.get(url)?);
         let is_ahead = self.is_ahead(round);
         if self.is_proven {
-            let is_last_copy = self.copy.is_some() && is_ahead;
+            let is_last_copy = self.unverified_copy.is_some() && is_ahead;
             return Ok(is_last_copy.then_some(Step::Wait(Obstacle::OtherHistory)));
         }
         let contains = |_: &Member, url: &str| relation(url) == Some(Relation::Contains);
         let is_proven = contact.is_some_and(|it| self.has_quorum(it.cluster, round, contains));
-        let ours = || round.answers.iter().filter(|(_, answer)| self.list_in(answer).is_some());
-        let differs = !is_proven && ours().any(|(url, _)| relation(url) == Some(Relation::Differs));
-        let has_heard_all = ours().all(|(url, _)| round.witnesses.contains_key(url));
+        let own_cluster =
+            || round.answers.iter().filter(|(_, answer)| self.list_in(answer).is_some());
+        let differs =
+            !is_proven && own_cluster().any(|(url, _)| relation(url) == Some(Relation::Differs));
+        let has_heard_all = own_cluster().all(|(url, _)| round.witnesses.contains_key(url));
         // A cluster that has overtaken this member and compacted no longer shows the difference, and would overwrite its data.
-        let is_related = |_: &Member, url: &str| {
-            let theirs = round.witnesses.get(url).and_then(|it| it.testimony.as_ref());
-            let histories = theirs.zip(self.holdings.as_ref());
-            histories.is_some_and(|(theirs, own)| theirs.history.shares_a_term_with(&own.history))
-        };
         let is_unrelated =
-            contact.is_some_and(|it| !self.has_quorum(it.cluster, round, is_related));
-        if is_ahead && std::mem::take(&mut self.journal.notes.has_known_origin) {
+            contact.is_some_and(|it| !self.shares_a_term_with_quorum(it.cluster, round));
+        if is_ahead && self.journal.notes.has_known_origin {
             // The others may overtake this member, and it would then look merely damaged.
+            self.journal.notes.has_known_origin = false;
             self.files.save(&self.journal)?;
         }
         if self.journal.stage == Stage::Foreign
             && contact.is_none()
             && let Some((id, list)) = self.overtaken_in(round)
         {
-            if !self.has_turn(round) {
+            if !self.is_turn_to_return(round) {
                 return Ok(Some(Step::Wait(Obstacle::Overtaken)));
             }
             self.prepare_to_set_aside()?;
@@ -54,13 +53,14 @@ impl<D: Disk> Admission<D> {
             return self.yield_backup(id).map(Some);
         }
         let is_apart = self.is_kept_apart(round);
+        let may_rejoin = has_heard_all && !is_apart && !is_unrelated;
         match self.journal.stage {
             // The others have come to the same data by another history. The member loses nothing, but its log is of no use.
             Stage::Foreign if is_proven && is_apart => {
                 self.set_stage(Stage::Lost)?;
                 self.is_proven = true;
             }
-            Stage::Foreign if is_proven || (has_heard_all && !is_apart && !is_unrelated) => {
+            Stage::Foreign if is_proven || may_rejoin => {
                 self.set_stage(Stage::Sound)?;
                 return Ok(Some(Step::Start(Start::Ordinary)));
             }
@@ -70,6 +70,14 @@ impl<D: Disk> Admission<D> {
             _ => self.is_proven = is_proven,
         }
         Ok(differs.then_some(Step::Wait(Obstacle::OtherHistory)))
+    }
+
+    fn shares_a_term_with_quorum(&self, cluster: &Cluster, round: &Round) -> bool {
+        self.has_quorum(cluster, round, |_, url| {
+            let theirs = round.witnesses.get(url).and_then(|it| it.testimony.as_ref());
+            let histories = theirs.zip(self.holdings.as_ref());
+            histories.is_some_and(|(theirs, own)| theirs.history.shares_a_term_with(&own.history))
+        })
     }
 
     /// Whether the member must not run beside those of another history: they are a majority, or one of them would let raft mix
@@ -100,7 +108,9 @@ impl<D: Disk> Admission<D> {
         }
         // Without data, the member would follow whichever history elects a leader first.
         let histories = || round.witnesses.values().filter_map(|it| it.testimony.as_ref());
-        if histories().any(|one| histories().any(|it| it.history.conflicts_with(&one.history))) {
+        let have_several_histories =
+            histories().any(|one| histories().any(|it| it.history.conflicts_with(&one.history)));
+        if have_several_histories {
             return None;
         }
         let mut sources = round.witnesses.iter().filter(|(_, it)| it.has_hash(holdings.hash));
@@ -127,9 +137,10 @@ impl<D: Disk> Admission<D> {
     }
 
     fn relation(&self, witness: &Witness) -> Option<Relation> {
-        let holdings = self.holdings.as_ref().or(self.copy.as_ref())?;
+        let holdings = self.holdings.as_ref().or(self.unverified_copy.as_ref())?;
         // A restored backup stays, because the operator may be about to restore the others.
-        if witness.has_hash(holdings.hash) && !holdings.has_unapplied && !holdings.is_restored() {
+        let has_same_data = witness.has_hash(holdings.hash) && !holdings.has_unapplied;
+        if has_same_data && !holdings.is_restored() {
             return Some(Relation::Contains);
         }
         let is_rewritten = holdings.history.rewrites() > 0;

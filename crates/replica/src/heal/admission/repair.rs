@@ -12,7 +12,7 @@ use super::{Admission, Contact, Round, Start, Step};
 use crate::heal::copy::DatabaseCopy;
 use crate::heal::holdings::IntactLog;
 use crate::heal::journal::Stage;
-use crate::heal::{Obstacle, PeerHash, Witness};
+use crate::heal::{Obstacle, Witness};
 
 /// After this many copies that have not helped, the cause is not in the database, and the member is replaced.
 const COPIES_MAX: u32 = 3;
@@ -32,8 +32,8 @@ pub(super) struct Repair {
 }
 
 impl Repair {
-    pub(super) fn new(file: Option<bolt::ReadTx>, is_damaged: bool) -> Self {
-        let mender = file.clone().filter(|_| is_damaged).map(Mender::new);
+    pub(super) fn new(file: Option<bolt::ReadTx>, may_mend: bool) -> Self {
+        let mender = file.clone().filter(|_| may_mend).map(Mender::new);
         Self {
             rows: file.map(backend::Reader::of_file),
             mender: mender.filter(|mender| !mender.holes().is_empty()),
@@ -79,7 +79,8 @@ impl<D: Disk> Admission<D> {
         };
         let mut mended = Vec::new();
         for url in urls {
-            mended.extend(mender.mend(|question| ask(&url, question)).map_err(io::Error::other)?);
+            let holes = mender.mend(|question| ask(&url, question)).map_err(io::Error::other)?;
+            mended.extend(holes);
         }
         let pages = &mut self.journal.notes.repairs.pages;
         *pages = pages.saturating_add(mended.len() as u64);
@@ -100,7 +101,8 @@ impl<D: Disk> Admission<D> {
         let (holdings, log) = self.holdings.as_ref().zip(self.intact_log())?;
         let may_copy = self.journal.stage == Stage::Damaged
             && self.journal.notes.copies < COPIES_MAX
-            && (log.ids.node_id, log.ids.cluster_id) == (listed.id, contact.cluster.id());
+            && log.ids.node_id == listed.id
+            && log.ids.cluster_id == contact.cluster.id();
         let urls = contact.cluster.voters().flat_map(|voter| &voter.peer_urls);
         let mut donors: Vec<(&String, &Witness)> = urls
             .filter_map(|url| round.witnesses.get_key_value(url))
@@ -111,9 +113,10 @@ impl<D: Disk> Admission<D> {
         }
         donors.retain(|(_, witness)| witness.is_current && witness.is_sound());
         let turn = self.repair.failed_copies as usize % donors.len().max(1);
-        Some(match donors.get(turn).filter(|_| round.elapsed >= self.repair.copy_at) {
-            Some((url, _)) => Step::Copy(String::clone(url)),
-            None => Step::Wait(Obstacle::NoCopy),
+        let is_due = round.elapsed >= self.repair.copy_at;
+        Some(match donors.get(turn) {
+            Some((url, _)) if is_due => Step::Copy(String::clone(url)),
+            _ => Step::Wait(Obstacle::NoCopy),
         })
     }
 
@@ -152,17 +155,14 @@ impl<D: Disk> Admission<D> {
         let Some(Contact { cluster, .. }) = self.contact(round) else { return false };
         let witness = |url: &str| round.witnesses.get(url);
         let agrees = |it: &Witness| it.has_hash(Some(copy.hash));
-        let yields =
-            |it: &Witness| !it.is_sound() && matches!(it.present(), Some(PeerHash::Known(_)));
+        let is_damaged = |it: &Witness| !it.is_sound() && it.has_any_hash();
+        let does_not_object = |voter: &Member| {
+            let mut answers = voter.peer_urls.iter().filter_map(|url| witness(url));
+            answers.any(|it| agrees(it) || is_damaged(it))
+        };
+        let has_sound_backer = round.witnesses.values().any(|it| agrees(it) && it.is_sound());
         let mut others = cluster.voters().filter(|voter| !self.is_local(voter));
-        let is_tie_decided = round.witnesses.values().any(|it| agrees(it) && it.is_sound())
-            && others.all(|voter| {
-                voter
-                    .peer_urls
-                    .iter()
-                    .filter_map(|url| witness(url))
-                    .any(|it| agrees(it) || yields(it))
-            });
+        let is_tie_decided = has_sound_backer && others.all(does_not_object);
         is_tie_decided || self.has_quorum(cluster, round, |_, url| witness(url).is_some_and(agrees))
     }
 
