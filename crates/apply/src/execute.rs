@@ -96,16 +96,7 @@ impl Applier {
             }
             OpRef::Compaction(message) => {
                 let compaction = pb::CompactionRequest::decode(message)?;
-                match self.compact(compaction.revision) {
-                    Ok(()) if compaction.physical => {
-                        if is_local {
-                            self.commits.wait_for_compaction(id, compaction.revision);
-                        }
-                        return Ok(None);
-                    }
-                    Ok(()) => Ok(self.compacted()),
-                    Err(err) => Err(err),
-                }
+                return Ok(self.apply_compaction(id, &compaction, is_local));
             }
             OpRef::LeaseGrant(message) => {
                 self.lease_grant(&pb::LeaseGrantRequest::decode(message)?, out)
@@ -132,15 +123,7 @@ impl Applier {
                 Ok(self.done())
             }
             OpRef::DowngradeInfoSet(message) => {
-                let set = membershippb::DowngradeInfoSetRequest::decode(message)?;
-                let downgrade = if set.enabled {
-                    version(&set.ver)?;
-                    cluster::Downgrade { target_version: set.ver, enabled: true }
-                } else {
-                    cluster::Downgrade::default()
-                };
-                self.cluster.set_downgrade(downgrade, &mut self.backend);
-                self.stats.cluster_changes += 1;
+                self.set_downgrade(membershippb::DowngradeInfoSetRequest::decode(message)?)?;
                 Ok(self.done())
             }
             OpRef::Authenticate(_)
@@ -163,6 +146,40 @@ impl Applier {
             // `Txn` and `Range` were handled before, and `DowngradeVersionTest` changes nothing.
             OpRef::DowngradeVersionTest(_) | OpRef::Range(_) | OpRef::Txn(_) => Ok(self.done()),
         }))
+    }
+
+    /// Begins a compaction. A physical one has no result yet: it is answered when its rows have left the file.
+    fn apply_compaction(
+        &mut self,
+        id: u64,
+        request: &pb::CompactionRequest,
+        is_local: bool,
+    ) -> Option<Applied> {
+        match self.compact(request.revision) {
+            Ok(()) if request.physical => {
+                if is_local {
+                    self.commits.wait_for_compaction(id, request.revision);
+                }
+                None
+            }
+            Ok(()) => Some(Ok(self.compacted())),
+            Err(err) => Some(Err(err)),
+        }
+    }
+
+    fn set_downgrade(
+        &mut self,
+        set: membershippb::DowngradeInfoSetRequest,
+    ) -> Result<(), Undecodable> {
+        let downgrade = if set.enabled {
+            version(&set.ver)?;
+            cluster::Downgrade { target_version: set.ver, enabled: true }
+        } else {
+            cluster::Downgrade::default()
+        };
+        self.cluster.set_downgrade(downgrade, &mut self.backend);
+        self.stats.cluster_changes += 1;
+        Ok(())
     }
 
     fn change_auth(

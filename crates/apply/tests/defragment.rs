@@ -1,19 +1,20 @@
 //! A defragmentation must rewrite the file without the rows whose deletion was acknowledged before
 //! the request.
 
-use std::path::Path;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode;
 use apply::{Answer, Applier, Command, Input, Options, Output, Settings};
-use backend::{Backend, Batch, Bucket, Committer};
+use backend::{Batch, Bucket, Committer};
 use bytes::Bytes;
-use cluster::Cluster;
 use platform::MemDisk;
 use prost::Message;
-use raft::{ConfState, Entry};
+use raft::Entry;
+
+#[path = "support/empty.rs"]
+mod empty;
 
 /// An applier with a commit thread that works only when told to.
 struct Member {
@@ -35,19 +36,13 @@ enum Work {
 
 impl Member {
     fn new() -> Self {
-        let disk = MemDisk::new();
-        let (backend, committer) =
-            Backend::open(disk, Path::new("db"), backend::Options::default()).expect("a backend");
         let settings = Settings {
             compaction_batch_limit: 10,
             compaction_sleep_interval: Duration::from_secs(10),
             ..Settings::default()
         };
         let options = Options { settings, ..Options::default() };
-        let cluster = Cluster::from_members(1, []);
-        let voters = ConfState::from_voters(vec![1]);
-        let restored = Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO);
-        let (applier, _) = restored.expect("a state");
+        let (applier, committer, _) = empty::applier(options);
         let mut member = Self {
             applier,
             committer,

@@ -3,23 +3,24 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::ops::ControlFlow;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use apply::{Answer, Applier, Command, Input, Options, Outcome, Output, SideEffect};
-use backend::{Backend, Batch, Bucket, Committer};
+use backend::{Batch, Bucket, Committer};
 use bytes::Bytes;
-use cluster::Cluster;
 use fastrand::Rng;
 use mvcc::watch::{self, Hub, Kind};
 use mvcc::{Event, EventBatch, RangeArgs, SortOrder, SortTarget};
 use pb::request_op::Request;
 use platform::MemDisk;
 use prost::Message;
-use raft::{ConfState, Entry, EntryType};
+use raft::{Entry, EntryType};
+
+#[path = "support/empty.rs"]
+mod empty;
 
 /// The high bits of the request ids of this member.
 const LOCAL: u64 = 1 << 48;
@@ -43,14 +44,10 @@ struct Member {
 impl Member {
     /// With 0 keys in a step, the member deletes at once.
     fn new(step_keys: usize) -> Self {
-        let opened = Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default());
-        let (backend, committer) = opened.expect("a backend");
-        let cluster = Cluster::restore(&backend).expect("a cluster");
         let deletion_step_keys = NonZeroUsize::new(step_keys);
         let options = Options { deletion_step_keys, snapshot_count: 20, ..Options::default() };
-        let (conf_state, now) = (ConfState::from_voters(vec![1]), Duration::ZERO);
-        let (applier, hub) =
-            Applier::restore(backend, options, cluster, conf_state, 0, now).expect("a state");
+        let (applier, committer, hub) = empty::applier(options);
+        let now = Duration::ZERO;
         let (replies, answers, events, responses) = Default::default();
         Self { applier, committer, hub, now, frozen: None, replies, answers, events, responses }
     }

@@ -1,18 +1,19 @@
 //! A transaction has the same outcome whether its long ranges are read in its place or later.
 
-use std::path::Path;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode as _;
 use apply::{Applier, Input, Options, Output};
-use backend::{Backend, Committer};
-use cluster::Cluster;
+use backend::Committer;
 use pb::request_op::Request;
 use platform::MemDisk;
 use prost::Message as _;
-use raft::{ConfState, Entry};
+use raft::Entry;
+
+#[path = "support/empty.rs"]
+mod empty;
 
 /// Enough for a range to be long.
 const KEYS: usize = 150;
@@ -26,13 +27,9 @@ struct Member {
 impl Member {
     /// A member with [`KEYS`] keys that begin with `m`, all of revision 2, and one more revision.
     fn new(defers_long_ranges: bool) -> Self {
-        let opened = Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default());
-        let (backend, committer) = opened.expect("a backend");
         let options = Options { defers_long_ranges, ..Options::default() };
-        let (cluster, voters) = (Cluster::from_members(1, []), ConfState::from_voters(vec![1]));
-        let restored = Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO);
-        let mut member =
-            Self { applier: restored.expect("a state").0, committer, now: Duration::ZERO };
+        let (applier, committer, _) = empty::applier(options);
+        let mut member = Self { applier, committer, now: Duration::ZERO };
         member.txn((0..KEYS).map(|number| put(&format!("m{number:03}"))).collect());
         member.txn(vec![put("m000")]);
         member

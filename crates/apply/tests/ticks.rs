@@ -1,18 +1,19 @@
 //! An applier that is ticked only at the times that it names leaves nothing undone, and names no time without work.
 
-use std::path::Path;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode;
 use apply::{Applier, AutoCompaction, Input, Options, Output, Settings};
-use backend::{Backend, Committer};
+use backend::Committer;
 use bytes::Bytes;
-use cluster::Cluster;
 use platform::MemDisk;
 use prost::Message;
-use raft::{ConfState, Entry};
+use raft::Entry;
+
+#[path = "support/empty.rs"]
+mod empty;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -34,12 +35,7 @@ impl Member {
     }
 
     fn with(options: Options) -> Self {
-        let opened = Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default());
-        let (backend, committer) = opened.expect("a backend");
-        let cluster = Cluster::from_members(1, []);
-        let voters = ConfState::from_voters(vec![1]);
-        let restored = Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO);
-        let (applier, _) = restored.expect("a state");
+        let (applier, committer, _) = empty::applier(options);
         let mut member = Self {
             applier,
             committer,
