@@ -171,20 +171,33 @@ pub(crate) fn unary_too_large(error: TooLarge) -> Status {
     )
 }
 
+/// The way that a message of a stream takes, as the server sees it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Direction {
+    Receive,
+    Send,
+}
+
 /// Counts and logs that a message of a stream could not be read or sent. Not for streams that the client has cancelled.
-pub(crate) fn stream_failed(core: &CoreState, rpc: Rpc, direction: &'static str, error: &Status) {
+pub(crate) fn stream_failed(core: &CoreState, rpc: Rpc, direction: Direction, error: &Status) {
     let (api, name) = match rpc {
         Rpc::Watch => ("watch", "watch"),
         Rpc::LeaseKeepAlive => ("lease-keepalive", "lease keepalive"),
         _ => return,
     };
     let error = error.message.as_ref();
-    match direction {
-        "receive" => tracing::warn!(error, "failed to receive {name} request from gRPC stream"),
-        _ => tracing::warn!(error, "failed to send {name} response to gRPC stream"),
-    }
+    let label = match direction {
+        Direction::Receive => {
+            tracing::warn!(error, "failed to receive {name} request from gRPC stream");
+            "receive"
+        }
+        Direction::Send => {
+            tracing::warn!(error, "failed to send {name} response to gRPC stream");
+            "send"
+        }
+    };
     let failures = &core.link.metrics.network_server_stream_failures_total;
-    failures.with_label_values(&[direction, api]).inc();
+    failures.with_label_values(&[label, api]).inc();
 }
 
 /// The status for an error of the store.

@@ -85,7 +85,11 @@ async fn serve_requests(
         let (shared, caller, stream) = (Arc::clone(&shared), &caller, &stream);
         let path = request.uri().path();
         let is_snapshot = path.starts_with(snapshot::PATH) || path == PeerPage::Database.path();
-        has_snapshot.send_if_modified(|was| std::mem::replace(was, is_snapshot) != is_snapshot);
+        has_snapshot.send_if_modified(|value| {
+            let has_changed = *value != is_snapshot;
+            *value = is_snapshot;
+            has_changed
+        });
         async move { Ok::<_, Infallible>(answer(&shared, request, caller, stream).await) }
     });
     let mut serving = http1::Builder::new()

@@ -243,7 +243,8 @@ impl Stream {
         if state.messages.is_empty() {
             state.messages.shrink_to(KEPT_MESSAGES_MAX);
         }
-        if std::mem::take(&mut state.is_wire_wanted) || has_work || needs_task {
+        let was_wanted = std::mem::take(&mut state.is_wire_wanted);
+        if was_wanted || has_work || needs_task {
             let task = state.task.clone();
             drop(state);
             task.wake();

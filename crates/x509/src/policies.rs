@@ -115,7 +115,12 @@ fn narrow<'a>(
 /// Replaces the valid policies that a certificate maps with those that stand for them.
 fn map<'a>(valid: &mut BTreeSet<&'a [u8]>, policies: &'a Policies) {
     let has_any = valid.contains(ANY);
-    let mapped = policies.mappings.iter().filter(|(from, _)| valid.remove(&from[..]) || has_any);
-    let new: Vec<&[u8]> = mapped.flat_map(|(_, to)| to).map(Vec::as_slice).collect();
+    let mut new: Vec<&[u8]> = Vec::new();
+    for (from, to) in &policies.mappings {
+        let was_valid = valid.remove(&from[..]);
+        if was_valid || has_any {
+            new.extend(to.iter().map(Vec::as_slice));
+        }
+    }
     valid.extend(new);
 }

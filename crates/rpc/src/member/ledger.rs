@@ -124,9 +124,11 @@ impl Reporter {
     }
 
     pub(crate) fn report(&mut self, usage: Usage) {
-        if std::mem::replace(&mut self.reported, usage) != usage
-            && let Some(entry) = self.ledger.entries.lock().get_mut(self.index)
-        {
+        if usage == self.reported {
+            return;
+        }
+        self.reported = usage;
+        if let Some(entry) = self.ledger.entries.lock().get_mut(self.index) {
             entry.usage = usage;
             self.ledger.version.fetch_add(1, Ordering::Relaxed);
         }

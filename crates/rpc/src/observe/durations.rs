@@ -79,8 +79,18 @@ impl Durations {
             .observe(took.as_secs_f64());
     }
 
-    /// Records how long a proposal took. It is a success if it was applied, whatever its result.
-    pub(super) fn record_proposal(&mut self, rpc: Rpc, success: bool, took: Duration) {
+    /// Records how long a proposal took that was applied. It counts as a success, whatever its result.
+    #[inline]
+    pub(super) fn record_applied(&mut self, rpc: Rpc, took: Duration) {
+        self.record_proposal(rpc, true, took);
+    }
+
+    /// Records how long a proposal took that has got no reply from apply.
+    pub(super) fn record_failed(&mut self, rpc: Rpc, took: Duration) {
+        self.record_proposal(rpc, false, took);
+    }
+
+    fn record_proposal(&mut self, rpc: Rpc, success: bool, took: Duration) {
         match RequestType::of_proposal(rpc) {
             Some(kind) => self.record_request(kind, success, took),
             None => self.record_auth(rpc, success, took),

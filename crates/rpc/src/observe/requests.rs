@@ -156,7 +156,7 @@ impl Observer {
     ) {
         let took = self.age(call);
         self.traces.add_event(call.key, "Receive raft result");
-        self.durations.record_proposal(call.rpc, true, took);
+        self.durations.record_applied(call.rpc, took);
         let applied = reply.outcome.as_ref().map(|outcome| (response, outcome));
         self.slow_requests.on_write(call.key, entry, took, applied, &self.limits);
         self.note_reply(call.key, reply);
@@ -165,7 +165,7 @@ impl Observer {
     /// Ends a proposal that has got no reply from apply.
     pub(crate) fn fail_proposal(&mut self, call: &CallInfo, entry: &[u8], why: ProposalFailure) {
         let took = self.age(call);
-        self.durations.record_proposal(call.rpc, false, took);
+        self.durations.record_failed(call.rpc, took);
         if !matches!(why, ProposalFailure::NotSent | ProposalFailure::Withdrawn) {
             self.slow_requests.on_write(call.key, entry, took, None, &self.limits);
         }

@@ -134,8 +134,8 @@ pub(super) fn leader(
 ) -> Result<Next> {
     let call = waiter.call;
     let is_promotion = matches!(request, LeaderRequest::Promote(_));
-    let user = if is_promotion { core.users.token(call.credentials) } else { None };
-    core.pending.commands.ask_leader(waiter, request, user, &core.link, core.now)?;
+    let token = if is_promotion { core.users.token(call.credentials) } else { None };
+    core.pending.commands.ask_leader(waiter, request, token, &core.link, core.now)?;
     if is_promotion {
         core.observer.on_change_requested(&call, &mut core.users);
     }

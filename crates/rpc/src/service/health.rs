@@ -47,9 +47,10 @@ impl HealthWatch {
     pub(crate) fn advance(&mut self, core: &mut CoreState) -> Result<bool> {
         let status =
             if self.is_known { serving_status(core) } else { ServingStatus::ServiceUnknown };
-        if self.told.replace(status) == Some(status) {
+        if self.told == Some(status) {
             return Ok(false);
         }
+        self.told = Some(status);
         answer(core, &pb::HealthCheckResponse { status: status.into() })?;
         Ok(true)
     }

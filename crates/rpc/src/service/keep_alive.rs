@@ -7,7 +7,7 @@ use api::request::decode_lease_keep_alive;
 use api::response::LeaseKeepAliveResponseRef;
 use auth::Access;
 
-use super::{Next, Result, ask, kv, lease, stream_failed, unary_too_large};
+use super::{Direction, Next, Result, ask, kv, lease, stream_failed, unary_too_large};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
 use crate::core_state::{CoreState, PendingCommand, ReadOp};
@@ -55,7 +55,7 @@ impl KeepAlive {
     ) -> Result<Next> {
         let id = decode_lease_keep_alive(request)
             .map_err(kv::undecodable)
-            .inspect_err(|error| stream_failed(core, call.rpc, "receive", error))?;
+            .inspect_err(|error| stream_failed(core, call.rpc, Direction::Receive, error))?;
         if self.under_way == RENEWALS_MAX {
             self.waiting.push_back(id);
             return Ok(Next::Wait);

@@ -48,31 +48,7 @@ pub(crate) fn respond(
             return answer(core, &pb::AlarmResponse { header, alarms });
         }
         Outcome::Auth { revision, auth_revision, answer: result } => {
-            let header = Some(core.header(*revision));
-            let auth_revision = *auth_revision;
-            return match result.clone() {
-                // All responses that contain only a header have the same bytes, as above.
-                Answer::Done => answer(core, &pb::AuthEnableResponse { header }),
-                Answer::Authenticated { user, token } => super::auth::on_authenticated(
-                    core,
-                    proposed,
-                    *revision,
-                    &user,
-                    auth_revision,
-                    &token,
-                ),
-                Answer::Status { enabled } => {
-                    answer(core, &pb::AuthStatusResponse { header, enabled, auth_revision })
-                }
-                Answer::UserGet(roles) => answer(core, &pb::AuthUserGetResponse { header, roles }),
-                Answer::UserList(users) => {
-                    answer(core, &pb::AuthUserListResponse { header, users })
-                }
-                Answer::RoleGet(perm) => answer(core, &pb::AuthRoleGetResponse { header, perm }),
-                Answer::RoleList(roles) => {
-                    answer(core, &pb::AuthRoleListResponse { header, roles })
-                }
-            };
+            return respond_to_auth(core, proposed, *revision, *auth_revision, result.clone());
         }
         Outcome::Done { .. } if proposed.call.rpc == Rpc::MaintenanceDowngrade => {
             return super::downgrade::respond(core);
@@ -80,4 +56,28 @@ pub(crate) fn respond(
         Outcome::Done { .. } => return super::cluster::on_changed(core, proposed),
     }
     Ok(Next::Answer)
+}
+
+fn respond_to_auth(
+    core: &mut CoreState,
+    proposed: &mut PendingProposal,
+    revision: i64,
+    auth_revision: u64,
+    result: Answer,
+) -> Result<Next> {
+    let header = Some(core.header(revision));
+    match result {
+        // All responses that contain only a header have the same bytes.
+        Answer::Done => answer(core, &pb::AuthEnableResponse { header }),
+        Answer::Authenticated { user, token } => {
+            super::auth::on_authenticated(core, proposed, revision, &user, auth_revision, &token)
+        }
+        Answer::Status { enabled } => {
+            answer(core, &pb::AuthStatusResponse { header, enabled, auth_revision })
+        }
+        Answer::UserGet(roles) => answer(core, &pb::AuthUserGetResponse { header, roles }),
+        Answer::UserList(users) => answer(core, &pb::AuthUserListResponse { header, users }),
+        Answer::RoleGet(perm) => answer(core, &pb::AuthRoleGetResponse { header, perm }),
+        Answer::RoleList(roles) => answer(core, &pb::AuthRoleListResponse { header, roles }),
+    }
 }

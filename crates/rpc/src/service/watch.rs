@@ -15,7 +15,7 @@ use mvcc::{Event, EventKind};
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 
-use super::{Next, Result, ask, decode, stream_failed};
+use super::{Direction, Next, Result, ask, decode, stream_failed};
 use crate::call::CallInfo;
 use crate::call::users::UnknownUser;
 use crate::core_state::{CoreState, ReadOp};
@@ -58,8 +58,8 @@ pub(crate) fn request_again(
     stream: u64,
     request: &[u8],
 ) -> Result<Next> {
-    let request: pb::WatchRequest =
-        decode(request).inspect_err(|error| stream_failed(core, Rpc::Watch, "receive", error))?;
+    let request: pb::WatchRequest = decode(request)
+        .inspect_err(|error| stream_failed(core, Rpc::Watch, Direction::Receive, error))?;
     match request.request_union {
         Some(RequestUnion::CreateRequest(create)) => {
             if let Err(error) = check(core, call, &create) {
@@ -273,7 +273,7 @@ fn varint_len(value: usize) -> usize {
 fn too_large(core: &CoreState, error: TooLarge) -> Status {
     let max = MESSAGE_BYTES_MAX as u64;
     let status = transport::streaming_message_larger_than_max(error.len as u64, max);
-    stream_failed(core, Rpc::Watch, "send", &status);
+    stream_failed(core, Rpc::Watch, Direction::Send, &status);
     status
 }
 

@@ -77,13 +77,13 @@ impl Commands {
         &mut self,
         waiter: PendingCommand,
         request: LeaderRequest,
-        user: Option<auth::Token>,
+        auth_token: Option<auth::Token>,
         link: &Link,
         now: Instant,
     ) -> Result<(), Error> {
         let token = self.last_token.advance();
         let deadline = waiter.call.wait_deadline(&link.limits, now);
-        let question = AskLeader { token, deadline, request, user };
+        let question = AskLeader { token, deadline, request, user: auth_token };
         link.leader.try_send(question).map_err(|err| match err {
             mpsc::error::TrySendError::Full(_) => Error::TooManyRequests,
             mpsc::error::TrySendError::Closed(_) => Error::Stopped,

@@ -9,9 +9,9 @@ use api::Error;
 use auth::Identity;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, HeaderValue, X_FRAME_OPTIONS};
 use http::request::Parts;
-use http::{StatusCode, Uri};
+use http::{Method, StatusCode, Uri};
 
-use super::{IsSecure, Page, Shared, error};
+use super::{IsSecure, Page, Shared, error, method_not_allowed};
 use crate::Port;
 use crate::call::users::without_scheme;
 use crate::transport::Remote;
@@ -43,6 +43,17 @@ pub(super) fn refuse_request(shared: &Shared, head: &Parts, remote: &Remote) -> 
         let text = "a port for HTTP alone does not accept a certificate with a common name while authentication is on; send root's token with a certificate that has none";
         error(StatusCode::FORBIDDEN, text)
     })
+}
+
+/// Refuses a request for a page that can only be read, unless it is a GET that passes [`refuse_request`] and [`check`].
+pub(super) async fn refuse_read(shared: &Shared, head: &Parts, remote: &Remote) -> Option<Page> {
+    if let Some(refusal) = refuse_request(shared, head, remote) {
+        return Some(refusal);
+    }
+    if head.method != Method::GET {
+        return Some(method_not_allowed());
+    }
+    check(shared, &head.headers, remote).await.result.err().map(refusal)
 }
 
 /// Whether `--host-whitelist` or `--advertise-client-urls` has this host name.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use api::Error;
 use hotspots::{Load, Measure, Sketch, Slowest, Summary, Window};
-use http::{Method, Request, StatusCode};
+use http::{Request, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use super::{Page, RequestBody, Shared, admin, error, method_not_allowed};
+use super::{Page, RequestBody, Shared, admin, error};
 use crate::observe::activity::name_text;
 use crate::transport::Remote;
 use crate::{Activity, WatchInput};
@@ -23,14 +23,8 @@ const OTHERS: &str = "(others)";
 
 pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote: Remote) -> Page {
     let (head, _) = request.into_parts();
-    if let Some(refusal) = admin::refuse_request(shared, &head, &remote) {
+    if let Some(refusal) = admin::refuse_read(shared, &head, &remote).await {
         return refusal;
-    }
-    if head.method != Method::GET {
-        return method_not_allowed();
-    }
-    if let Err(why) = admin::check(shared, &head.headers, &remote).await.result {
-        return admin::refusal(why);
     }
     match timeout(shared.limits.request_timeout(), report(shared)).await {
         Ok(Ok(report)) => admin::json_page(&report),
@@ -153,7 +147,10 @@ impl PrefixCounts {
         }
         let count = self.by_prefix.get_mut(prefix).unwrap_or(&mut self.others);
         count.keys += 1;
-        count.owners += u64::from(count.last_owner.replace(owner) != Some(owner));
+        if count.last_owner != Some(owner) {
+            count.last_owner = Some(owner);
+            count.owners += 1;
+        }
     }
 
     /// The prefixes with the most keys, and then one row for the rest.

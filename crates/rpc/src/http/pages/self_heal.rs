@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::hex;
-use http::{Method, Request};
+use http::Request;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use replica::heal::{Repairs, Verdict};
 use serde::Serialize;
 
-use super::{Page, RequestBody, Shared, admin, method_not_allowed};
+use super::{Page, RequestBody, Shared, admin};
 use crate::State;
 use crate::transport::Remote;
 
@@ -45,16 +45,10 @@ struct Replacement {
 // DIFF(etcd): etcd has no such page.
 pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote: Remote) -> Page {
     let (head, _) = request.into_parts();
-    if let Some(refusal) = admin::refuse_request(shared, &head, &remote) {
+    if let Some(refusal) = admin::refuse_read(shared, &head, &remote).await {
         return refusal;
     }
-    if head.method != Method::GET {
-        return method_not_allowed();
-    }
-    match admin::check(shared, &head.headers, &remote).await.result {
-        Ok(()) => admin::json_page(&report(&shared.state)),
-        Err(why) => admin::refusal(why),
-    }
+    admin::json_page(&report(&shared.state))
 }
 
 fn report(state: &State) -> Report {

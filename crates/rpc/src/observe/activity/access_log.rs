@@ -10,7 +10,7 @@ use api::{Code, Error, Status};
 use parking_lot::Mutex;
 
 use super::budget::{Account, Budget, Omitted, RequestKind};
-use super::line::{Line, time_now};
+use super::line::{Certainty, Line, time_now};
 use super::text;
 use crate::State;
 use crate::transport::Remote;
@@ -138,22 +138,26 @@ impl AccessLog {
 
     /// Exchanges the waiting lines for `lines`, which must be empty. So both buffers keep their memory.
     pub fn take(&self, lines: &mut Lines) {
-        self.take_with_summary(lines, false);
+        self.take_with_summary(lines, Budget::take_omitted_if_due);
     }
 
     /// Like [`AccessLog::take`], for the last time. The requests that have got no line are summarised at once.
     pub fn take_last(&self, lines: &mut Lines) {
-        self.take_with_summary(lines, true);
+        self.take_with_summary(lines, Budget::take_omitted);
     }
 
-    fn take_with_summary(&self, lines: &mut Lines, is_last: bool) {
+    fn take_with_summary(
+        &self,
+        lines: &mut Lines,
+        take_omitted: fn(&mut Budget, Instant) -> Option<Omitted>,
+    ) {
         let now = Instant::now();
         let mut queue = self.queue.lock();
         std::mem::swap(&mut queue.lines, lines);
         queue.progress_at = now;
         self.queued_bytes.store(0, Ordering::Relaxed);
         drop(queue);
-        let omitted = self.budget.lock().take_omitted(now, is_last);
+        let omitted = take_omitted(&mut self.budget.lock(), now);
         if let Some(omitted) = omitted {
             summarise(omitted, &mut lines.text);
         }
@@ -166,7 +170,7 @@ impl AccessLog {
 
     /// Logs a change of the settings, or an attempt. Each of `settings` is a name, or `name=value`.
     pub fn record_settings(&self, requester: &Requester, settings: &[String], status: &Status) {
-        self.record("Settings/Change", requester, status, false, |line| {
+        self.record("Settings/Change", requester, status, Certainty::Known, |line| {
             line.list("settings", settings.iter().map(String::as_bytes), Line::quoted);
         });
     }
@@ -174,23 +178,27 @@ impl AccessLog {
     /// Logs a request on the peer port to promote a learner.
     pub fn record_promotion(&self, requester: &Requester, member: u64, result: Result<(), Error>) {
         let status = result.map_or_else(Status::from, |()| Status::OK);
-        let is_unknown = matches!(result, Err(Error::Timeout | Error::NoLeader | Error::Stopped));
+        let certainty = match result {
+            Err(Error::Timeout | Error::NoLeader | Error::Stopped) => Certainty::Unknown,
+            _ => Certainty::Known,
+        };
         let method = text::method(Rpc::ClusterMemberPromote);
-        self.record(method, requester, &status, is_unknown, |line| {
+        self.record(method, requester, &status, certainty, |line| {
             line.plain("port", "peer");
             line.id("member", member);
         });
     }
 
-    /// Logs a request that is not a call of a core.
+    /// Logs a request that is not a gRPC call, and so passes no [`Logger`](super::logger::Logger).
     fn record(
         &self,
         method: &'static str,
         Requester { remote, user, begun }: &Requester,
         status: &Status,
-        is_outcome_unknown: bool,
+        certainty: Certainty,
         details: impl FnOnce(&mut Line<'_>),
     ) {
+        let is_outcome_unknown = certainty == Certainty::Unknown;
         let account = match status.code {
             Code::Ok => None,
             _ if is_outcome_unknown => Some(Account::UnknownOutcome),

@@ -87,9 +87,15 @@ impl Budget {
         }
     }
 
-    /// Takes the counts if a summary is due, or if this is the last chance for one.
-    pub(super) fn take_omitted(&mut self, now: Instant, is_last: bool) -> Option<Omitted> {
-        if self.omitted.total == 0 || now < self.summary_at && !is_last {
+    /// Takes the counts if a summary is due.
+    pub(super) fn take_omitted_if_due(&mut self, now: Instant) -> Option<Omitted> {
+        let is_due = now >= self.summary_at;
+        if is_due { self.take_omitted(now) } else { None }
+    }
+
+    /// Takes the counts for a summary; `None` if no request was left out.
+    pub(super) fn take_omitted(&mut self, now: Instant) -> Option<Omitted> {
+        if self.omitted.total == 0 {
             return None;
         }
         if now >= self.summary_at + INTERVAL_MAX {
@@ -124,9 +130,10 @@ mod tests {
                 let is_outcome_unknown = false;
                 budget.omit(RequestKind { method, host, user: None, result, is_outcome_unknown });
             }
-            summaries.extend(budget.take_omitted(now, tenth == 35_999));
+            summaries.extend(budget.take_omitted_if_due(now));
             assert!(budget.has_room(Account::UserFailure, now));
         }
+        summaries.extend(budget.take_omitted(start + Duration::from_secs(3600)));
         assert_eq!(lines, u64::from(BURST_BYTES + 32 * 3600).div_ceil(1000));
         assert_eq!(lines + summaries.iter().map(|it| it.total).sum::<u64>(), 36_000);
         assert!((60..70).contains(&summaries.len()), "{}", summaries.len());

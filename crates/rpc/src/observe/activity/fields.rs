@@ -30,6 +30,19 @@ const MEMBER: Recorded = ("member", &[1], Id);
 const TARGET_USER: Recorded = ("target_user", &[1], Text);
 const ROLE: Recorded = ("role", &[1], Text);
 
+/// The numbers of fields in a `TxnRequest`.
+const COMPARE: u32 = 1;
+const SUCCESS: u32 = 2;
+const FAILURE: u32 = 3;
+/// The numbers of fields in a `Compare`.
+const COMPARE_KEY: u32 = 3;
+const COMPARE_RANGE_END: u32 = 64;
+/// The numbers of the fields in a `RequestOp`.
+const OP_RANGE: u32 = 1;
+const OP_PUT: u32 = 2;
+const OP_DELETE_RANGE: u32 = 3;
+const OP_TXN: u32 = 4;
+
 /// The recorded fields of a request. A transaction has none.
 pub(super) const fn of_request(rpc: Rpc) -> &'static [Recorded] {
     match rpc {
@@ -134,15 +147,20 @@ pub(super) fn is_write(rpc: Rpc, request: &[u8]) -> bool {
 
 /// Whether a request on a stream that has many is recorded: the renewal of a lease, or the creation of a watcher.
 pub(crate) fn is_recorded_on_stream(rpc: Rpc, request: &[u8]) -> bool {
-    rpc == Rpc::LeaseKeepAlive || rpc == Rpc::Watch && messages(request, 1).next().is_some()
+    const CREATE_REQUEST: u32 = 1;
+    match rpc {
+        Rpc::LeaseKeepAlive => true,
+        Rpc::Watch => messages(request, CREATE_REQUEST).next().is_some(),
+        _ => false,
+    }
 }
 
 /// The key and the end of the range that a request is about; empty if it has none. For a transaction, these are of its
 /// first comparison, or else of its first operation.
 pub(super) fn range(rpc: Rpc, request: &[u8]) -> (&[u8], &[u8]) {
     if rpc == Rpc::KvTxn {
-        return match messages(request, 1).next() {
-            Some(compare) => (bytes(compare, &[3]), bytes(compare, &[64])),
+        return match messages(request, COMPARE).next() {
+            Some(compare) => (bytes(compare, &[COMPARE_KEY]), bytes(compare, &[COMPARE_RANGE_END])),
             None => match operations(request).next() {
                 Some(first) => range(first.rpc, first.request),
                 None => (b"", b""),
@@ -174,9 +192,9 @@ pub(super) fn keep(rpc: Rpc, request: &[u8], is_logged: bool, out: &mut Vec<u8>)
         Rpc::KvTxn => {
             let (key, range_end) = range(rpc, request);
             let mut compare = Vec::new();
-            append(&mut compare, 3, key);
-            append(&mut compare, 64, range_end);
-            append(out, 1, &compare);
+            append(&mut compare, COMPARE_KEY, key);
+            append(&mut compare, COMPARE_RANGE_END, range_end);
+            append(out, COMPARE, &compare);
         }
         _ => keep_fields(of_request(rpc), request, out),
     }
@@ -194,8 +212,9 @@ fn keep_fields(recorded: &[Recorded], request: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-fn append(out: &mut Vec<u8>, number: u64, bytes: &[u8]) {
-    append_varint(out, number << 3 | 2);
+fn append(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
+    const LENGTH_DELIMITED: u64 = 2;
+    append_varint(out, u64::from(number) << 3 | LENGTH_DELIMITED);
     append_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
@@ -208,8 +227,6 @@ struct Operation<'a> {
 
 /// The operations of all branches, found without decoding the transaction. One that was sent in parts comes once for each.
 fn operations(txn: &[u8]) -> impl Iterator<Item = Operation<'_>> {
-    const SUCCESS: u32 = 2;
-    const FAILURE: u32 = 3;
     /// Deeper than any transaction that a member accepts by default.
     const DEPTH_MAX: usize = 1024;
     // Transactions and their `RequestOp`s alternate on the stack.
@@ -222,18 +239,19 @@ fn operations(txn: &[u8]) -> impl Iterator<Item = Operation<'_>> {
                 continue;
             };
             let Value::Bytes(request) = field.value else { continue };
-            let rpc = match (depth % 2 == 1, field.number) {
+            let is_in_txn = depth % 2 == 1;
+            let rpc = match (is_in_txn, field.number) {
                 (true, SUCCESS | FAILURE) => {
                     stack.push(Reader::new(last_request(request)));
                     continue;
                 }
-                (false, 4) if depth < 2 * DEPTH_MAX => {
+                (false, OP_TXN) if depth < 2 * DEPTH_MAX => {
                     stack.push(Reader::new(request));
                     continue;
                 }
-                (false, 1) => Rpc::KvRange,
-                (false, 2) => Rpc::KvPut,
-                (false, 3) => Rpc::KvDeleteRange,
+                (false, OP_RANGE) => Rpc::KvRange,
+                (false, OP_PUT) => Rpc::KvPut,
+                (false, OP_DELETE_RANGE) => Rpc::KvDeleteRange,
                 _ => continue,
             };
             return Some(Operation { rpc, request });
@@ -241,14 +259,16 @@ fn operations(txn: &[u8]) -> impl Iterator<Item = Operation<'_>> {
     })
 }
 
-/// The end of a `RequestOp`, from the request on that counts. In a `oneof`, a field of another kind replaces all before it.
+/// The part of a `RequestOp` that a decoder uses. In a `oneof`, a field of another kind replaces all before it.
 fn last_request(op: &[u8]) -> &[u8] {
     let mut reader = Reader::new(op);
     let mut rest = op;
     let mut kind = 0;
     let mut last = op;
     while let Ok(Some(field)) = reader.next_field() {
-        if matches!((field.number, field.value), (1..=4, Value::Bytes(_))) && field.number != kind {
+        let is_request =
+            matches!((field.number, field.value), (OP_RANGE..=OP_TXN, Value::Bytes(_)));
+        if is_request && field.number != kind {
             kind = field.number;
             last = rest;
         }

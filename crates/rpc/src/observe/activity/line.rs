@@ -22,8 +22,9 @@ pub(crate) use operations::Applied;
 
 /// Longer keys and names are cut.
 const TEXT_BYTES_MAX: usize = 1024;
-/// The same in a brief line, and the length of such a line at which its list ends.
+/// The same in a brief line.
 const BRIEF_TEXT_BYTES_MAX: usize = 128;
+/// A list in a brief line ends when the line has reached this length.
 const BRIEF_LINE_BYTES: usize = 512;
 
 /// [`escaped`] for each single byte, and for as many zeros as a text can have.
@@ -57,7 +58,9 @@ pub(super) struct LogTime {
 
 impl LogTime {
     pub(super) fn set(&mut self, time: Timestamp) {
-        if self.second.replace(time.as_second()) != Some(time.as_second()) {
+        let second = Some(time.as_second());
+        if second != self.second {
+            self.second = second;
             self.text = gotext::log_time(time, &TimeZone::UTC);
             return;
         }
@@ -71,6 +74,16 @@ impl LogTime {
     pub(super) fn as_str(&self) -> &str {
         &self.text
     }
+}
+
+/// Whether the outcome of a request is known when its line is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Certainty {
+    Known,
+    /// The write may have run, or may still run.
+    Unknown,
+    /// It is known now, but an earlier line has said that it is not.
+    KnownLate,
 }
 
 /// A line that is being written.
@@ -170,8 +183,9 @@ impl<'a> Line<'a> {
             }
         }
         self.out.push(']');
-        if items.next().is_some() {
-            self.number(&format!("more_{name}"), 1 + items.count() as u64);
+        let left_out = items.count();
+        if left_out > 0 {
+            self.number(&format!("more_{name}"), left_out as u64);
         }
     }
 
@@ -210,14 +224,14 @@ impl<'a> Line<'a> {
             self.name(name);
             self.quoted(bytes);
             if bytes.len() > self.text_bytes_max {
-                self.identify(name, bytes);
+                self.add_length_and_hash(name, bytes);
             }
         }
     }
 
     /// Adds the length and the hash of a text that was cut, so that it can be told from others with the same beginning.
     #[cold]
-    fn identify(&mut self, name: &str, bytes: &[u8]) {
+    fn add_length_and_hash(&mut self, name: &str, bytes: &[u8]) {
         let _ = write!(self.out, ",\"{name}_bytes\":{}", bytes.len());
         if !self.is_brief {
             let _ = write!(self.out, ",\"{name}_sha256\":\"");

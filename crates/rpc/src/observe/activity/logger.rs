@@ -13,7 +13,7 @@ use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
 use super::budget::{Account, RequestKind};
-use super::line::{Applied, Line, LogTime};
+use super::line::{Applied, Certainty, Line, LogTime};
 use super::open_writes::{Abandoned, OpenWrite, OpenWrites, Report};
 use super::{AccessLog, KeptRequest, text};
 use crate::State;
@@ -41,10 +41,33 @@ pub(super) struct Subject<'a> {
     pub(super) call: &'a CallInfo,
     pub(super) remote: &'a Remote,
     pub(super) request: &'a KeptRequest<&'a [u8]>,
-    /// How long it took and how it has ended; `None` for a request on a stream, which has no result of its own.
-    pub(super) result: Option<(Duration, &'a Status)>,
-    /// Whether an earlier line has said that its outcome is unknown.
-    pub(super) is_late: bool,
+    /// `None` for a request on a stream, which has no result of its own.
+    pub(super) result: Option<CallResult<'a>>,
+    pub(super) certainty: Certainty,
+}
+
+/// How long a request took, and how it has ended.
+#[derive(Clone, Copy)]
+pub(super) struct CallResult<'a> {
+    pub(super) took: Duration,
+    pub(super) status: &'a Status,
+}
+
+/// How much of a request its line shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    Full,
+    /// See [`Line::make_brief`].
+    Brief,
+}
+
+/// Why a write is logged although its outcome is unknown.
+#[derive(Clone, Copy)]
+enum Occasion {
+    /// It has waited for long, and waits on.
+    Overdue,
+    /// It is about to be forgotten. If it may have run, it gets a line whatever its account has left.
+    LastChance,
 }
 
 /// The part of a core that writes to the access log.
@@ -58,8 +81,9 @@ pub(crate) struct Logger {
     writes: OpenWrites,
     /// The method and the client of each lock or election call, as long as its task makes steps.
     tasks: FxHashMap<CallKey, (Rpc, Remote)>,
-    /// What is known of the call that ends next: what its request has done, and the user in its log entry.
+    /// The call that ends next, and what its request has done.
     outcome: Option<(CallKey, Applied)>,
+    /// The call that ends next, and the user in its log entry.
     proposer: Option<(CallKey, Arc<str>)>,
 }
 
@@ -134,7 +158,7 @@ impl Logger {
         self.writes.end_call(call);
     }
 
-    /// Takes the result for which a call has waited, before the call does. Logs it if the call has ended.
+    /// Sees a result before it is sent. If the call has ended already, its write is logged now.
     #[inline]
     pub(crate) fn on_result(
         &mut self,
@@ -145,7 +169,8 @@ impl Logger {
         if !self.tasks.is_empty() {
             self.tasks.remove(&call);
         }
-        if result.is_err_and(|status| TIMEOUTS.iter().any(|it| status.message == it.message())) {
+        if result.is_err_and(is_timeout) {
+            // The write may still run, so it stays open.
             return;
         }
         match self.writes.close(call) {
@@ -165,8 +190,9 @@ impl Logger {
         status: &Status,
         now: Instant,
     ) {
-        let call = self.writes.take_expired(proposal_id);
-        if let Some(write) = call.and_then(|call| self.writes.close(call)?.abandoned) {
+        let Some(call) = self.writes.take_expired(proposal_id) else { return };
+        let closed = self.writes.close(call);
+        if let Some(write) = closed.and_then(|write| write.abandoned) {
             self.outcome = outcome.map(|outcome| (write.call.key, outcome));
             self.log_abandoned(&write, None, status, now);
         }
@@ -174,7 +200,8 @@ impl Logger {
 
     /// Notes that a call's write was dropped before it reached consensus, so that it never runs.
     pub(crate) fn on_withdrawn(&mut self, call: CallKey, now: Instant) {
-        if let Some(write) = self.writes.close(call).and_then(|write| write.abandoned) {
+        let closed = self.writes.close(call);
+        if let Some(write) = closed.and_then(|write| write.abandoned) {
             self.log_abandoned(&write, None, &write.status, now);
         }
     }
@@ -189,11 +216,11 @@ impl Logger {
     ) {
         let Abandoned { call, remote, report, .. } = write;
         let request = &write.request.borrowed();
-        let result = Some((now.saturating_duration_since(call.begun), status));
-        self.log(
-            Subject { call, remote, request, result, is_late: *report == Report::Line },
-            response,
-        );
+        let took = now.saturating_duration_since(call.begun);
+        let result = Some(CallResult { took, status });
+        let certainty =
+            if *report == Report::Line { Certainty::KnownLate } else { Certainty::Known };
+        self.log(Subject { call, remote, request, result, certainty }, response);
     }
 
     /// Logs the abandoned writes that have had no outcome for `patience`. Must be called about once a second.
@@ -201,43 +228,47 @@ impl Logger {
         let mut writes = std::mem::take(&mut self.writes);
         for write in writes.abandoned() {
             if write.report == Report::Nothing && write.call.begun + patience <= now {
-                let has_line = self.log_unknown(write, now, false);
+                let has_line = self.log_unknown(write, now, Occasion::Overdue);
                 write.report = if has_line { Report::Line } else { Report::Counted };
             }
         }
-        for write in writes.prune(now).iter().filter(|write| write.report != Report::Line) {
-            self.log_unknown(write, now, true);
+        let pruned = writes.prune(now);
+        for write in pruned.iter().filter(|write| write.report != Report::Line) {
+            self.log_unknown(write, now, Occasion::LastChance);
         }
         self.writes = writes;
     }
 
     /// Logs all writes whose outcome is still unknown, because the core ends.
     pub(crate) fn close(&mut self, now: Instant) {
-        for write in std::mem::take(&mut self.writes).abandoned() {
+        let mut writes = std::mem::take(&mut self.writes);
+        for write in writes.abandoned() {
             if write.report != Report::Line {
-                self.log_unknown(write, now, true);
+                self.log_unknown(write, now, Occasion::LastChance);
             }
         }
         self.hand_over();
     }
 
-    /// Says that the outcome of a write is unknown, and returns whether it has got a line. At the last chance, every write
-    /// that may have run gets one, whatever its account has left.
-    fn log_unknown(&mut self, write: &Abandoned, now: Instant, is_last_chance: bool) -> bool {
+    /// Says that the outcome of a write is unknown, and returns whether it has got a line.
+    fn log_unknown(&mut self, write: &Abandoned, now: Instant, occasion: Occasion) -> bool {
         let Abandoned { call, remote, request, status, .. } = write;
         let took = now.saturating_duration_since(call.begun);
         let request = &request.borrowed();
-        let result = Some((took, status));
-        let subject = Subject { call, remote, request, result, is_late: false };
+        let result = Some(CallResult { took, status });
+        let subject = Subject { call, remote, request, result, certainty: Certainty::Unknown };
         let account = if !self.is_anonymous(subject) {
-            (!is_last_chance).then_some(Account::UnknownOutcome)
+            match occasion {
+                Occasion::Overdue => Some(Account::UnknownOutcome),
+                Occasion::LastChance => None,
+            }
         } else if write.report == Report::Nothing {
             // Apply refuses a write without a user.
             Some(Account::AnonymousFailure)
         } else {
             return false;
         };
-        self.log_limited(subject, account, true, |line| {
+        self.log_limited(subject, account, |line| {
             line.request(call.rpc, request.message);
             if call.rpc == Rpc::KvTxn {
                 line.requested(request.message);
@@ -250,7 +281,7 @@ impl Logger {
     pub(super) fn log(&mut self, subject: Subject<'_>, response: Option<&Frame>) {
         let Subject { call, request, result, .. } = subject;
         let outcome = self.outcome.take_if(|(key, _)| *key == call.key).map(|(_, it)| it);
-        let is_ok = result.is_none_or(|(_, status)| status.code == Code::Ok);
+        let is_ok = result.is_none_or(|result| result.status.code == Code::Ok);
         let details = |line: &mut Line<'_>| match (&outcome, response) {
             (Some(outcome), _) => line.applied(call.rpc, request.message, outcome),
             (None, Some(Frame { put_revision: Some(revision), .. })) => {
@@ -258,8 +289,9 @@ impl Logger {
             }
             (None, _) => line.call(call.rpc, request.message, response.map(Frame::message_head)),
         };
-        if request.is_write && (is_ok || outcome.is_some()) {
-            self.write_line(subject, false, |line| {
+        let has_run = is_ok || outcome.is_some();
+        if request.is_write && has_run {
+            self.write_line(subject, Detail::Full, |line| {
                 details(line);
                 if !is_ok {
                     line.plain("outcome", "applied");
@@ -268,15 +300,15 @@ impl Logger {
         } else if !is_ok {
             self.log_failure(subject);
         } else if self.is_anonymous(subject) {
-            self.log_limited(subject, Some(Account::AnonymousRead), false, details);
+            self.log_limited(subject, Some(Account::AnonymousRead), details);
         } else if self.log.has_room_for_reads() {
-            self.write_line(subject, false, details);
+            self.write_line(subject, Detail::Full, details);
         } else {
-            self.log.omit(kind_of(subject, false));
+            self.log.omit(kind_of(subject));
         }
     }
 
-    /// Whether a caller has shown no right to anything. A login that has succeeded has shown a password.
+    /// Whether authentication is on and the request has no user. A login is not anonymous, because it carries a password.
     fn is_anonymous(&self, Subject { call, request, .. }: Subject<'_>) -> bool {
         request.user.is_none()
             && call.rpc != Rpc::Authenticate
@@ -285,13 +317,13 @@ impl Logger {
 
     #[cold]
     fn log_failure(&mut self, subject: Subject<'_>) {
-        let Subject { call, request, is_late, .. } = subject;
+        let Subject { call, request, certainty, .. } = subject;
         // The line of the lock or election has the error of its step.
-        if request.step_of.is_some() && !is_late {
+        if request.step_of.is_some() && certainty != Certainty::KnownLate {
             return;
         }
         let account = Account::of_failure(request.user.as_ref());
-        self.log_limited(subject, Some(account), false, |line| {
+        self.log_limited(subject, Some(account), |line| {
             line.request(call.rpc, request.message);
             if call.rpc == Rpc::KvTxn && request.message.len() <= FAILED_TXN_BYTES_MAX {
                 line.requested(request.message);
@@ -305,15 +337,14 @@ impl Logger {
         &mut self,
         subject: Subject<'_>,
         account: Option<Account>,
-        is_outcome_unknown: bool,
         details: impl FnOnce(&mut Line<'_>),
     ) -> bool {
         if account.is_some_and(|account| !self.log.has_room(account)) {
-            self.log.omit(kind_of(subject, is_outcome_unknown));
+            self.log.omit(kind_of(subject));
             return false;
         }
         let before = self.lines.len();
-        self.write_line(subject, true, details);
+        self.write_line(subject, Detail::Brief, details);
         if let Some(account) = account {
             self.log.charge(account, self.lines.len() - before);
         }
@@ -323,8 +354,8 @@ impl Logger {
     #[inline]
     fn write_line(
         &mut self,
-        Subject { call, remote, request, result, is_late }: Subject<'_>,
-        is_brief: bool,
+        Subject { call, remote, request, result, certainty }: Subject<'_>,
+        detail: Detail,
         details: impl FnOnce(&mut Line<'_>),
     ) {
         if self.lines.is_empty() {
@@ -334,7 +365,7 @@ impl Logger {
         let user = proposer.map(|(_, user)| user).or(request.user.as_ref());
         let time = self.lines_time.as_str();
         let mut line = Line::begin(&mut self.lines, time, text::method(call.rpc));
-        if is_brief {
+        if detail == Detail::Brief {
             line.make_brief();
         }
         line.client(remote, user.map(|user| &**user));
@@ -342,10 +373,10 @@ impl Logger {
             line.plain("step_of", text::method(rpc));
         }
         details(&mut line);
-        if is_late {
+        if certainty == Certainty::KnownLate {
             line.flag("late", true);
         }
-        if let Some((took, status)) = result {
+        if let Some(CallResult { took, status }) = result {
             line.result(took, status);
         }
         line.end();
@@ -362,13 +393,18 @@ impl Logger {
     }
 }
 
-fn kind_of(subject: Subject<'_>, is_outcome_unknown: bool) -> RequestKind {
+#[inline]
+fn is_timeout(status: &Status) -> bool {
+    TIMEOUTS.iter().any(|timeout| status.message == timeout.message())
+}
+
+fn kind_of(subject: Subject<'_>) -> RequestKind {
     RequestKind {
         method: text::method(subject.call.rpc),
         host: subject.remote.host().to_owned(),
         user: subject.request.user.clone(),
-        result: subject.result.map_or(Code::Ok, |(_, status)| status.code),
-        is_outcome_unknown,
+        result: subject.result.map_or(Code::Ok, |result| result.status.code),
+        is_outcome_unknown: subject.certainty == Certainty::Unknown,
     }
 }
 

@@ -81,7 +81,7 @@ impl OpenWrites {
         write.abandoned = Some(Box::new(abandoned));
     }
 
-    /// Forgets a call that has ended, unless it was abandoned. Some proposals only read, and so they never are.
+    /// Forgets a call that has ended, unless it was abandoned. A proposal that only reads is never abandoned.
     pub(super) fn end_call(&mut self, call: CallKey) {
         if let Entry::Occupied(write) = self.writes.entry(call)
             && write.get().abandoned.is_none()
@@ -113,13 +113,18 @@ impl OpenWrites {
         reported.retain(|write| write.report != Report::Nothing);
         reported.sort_by_key(|write| write.request.user.is_some());
         let mut bytes = 0;
-        let excess = reported.into_iter().rev().filter(|write| {
+        let mut excess = Vec::new();
+        for write in reported.into_iter().rev() {
             bytes += write.request.bytes + OVERHEAD_BYTES;
-            bytes > REPORTED_BYTES_MAX || write.call.begun + REPORTED_TIME_MAX <= now
-        });
-        let calls: Vec<_> = excess.map(|write| write.call.key).collect();
-        let pruned =
-            calls.iter().filter_map(|call| Some(*self.writes.remove(call)?.abandoned?)).collect();
+            if bytes > REPORTED_BYTES_MAX || write.call.begun + REPORTED_TIME_MAX <= now {
+                excess.push(write.call.key);
+            }
+        }
+        let mut pruned = Vec::new();
+        for call in excess {
+            let write = self.writes.remove(&call);
+            pruned.extend(write.and_then(|write| write.abandoned).map(|write| *write));
+        }
         self.expired.retain(|_, call| self.writes.contains_key(call));
         pruned
     }

@@ -10,8 +10,8 @@ use hotspots::{Cost, Load, Sampler};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::line::time_now;
-use super::logger::{Logger, Subject};
+use super::line::{Certainty, time_now};
+use super::logger::{CallResult, Logger, Subject};
 use super::quick_calls::QuickCalls;
 use super::{Activity, HotSpots, SlowRequest, fields, name_text, text};
 use crate::call::CallInfo;
@@ -143,7 +143,7 @@ impl Recorder {
         limits: &Limits,
     ) -> Option<KeptRequest<&'a [u8]>> {
         let is_write = self.has_log() && fields::is_write(rpc, message);
-        let is_logged = is_write || self.has_log() && limits.access_log_reads;
+        let is_logged = is_write || (self.has_log() && limits.access_log_reads);
         let is_counted = limits.enable_hot_spots;
         let request = KeptRequest::counted(message, message.len());
         (is_logged || is_counted).then_some(KeptRequest {
@@ -156,17 +156,17 @@ impl Recorder {
 
     /// Keeps a step of a lock or an election for the access log, if it is a write. The hot spots count only the whole call.
     pub(crate) fn keep_step(&mut self, rpc: Rpc, message: &[u8], of: Rpc) -> Option<KeptRequest> {
-        fields::is_write(rpc, message).then(|| {
-            let kept = KeptMessage::Stripped(self.strip(rpc, message, true));
-            let request = KeptRequest::counted(kept, message.len());
-            KeptRequest {
-                is_counted: false,
-                is_logged: true,
-                is_write: true,
-                step_of: Some(of),
-                ..request
-            }
-        })
+        if !fields::is_write(rpc, message) {
+            return None;
+        }
+        let request = KeptRequest {
+            is_counted: false,
+            is_logged: true,
+            is_write: true,
+            step_of: Some(of),
+            ..KeptRequest::counted(message, message.len())
+        };
+        Some(self.keep(rpc, request, None))
     }
 
     /// Whether any request is recorded.
@@ -175,10 +175,11 @@ impl Recorder {
         limits.enable_hot_spots || self.has_log()
     }
 
-    /// Whether a write, or else a read, counts for the hot spots and is not logged.
+    /// Whether a request counts for the hot spots and is not logged.
     #[inline]
     pub(crate) fn only_counts(&self, is_write: bool, limits: &Limits) -> bool {
-        limits.enable_hot_spots && !(self.has_log() && (is_write || limits.access_log_reads))
+        let is_logged = || self.has_log() && (is_write || limits.access_log_reads);
+        limits.enable_hot_spots && !is_logged()
     }
 
     /// Keeps what is needed of a request whose call goes on: its log entry if it has one, or else a copy.
@@ -221,8 +222,12 @@ impl Recorder {
         user: impl FnOnce() -> Option<Arc<str>>,
     ) {
         // Most calls end here, so this part is kept small enough to be inlined.
-        let is_skipped = !request.is_logged
-            && matches!(result, Ok(Some(response)) if self.try_skip(call, request.bytes, response, now));
+        let is_skipped = match result {
+            Ok(Some(response)) if !request.is_logged => {
+                self.try_skip(call, request.bytes, response, now)
+            }
+            _ => false,
+        };
         if !is_skipped {
             self.examine(call, remote, request, result, now, user);
         }
@@ -240,12 +245,12 @@ impl Recorder {
         if self.quick.now != now {
             self.quick = QuickCalls::new(now, self.slow_threshold.min(LONG_TIME));
         }
-        self.quick.contains(call.begun, response.took)
-            && request_bytes + response.message_len() < LARGE_BYTES
-            && self.samplers[cost(call.rpc) as usize].skip()
+        let is_ordinary = self.quick.contains(call.begun, response.took)
+            && request_bytes + response.message_len() < LARGE_BYTES;
+        if is_ordinary { self.samplers[cost(call.rpc) as usize].skip() } else { false }
     }
 
-    /// Measures a call, and gives it to those of the sketch, the slowest requests and the access log that need it.
+    /// Measures a call, and passes it on as needed to the hot spots, the list of the slowest requests and the access log.
     #[inline(never)]
     fn examine(
         &mut self,
@@ -263,10 +268,12 @@ impl Recorder {
             took += now.saturating_duration_since(call.begun);
         }
         let busy = if waits_for_others(call.rpc) { Duration::ZERO } else { took };
-        let weight = match request.bytes >= LARGE_BYTES || busy >= LONG_TIME {
-            _ if !request.is_counted => None,
-            true => Some(1),
-            false => self.samplers[cost(call.rpc) as usize].sample(|| self.activity.time(now)),
+        let weight = if !request.is_counted {
+            None
+        } else if request.bytes >= LARGE_BYTES || busy >= LONG_TIME {
+            Some(1)
+        } else {
+            self.samplers[cost(call.rpc) as usize].sample(|| self.activity.time(now))
         };
         let is_slow = request.is_counted && busy > self.slow_threshold;
         if weight.is_some() || is_slow || request.is_logged {
@@ -285,8 +292,9 @@ impl Recorder {
                 // A request on a stream has no result of its own.
                 let has_result = call.rpc.method().kind != Kind::Bidi || result.is_err();
                 let request = &request;
-                let result = has_result.then_some((took, status));
-                logger.log(Subject { call, remote, request, result, is_late: false }, response);
+                let result = has_result.then_some(CallResult { took, status });
+                let certainty = Certainty::Known;
+                logger.log(Subject { call, remote, request, result, certainty }, response);
             }
         }
     }
@@ -359,7 +367,7 @@ impl Recorder {
         }
     }
 
-    /// Follows the load. Must be called about once a second.
+    /// Adapts the samplers and the threshold for slow calls to the load. Must be called about once a second.
     pub(crate) fn tick(&mut self, now: Instant) {
         let time = self.activity.time(now);
         self.samplers.iter_mut().for_each(|sampler| sampler.adapt(time));

@@ -12,7 +12,9 @@ use crate::call::users::CredentialsId;
 use crate::call::{CallInfo, CallKey, Flow};
 use crate::core::call_owner::CallOwner as _;
 use crate::core_state::CoreState;
-use crate::service::{self, CallState, Next};
+use crate::observe::Kept;
+use crate::service::{self, CallState, Direction, Next};
+use crate::transport::Remote;
 
 /// A reflection stream with more unsent bytes than this is ended.
 const REFLECTION_UNSENT_MAX: usize = 4 << 20;
@@ -79,7 +81,7 @@ impl Http2 {
                 Ok(Some(message)) => message,
                 Ok(None) => break,
                 Err(status) => {
-                    service::stream_failed(core, call.info.rpc, "receive", &status);
+                    service::stream_failed(core, call.info.rpc, Direction::Receive, &status);
                     return self.finish(stream, status, core);
                 }
             };
@@ -102,24 +104,9 @@ impl Http2 {
                             return self.queue_call(stream, request, core);
                         }
                     }
-                    let result = service::dispatch(core, &call.info, message);
-                    let CoreState { observer, users, pending, frame, .. } = core;
                     let info = &call.info;
-                    match result {
-                        Ok(Next::Wait) => {
-                            call.kept = observer.keep_waiting(info, message, users, pending);
-                        }
-                        Ok(Next::Answer) if info.is_unary() => {
-                            observer.record_without_keeping(
-                                info,
-                                &self.remote,
-                                message,
-                                frame,
-                                users,
-                            );
-                        }
-                        _ => call.kept = observer.keep(info, message, users, pending),
-                    }
+                    let result = service::dispatch(core, info, message);
+                    observe_request(info, &mut call.kept, &self.remote, message, &result, core);
                     self.has_pending_request |= matches!(result, Ok(Next::Wait));
                     call.input = MessageReader::default();
                     if call.incomplete_bytes > 0 {
@@ -165,5 +152,26 @@ impl Http2 {
             }
             CallState::Waiting | CallState::Task(_) | CallState::Work(_) => {}
         }
+    }
+}
+
+/// Records a request that its handler has answered at once. For any other request, it fills `kept`, which is recorded
+/// when the call ends.
+#[inline(always)]
+fn observe_request(
+    call: &CallInfo,
+    kept: &mut Option<Kept>,
+    remote: &Remote,
+    message: &[u8],
+    result: &service::Result<Next>,
+    core: &mut CoreState,
+) {
+    let CoreState { observer, users, pending, frame, .. } = core;
+    match result {
+        Ok(Next::Wait) => *kept = observer.keep_waiting(call, message, users, pending),
+        Ok(Next::Answer) if call.is_unary() => {
+            observer.record_without_keeping(call, remote, message, frame, users);
+        }
+        _ => *kept = observer.keep(call, message, users, pending),
     }
 }

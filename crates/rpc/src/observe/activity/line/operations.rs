@@ -99,7 +99,7 @@ impl Line<'_> {
         let mut open = vec![branch(0, outcome.succeeded).zip(&outcome.responses)];
         let mut reads_room = READS_BYTES_MAX;
         let mut deletions_room = EMPTY_DELETIONS_BYTES_MAX;
-        let mut more = 0;
+        let mut left_out = 0;
         while let Some(ops) = open.last_mut() {
             let Some((op, done)) = ops.next() else {
                 open.pop();
@@ -112,13 +112,14 @@ impl Line<'_> {
                 }
                 (CommittedOp::Empty | CommittedOp::Txn(_), _) => continue,
                 (_, OpOutcome::Range(_)) => (Some(&mut reads_room), 0),
-                (_, OpOutcome::DeleteRange(delete)) => {
-                    ((delete.deleted == 0).then_some(&mut deletions_room), delete.deleted)
+                (_, OpOutcome::DeleteRange(delete)) if delete.deleted == 0 => {
+                    (Some(&mut deletions_room), 0)
                 }
+                (_, OpOutcome::DeleteRange(delete)) => (None, delete.deleted),
                 _ => (None, 0),
             };
             if matches!(room, Some(0)) {
-                more += 1;
+                left_out += 1;
                 continue;
             }
             let before = self.out.len();
@@ -129,7 +130,7 @@ impl Line<'_> {
             }
         }
         self.out.push(']');
-        self.number("more_operations", more);
+        self.number("more_operations", left_out);
     }
 
     /// Lists the keys that were deleted with their lease.

@@ -48,8 +48,9 @@ impl Fixture {
             self.logger.hold(call, remote, self.request.clone(), status);
         } else {
             let request = &self.request.borrowed();
-            let result = Some((Duration::ZERO, status));
-            self.logger.log(Subject { call, remote, request, result, is_late: false }, None);
+            let result = Some(CallResult { took: Duration::ZERO, status });
+            let certainty = Certainty::Known;
+            self.logger.log(Subject { call, remote, request, result, certainty }, None);
         }
         self.logger.on_call_ended(call.key);
     }
