@@ -293,6 +293,7 @@ fn run(options: Options) -> Result<bool, String> {
             .map_err(|e| format!("{}: {e}", path.display()))?;
         println!("written to {}", path.display());
     }
+    outcome.print_skipped();
     outcome.print_total("bench", begun);
     Ok(outcome.success())
 }

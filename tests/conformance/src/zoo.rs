@@ -136,9 +136,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
             proto: root.join("crates/api/proto"),
         };
         if let Err(why) = prepare(language, &place) {
-            let what = format!("zoo, {}: {why}", language.name);
-            println!("skipped: {what}");
-            outcome.skipped.push(what);
+            outcome.skipped.push(format!("zoo, {}: {why}", language.name));
             continue;
         }
         if let Err(why) = (language.compile)(&place) {

@@ -71,6 +71,7 @@ fn run(task: Task) -> Result<bool, String> {
             let (begun, mut outcome) = (Instant::now(), Outcome::default());
             let limits: Limits = fs::read_to_string(&path).map_err(failed)?.parse()?;
             limits.judge(&measure()?, &mut outcome);
+            outcome.print_skipped();
             outcome.print_total("cost", begun);
             Ok(outcome.success())
         }

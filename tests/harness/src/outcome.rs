@@ -72,10 +72,10 @@ impl Outcome {
         );
     }
 
-    /// Prints what could not run on this machine.
+    /// Prints what could not run on this machine. CI's summary repeats lines that begin with `!!`.
     pub fn print_skipped(&self) {
         for what in &self.skipped {
-            println!("skipped: {what}");
+            println!("!! skipped: {what}");
         }
     }
 }

@@ -89,7 +89,9 @@ fn run(options: Options) -> Result<bool, String> {
         expected += lazyfs::SCENARIOS;
     } else {
         // Not among the skipped cases, which fail in CI: LazyFS cannot be installed by name.
-        println!("robustness: the LazyFS scenarios are left out; put `lazyfs` on PATH to run them");
+        println!(
+            "!! skipped: the LazyFS scenarios of robustness; put `lazyfs` on PATH to run them"
+        );
     }
     let begun = Instant::now();
     if options.scenario.is_none() {
@@ -174,7 +176,9 @@ impl Bench {
             if !scenario.is_undecided() {
                 break;
             }
-            println!("round {round}: {scenario}: no verdict; again");
+            println!("round {round}: {scenario}");
+            let logs = self.work.display();
+            println!("!! repeated: {} has no verdict; its outputs are in {logs}", scenario.name);
             let levels: Vec<String> =
                 scenario.name.split('/').map(|level| format!("^{level}$")).collect();
             let name = format!("{round}-{}-{attempt}", scenario.name.replace('/', "-"));

@@ -21,10 +21,10 @@ enum Kind {
     Out,
     /// `alone`: the test measures time, so it runs after all others.
     Alone,
-    /// `long`: the test takes so long that it begins first.
+    /// `long`: the test takes so long that it begins first, and runs with one set of tools.
     Long,
-    /// `turn`: the test takes so long that only some runs include it.
-    Turn,
+    /// `early`: the test begins first too, but runs with each set of tools.
+    Early,
 }
 
 impl Known {
@@ -46,8 +46,8 @@ impl Known {
                 Some("out") => Kind::Out,
                 Some("alone") => Kind::Alone,
                 Some("long") => Kind::Long,
-                Some("turn") => Kind::Turn,
-                _ => return Err(format!("line {}: not out, alone, long or turn", number + 1)),
+                Some("early") => Kind::Early,
+                _ => return Err(format!("line {}: not out, alone, long or early", number + 1)),
             };
             let Some(pattern) = pattern.filter(|_| words.next().is_some()) else {
                 return Err(format!("line {}: no reason", number + 1));
@@ -71,11 +71,11 @@ impl Known {
         self.failing().any(|line| line.matches(test))
     }
 
-    /// The patterns of tests that take long, and whether these take turns.
+    /// The patterns of tests that take long, and whether these run with each set of tools.
     pub(super) fn long(&self) -> impl Iterator<Item = (&str, bool)> {
-        let is_long = |line: &&Line| matches!(line.kind, Kind::Long | Kind::Turn);
+        let is_long = |line: &&Line| matches!(line.kind, Kind::Long | Kind::Early);
         let long = self.0.iter().filter(is_long);
-        long.map(|line| (line.pattern.as_str(), line.kind == Kind::Turn))
+        long.map(|line| (line.pattern.as_str(), line.kind == Kind::Early))
     }
 
     /// Whether this test measures time, and so needs the machine for itself.
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn patterns_match_as_people_expect() {
-        let text = "# why\nout TestAuth*  no auth\nout */TLS  none\nout TestA/*x/b  c\nout TestB d\nalone TestC* e\nlong TestL/* 60 s\nturn TestT 90 s";
+        let text = "# why\nout TestAuth*  no auth\nout */TLS  none\nout TestA/*x/b  c\nout TestB d\nalone TestC* e\nlong TestL/* 60 s\nearly TestT 90 s";
         let known = Known::parse(text).expect("a list");
         for (test, expected) in [
             ("TestAuthEnable", true),

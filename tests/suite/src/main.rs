@@ -2,12 +2,10 @@
 //! `e2e`) against our server.
 //!
 //! The tests start clusters of one and of three members and use them through the official etcdctl.
-//! They also run with our etcdctl and etcdutl, a part of them in each run. Where the tests need
+//! They also run with our etcdctl and etcdutl. Where the tests need
 //! "the last release", they get etcd 3.6. `conformance/suite/<package>.txt` lists the tests that do
 //! not pass, with a reason for each, and those that take long. A test that is listed as failing but
 //! passes is a failure, so that the list shrinks.
-//!
-//! Each run includes all quick tests. `--turn` chooses a part of the long ones, and `--all` runs them all.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -15,7 +13,7 @@ mod known;
 mod package;
 mod report;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -29,12 +27,10 @@ use lexopt::prelude::{Long, Value, ValueExt as _};
 use package::{Job, Package, Tool};
 use report::Report;
 
-const USAGE: &str = "usage: cargo xtask suite [--ours PATH] [--etcdctl official|ours|PATH] [--workers N] [--list FILE] [--all | --turn N] [common|e2e] [TEST ...]";
+const USAGE: &str = "usage: cargo xtask suite [--ours PATH] [--etcdctl official|ours|PATH] [--workers N] [--list FILE] [common|e2e] [TEST ...]";
 /// The number of tests that run at the same time, because most of a test is waiting for processes
 /// and etcd's intervals.
 const WORKERS: usize = 4;
-/// After this many runs, each test that takes turns has run once.
-const TURNS: usize = 4;
 
 struct Options {
     ours: Option<PathBuf>,
@@ -45,37 +41,7 @@ struct Options {
     workers: usize,
     list: Option<PathBuf>,
     packages: Vec<String>,
-    turn: Turn,
     only: Vec<String>,
-}
-
-/// Which of the tests that take turns are run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
-    All,
-    Number(usize),
-}
-
-impl Turn {
-    fn parse(text: &str) -> Result<Self, String> {
-        let turn = text.parse().ok().filter(|turn| *turn < TURNS);
-        turn.map(Self::Number).ok_or_else(|| format!("turns are 0 to {}", TURNS - 1))
-    }
-
-    fn has(self, number: usize) -> bool {
-        match self {
-            Self::All => true,
-            Self::Number(turn) => number % TURNS == turn,
-        }
-    }
-
-    /// Like [`Turn::has`], for tests that take part in every other run.
-    fn has_half(self, number: usize) -> bool {
-        match self {
-            Self::All => true,
-            Self::Number(turn) => number % 2 == turn % 2,
-        }
-    }
 }
 
 fn main() -> ExitCode {
@@ -102,17 +68,9 @@ fn run(options: Options) -> Result<bool, String> {
     if !alone.has_network {
         println!("suite: no network of one's own on this machine, so one test after the other");
     }
-    if let Turn::Number(turn) = options.turn
-        && options.only.is_empty()
-    {
-        println!("suite: turn {turn} of {TURNS}; --turn N chooses another, --all has every test");
-    }
     let mut jobs = Vec::new();
-    let mut left_out = BTreeSet::new();
     for (number, package) in packages.iter().enumerate() {
-        let (now, later) = package.jobs(options.turn, &options.only)?;
-        jobs.extend(now.into_iter().map(|job| (number, job)));
-        left_out.extend(later);
+        jobs.extend(package.jobs(&options.only)?.into_iter().map(|job| (number, job)));
     }
     if !alone.has_network
         && let Some((_, job)) = jobs.iter().find(|(_, job)| job.needs_route())
@@ -122,25 +80,17 @@ fn run(options: Options) -> Result<bool, String> {
     }
     // Long tests begin first, whichever package they belong to.
     jobs.sort_by_key(|(_, job)| !job.is_long);
-    let run_one = |(number, job): &(usize, Job)| packages[*number].run_one(job, &alone);
-    let run = |key: (usize, Job)| {
-        let report = run_one(&key);
-        (key, report)
+    let run = |(number, job): (usize, Job)| {
+        let report = packages[number].run_one(&job, &alone);
+        ((number, job), report)
     };
     let (timed, jobs): (Vec<_>, Vec<_>) =
         jobs.into_iter().partition(|(number, job)| packages[*number].known.runs_alone(&job.test));
     let mut reports: BTreeMap<(usize, Job), Report> =
         run_parallel(jobs, workers, run).into_iter().collect();
     reports.extend(timed.into_iter().map(run));
-    for (key, report) in &mut reports {
-        // Most tests have deadlines of a few seconds. One that has failed beside others is
-        // reported, and runs again alone.
-        let known = &packages[key.0].known;
-        if report.unexpected(known).next().is_some() {
-            let why = report.why();
-            println!("suite: {} failed beside others; again, alone:\n{why}", key.1.test);
-            *report = run_one(key);
-        }
+    for ((number, job), report) in &mut reports {
+        packages[*number].repeat_if_failed(job, report, &alone);
     }
     for (number, package) in packages.iter().enumerate() {
         let reports: Vec<(&Job, &Report)> = reports
@@ -149,7 +99,7 @@ fn run(options: Options) -> Result<bool, String> {
             .map(|(key, report)| (&key.1, report))
             .collect();
         let (passed, failed) = (outcome.passed, outcome.failed);
-        package.judge(&reports, options.only.is_empty().then_some(&left_out), &mut outcome);
+        package.judge(&reports, options.only.is_empty(), &mut outcome);
         let count = |wanted: Verdict| {
             let leaves = reports.iter().flat_map(|(_, report)| &report.leaves);
             leaves.filter(|(_, found)| **found == wanted).count()
@@ -177,7 +127,6 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
         workers: WORKERS,
         list: None,
         packages: Vec::new(),
-        turn: Turn::Number(0),
         only: Vec::new(),
     };
     while let Some(arg) = args.next()? {
@@ -193,8 +142,6 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             }
             Long("list") => options.list = Some(args.value()?.into()),
             Long("workers") => options.workers = args.value()?.parse::<NonZeroUsize>()?.get(),
-            Long("all") => options.turn = Turn::All,
-            Long("turn") => options.turn = args.value()?.parse_with(Turn::parse)?,
             Value(name) if name == "common" || name == "e2e" => {
                 options.packages.push(name.string()?);
             }

@@ -16,9 +16,9 @@ use harness::process;
 use harness::tools::{Alone, Tools};
 use harness::{Outcome, our_tool};
 
+use super::Options;
 use super::known::Known;
 use super::report::Report;
-use super::{Options, Turn};
 
 /// The time limit of a process, which runs one test with all its subtests.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -103,12 +103,8 @@ impl Package {
         Ok(Self { name: name.to_owned(), known, binary: built.tests, work, tools: with })
     }
 
-    /// The tests to run now, and the names of those that other runs include.
-    pub(super) fn jobs(
-        &self,
-        turn: Turn,
-        only: &[String],
-    ) -> Result<(Vec<Job>, BTreeSet<String>), String> {
+    /// The tests to run: those in `only`, or all if that is empty.
+    pub(super) fn jobs(&self, only: &[String]) -> Result<Vec<Job>, String> {
         let folder = self.folder("list")?;
         let mut list = Command::new(&self.binary);
         list.current_dir(&folder).args(["-test.list", "^Test"]);
@@ -121,32 +117,19 @@ impl Package {
             for name in only.iter().filter(|name| names.contains(test(name).as_str())) {
                 jobs.extend(self.tools.iter().map(|tool| job(*tool, name, false)));
             }
-            return Ok((jobs, BTreeSet::new()));
+            return Ok(jobs);
         }
         let mut long = BTreeSet::new();
-        let mut later = BTreeSet::new();
-        let mut number = 0;
-        for (pattern, takes_turns) in self.known.long() {
+        let tools = |has_all: bool| if has_all { &self.tools[..] } else { &self.tools[..1] };
+        for (pattern, has_all_tools) in self.known.long() {
             long.insert(test(pattern));
-            number += usize::from(takes_turns);
-            if !takes_turns || turn.has(number) {
-                jobs.push(job(self.tools[0], pattern, true));
-            } else {
-                later.insert(test(pattern));
-            }
-            // The second tool has its turn in the next run.
-            if takes_turns && turn.has(number + 1) {
-                jobs.extend(self.tools.get(1).map(|tool| job(*tool, pattern, true)));
-            }
+            jobs.extend(tools(has_all_tools).iter().map(|tool| job(*tool, pattern, true)));
         }
-        let rest = names.iter().filter(|name| !long.contains(**name));
-        for (number, name) in rest.enumerate() {
-            // Each test runs with the first tool, and in every other run also with the second.
-            let has_second = turn.has_half(number) && !self.known.runs_alone(name);
-            let count = if has_second { self.tools.len() } else { 1 };
-            jobs.extend(self.tools.iter().take(count).map(|tool| job(*tool, name, false)));
+        for name in names.iter().filter(|name| !long.contains(**name)) {
+            let tools = tools(!self.known.runs_alone(name));
+            jobs.extend(tools.iter().map(|tool| job(*tool, name, false)));
         }
-        Ok((jobs, later))
+        Ok(jobs)
     }
 
     /// Makes a working directory, from which the fixtures are at `../fixtures`.
@@ -165,6 +148,21 @@ impl Package {
         let seconds = begun.elapsed().as_secs_f64();
         eprintln!("suite: {seconds:5.1} s {verdict} {}, etcdctl {}", job.test, job.tool.name());
         report
+    }
+
+    /// Runs a test again if it has failed, and replaces its report. Most tests have deadlines of a few
+    /// seconds, which they can miss beside other tests. CI's summary repeats the line with `!!`.
+    pub(super) fn repeat_if_failed(&self, job: &Job, report: &mut Report, alone: &Alone) {
+        if report.unexpected(&self.known).next().is_none() {
+            return;
+        }
+        let output = report.keep_as_first().map_or_else(
+            || "its first run has left no output".to_owned(),
+            |log| format!("its first output is in {}", log.display()),
+        );
+        println!("!! repeated: {}, etcdctl {}, has failed; {output}", job.test, job.tool.name());
+        println!("    {}", report.why());
+        *report = self.run_one(job, alone);
     }
 
     fn try_one(&self, job: &Job, alone: &Alone) -> Result<Report, String> {
@@ -186,19 +184,17 @@ impl Package {
         let _ = fs::remove_dir_all(&temporary);
         let output = output?;
         let log = folder.with_extension("log");
-        let _ = fs::rename(&log, folder.with_extension("first.log"));
         let text = [output.stdout, output.stderr].concat();
         fs::write(&log, &text).map_err(|e| format!("{}: {e}", log.display()))?;
         let _ = fs::remove_dir_all(&folder);
         Ok(Report::read(name, &String::from_utf8_lossy(&text), output.code, log))
     }
 
-    /// Compares the reports with the list. `later` has the tests that other runs include, and is
-    /// `None` if only named tests ran.
+    /// Compares the reports with the list. `is_complete` is false if only named tests ran.
     pub(super) fn judge(
         &self,
         reports: &[(&Job, &Report)],
-        later: Option<&BTreeSet<String>>,
+        is_complete: bool,
         outcome: &mut Outcome,
     ) {
         for (job, report) in reports {
@@ -215,11 +211,12 @@ impl Package {
                 outcome.case(&name(test), Err(why));
             }
         }
-        let Some(later) = later else { return };
+        if !is_complete {
+            return;
+        }
         let leaves = || reports.iter().flat_map(|(_, report)| report.leaves.keys());
         for line in self.known.failing() {
-            let is_later = later.iter().any(|test| line.pattern.starts_with(test.as_str()));
-            if !is_later && !leaves().any(|leaf| line.matches(leaf)) {
+            if !leaves().any(|leaf| line.matches(leaf)) {
                 let why = format!("no such test ran: take it off {}.txt", self.name);
                 outcome.case(&line.pattern, Err(why));
             }

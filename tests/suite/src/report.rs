@@ -1,7 +1,8 @@
 //! Reads the output of one test's process.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use harness::go_test::{Verdict, parse_result};
 
@@ -57,6 +58,14 @@ impl Report {
     pub(super) fn lost(name: &str, why: &str) -> Self {
         let leaves = BTreeMap::from([(name.to_owned(), Verdict::Fail)]);
         Self { name: name.to_owned(), leaves, code: -1, text: why.to_owned(), log: None }
+    }
+
+    /// Renames the log, so that a repetition does not overwrite it, and returns its new path.
+    pub(super) fn keep_as_first(&mut self) -> Option<&Path> {
+        let log = self.log.take()?;
+        let first = log.with_extension("first.log");
+        self.log = fs::rename(log, &first).ok().map(|()| first);
+        self.log.as_deref()
     }
 
     /// The tests whose results differ from the list, and why.

@@ -57,7 +57,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     for mut case in judge(ANSWER_SECONDS, None)? {
         let is_dropped = dropped.remove(case.id.as_str());
         if !is_dropped && case.verdict != Verdict::Passed {
-            println!("h2spec: {}: {:?}; again", case.id, case.verdict);
+            println!("!! repeated: h2spec {}, after {:?}", case.id, case.verdict);
             case.verdict = match judge(PATIENT_SECONDS, Some(&case.id))?.pop() {
                 Some(again) => again.verdict,
                 None => Verdict::Failed("it is not run alone".to_owned()),
