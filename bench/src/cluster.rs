@@ -7,10 +7,11 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use client::{Client, Config, Tls};
+use harness::Cluster;
 use harness::certificates::Certificates;
 use harness::grpc::Address;
 use harness::process::KillOnDrop;
-use harness::server::{Member, Server, initial_cluster};
+use harness::server::{Member, Server};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::rounds::Result;
@@ -23,20 +24,19 @@ const FLAGS: [&str; 2] =
     ["--quota-backend-bytes=8589934592", "--watch-progress-notify-interval=5s"];
 
 /// Running members. They are killed when this is dropped, and only their logs are kept.
-pub(crate) struct Cluster {
+pub(crate) struct MeasuredCluster {
     /// One for each member, see [`guard`].
     guards: Vec<KillOnDrop>,
-    servers: Vec<Server>,
-    flags: Vec<String>,
+    processes: Cluster,
     tls: Option<Tls>,
-    /// The TLS settings for [`Cluster::address`], which has no place yet.
+    /// The TLS settings for [`MeasuredCluster::address`], which has no place yet.
     address: Address,
 }
 
-impl Cluster {
+impl MeasuredCluster {
     /// Starts members without TLS.
     pub(crate) fn plain(side: &Side, work: &Path, members: usize) -> Result<Self> {
-        Self::start(side, &new_members(side, work, members), &[], None)
+        Self::start(side, new_members(side, work, members), &[], None)
     }
 
     /// Starts members that require certificates from their clients and from each other. `flags` override others.
@@ -53,48 +53,55 @@ impl Cluster {
         let flags = [certificates.server_flags(), certificates.peer_flags(), flags].concat();
         let [authority, certificate, key] = certificates.etcdctl("root").map(|(_, path)| path);
         let tls = Tls::new().authorities(authority).certificate(certificate, key);
-        let mut cluster = Self::start(side, &members, &flags, Some(tls))?;
+        let mut cluster = Self::start(side, members, &flags, Some(tls))?;
         cluster.address.tls = Some(certificates.connector("root")?);
         Ok(cluster)
     }
 
-    fn start(side: &Side, members: &[Member], flags: &[String], tls: Option<Tls>) -> Result<Self> {
-        let list = format!("--initial-cluster={}", initial_cluster(members));
-        let flags = [&FLAGS.map(str::to_owned), flags, &[list]].concat();
+    fn start(
+        side: &Side,
+        members: Vec<Member>,
+        flags: &[String],
+        tls: Option<Tls>,
+    ) -> Result<Self> {
+        let mut processes = Cluster::new(&side.binary, members, 2 * PATIENCE);
+        processes.flags = [&FLAGS.map(str::to_owned), flags].concat();
         let address = Address::from(String::new());
-        let mut cluster = Self { guards: Vec::new(), servers: Vec::new(), flags, tls, address };
-        cluster.launch(side, members, 2 * PATIENCE)?;
+        let mut cluster = Self { guards: Vec::new(), processes, tls, address };
+        cluster.launch()?;
         Ok(cluster)
     }
 
-    fn launch(&mut self, side: &Side, members: &[Member], limit: Duration) -> Result {
-        let flags: Vec<_> = self.flags.iter().map(String::as_str).collect();
-        for member in members {
-            let server = Server::launch(&side.binary, member, &flags)?;
-            self.guards.push(guard(server.pid())?);
-            self.servers.push(server);
+    fn launch(&mut self) -> Result {
+        for member in 0..self.len() {
+            self.guards.push(guard(self.processes.launch(member, &[])?.pid())?);
         }
-        Ok(self.servers.iter_mut().try_for_each(|server| server.wait_healthy(limit))?)
+        Ok(self.processes.wait_all_healthy()?)
+    }
+
+    fn kill_all(&mut self) {
+        // The guards end first, so that none of them holds the id of a process that is gone.
+        self.guards.clear();
+        (0..self.len()).for_each(|member| self.processes.kill(member));
     }
 
     /// Kills all members, and starts them again. Returns how long they took to become healthy.
-    pub(crate) fn restart(&mut self, side: &Side) -> Result<Duration> {
-        let members: Vec<_> = self.servers.iter().map(|server| server.member.clone()).collect();
-        self.guards.clear();
-        self.servers.clear();
+    pub(crate) fn restart(&mut self) -> Result<Duration> {
+        self.kill_all();
+        self.processes.limit = 30 * PATIENCE;
         let begun = Instant::now();
-        self.launch(side, &members, 30 * PATIENCE)?;
+        self.launch()?;
         Ok(begun.elapsed())
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.servers.len()
+        self.processes.nodes.len()
     }
 
     /// The highest term of any member.
     pub(crate) async fn term(&self) -> Result<u64> {
         let mut highest = 0;
-        for member in 0..self.servers.len() {
+        for member in 0..self.len() {
             highest =
                 highest.max(self.connect(member).await?.status(&self.url(member)).await?.raft_term);
         }
@@ -114,17 +121,16 @@ impl Cluster {
 
     /// The address of a member for the client of `harness`, which leaves streams and retries to its caller.
     pub(crate) fn address(&self, member: usize) -> Address {
-        Address { place: self.servers[member].endpoint(), ..self.address.clone() }
+        Address { place: self.processes.endpoint(member), ..self.address.clone() }
     }
 
     fn url(&self, member: usize) -> String {
-        let member = &self.servers[member].member;
-        format!("{}://{}", member.client_scheme, member.endpoint())
+        self.processes.member(member).client_url()
     }
 
     /// The index of the member that leads.
     pub(crate) async fn leader(&self) -> Result<usize> {
-        for member in 0..self.servers.len() {
+        for member in 0..self.len() {
             let status = self.connect(member).await?.status(&self.url(member)).await?;
             if status.header.is_some_and(|header| header.member_id == status.leader) {
                 return Ok(member);
@@ -134,12 +140,13 @@ impl Cluster {
     }
 
     pub(crate) fn pids(&self) -> Vec<u32> {
-        self.servers.iter().map(Server::pid).collect()
+        self.processes.servers().map(Server::pid).collect()
     }
 
     /// Sends a signal directly. [`Server::signal`] starts a process for it, which takes too long for short pauses.
     pub(crate) fn signal(&self, member: usize, signal: Signal) -> Result {
-        let pid = Pid::from_raw(self.servers[member].pid().cast_signed()).ok_or("no process")?;
+        let pid = Pid::from_raw(self.processes.server(member)?.pid().cast_signed())
+            .ok_or("no process")?;
         Ok(kill_process(pid, signal)?)
     }
 
@@ -151,7 +158,7 @@ impl Cluster {
     /// The size of the largest database, as the members report it. The files grow in larger steps.
     pub(crate) async fn database_bytes(&self) -> Result<i64> {
         let mut largest = 0;
-        for member in 0..self.servers.len() {
+        for member in 0..self.len() {
             let status = self.connect(member).await?.status(&self.url(member)).await?;
             largest = largest.max(status.db_size);
         }
@@ -159,14 +166,11 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
+impl Drop for MeasuredCluster {
     fn drop(&mut self) {
-        // The guards end first, so that none of them holds the id of a process that is gone.
-        self.guards.clear();
-        for server in self.servers.drain(..) {
-            let folder = server.member.dir.clone();
-            server.kill();
-            let _ = fs::remove_dir_all(folder);
+        self.kill_all();
+        for node in &self.processes.nodes {
+            let _ = fs::remove_dir_all(&node.member.dir);
         }
     }
 }

@@ -7,7 +7,7 @@ use harness::Outcome;
 use rustix::process::Signal;
 
 use crate::Row;
-use crate::cluster::Cluster;
+use crate::cluster::MeasuredCluster;
 use crate::pace::block_on;
 use crate::rounds::{Figure, Result, Setup, figure};
 use crate::steady::{self, Summary};
@@ -19,14 +19,14 @@ const RUNNING: Duration = Duration::from_millis(50);
 
 pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
     let duration = Duration::from_secs(if setup.quick { 4 } else { 20 });
-    let start = |side: &_| Cluster::plain(side, &setup.work, MEMBERS);
+    let start = |side: &_| MeasuredCluster::plain(side, &setup.work, MEMBERS);
     let mut rows = setup.alternate("frozen leader", |side| freeze(&start(side)?, duration / 2))?;
     rows.extend(setup.alternate("slow leader", |side| slow_down(&start(side)?, duration))?);
     Ok(rows)
 }
 
 /// Stops the leader for good, and goes on writing for `duration`.
-fn freeze(cluster: &Cluster, duration: Duration) -> Result<Vec<Figure>> {
+fn freeze(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Figure>> {
     let leader = block_on(cluster.leader())?;
     let (writes, ()) = steady::during(cluster, (leader + 1) % MEMBERS, || {
         thread::sleep(duration / 5);
@@ -43,7 +43,7 @@ fn freeze(cluster: &Cluster, duration: Duration) -> Result<Vec<Figure>> {
 }
 
 /// Writes with a healthy leader, and then for `duration` while that member is stopped again and again.
-fn slow_down(cluster: &Cluster, duration: Duration) -> Result<Vec<Figure>> {
+fn slow_down(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Figure>> {
     let leader = block_on(cluster.leader())?;
     let follower = (leader + 1) % MEMBERS;
     let (healthy, ()) = steady::during(cluster, follower, || {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use harness::Outcome;
 use tokio::time::sleep;
 
-use crate::cluster::Cluster;
+use crate::cluster::MeasuredCluster;
 use crate::overload::{connect, saturate, start, without_load};
 use crate::pace::block_on;
 use crate::rounds::{Figure, Result, Setup, figure};
@@ -53,7 +53,7 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
 }
 
 /// Turns the load off and on, and returns the times since the call in which heavy requests were in flight.
-async fn jump(cluster: &Cluster, duration: Duration) -> Result<Vec<Range<Duration>>> {
+async fn jump(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Range<Duration>>> {
     let begun = Instant::now();
     let clients = connect(cluster).await?;
     let mut busy_times = Vec::new();

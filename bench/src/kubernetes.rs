@@ -23,7 +23,7 @@ use self::floor::Floor;
 use self::schedule::{API_SERVERS, Action, schedule};
 use self::tail::Tail;
 pub(crate) use self::tail::TooSlow;
-use crate::cluster::Cluster;
+use crate::cluster::MeasuredCluster;
 use crate::memory::Sampler;
 use crate::pace::{block_on, on_schedule};
 use crate::rounds::{Figure, Result, Setup, figure};
@@ -112,18 +112,23 @@ pub(crate) async fn clear(client: &Client) -> Result {
 
 /// Runs the load once, on a new cluster. It ends with [`TooSlow`] as soon as its p99 of writes must exceed `p99_max`.
 pub(crate) fn measure(setup: &Setup, side: &Side, nodes: u64, p99_max: Duration) -> Result<Run> {
-    let cluster = Cluster::secured(side, &setup.work, API_SERVERS, &[])?;
+    let cluster = MeasuredCluster::secured(side, &setup.work, API_SERVERS, &[])?;
     drive_within(setup, &cluster, nodes, &format!("{nodes} nodes"), p99_max)
 }
 
 /// Runs the load once, on a cluster that has no keys of Kubernetes. The names of the figures begin with `title`.
-pub(crate) fn drive(setup: &Setup, cluster: &Cluster, nodes: u64, title: &str) -> Result<Run> {
+pub(crate) fn drive(
+    setup: &Setup,
+    cluster: &MeasuredCluster,
+    nodes: u64,
+    title: &str,
+) -> Result<Run> {
     drive_within(setup, cluster, nodes, title, Duration::MAX)
 }
 
 fn drive_within(
     setup: &Setup,
-    cluster: &Cluster,
+    cluster: &MeasuredCluster,
     nodes: u64,
     title: &str,
     p99_max: Duration,

@@ -11,7 +11,7 @@ use harness::Outcome;
 use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
 
-use crate::cluster::Cluster;
+use crate::cluster::MeasuredCluster;
 use crate::memory::Sampler;
 use crate::pace::block_on;
 use crate::rounds::{Figure, Result, Setup, figure};
@@ -38,7 +38,8 @@ pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
 }
 
 fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figure>> {
-    let mut cluster = Cluster::secured(side, &setup.work, 1, &["--quota-backend-bytes=-1"])?;
+    let mut cluster =
+        MeasuredCluster::secured(side, &setup.work, 1, &["--quota-backend-bytes=-1"])?;
     let disk = rustix::fs::statvfs(&setup.work)?;
     let needed = setup.large_bytes + SPARE_BYTES.min(setup.large_bytes);
     if disk.f_bavail * disk.f_frsize < needed {
@@ -55,7 +56,7 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
     let mut figures = vec![figure("filling: time", "s", begun.elapsed().as_secs_f64())];
     figures.extend(memory.finish("filling")?);
 
-    let mut drive = |cluster: &Cluster, title: &str| {
+    let mut drive = |cluster: &MeasuredCluster, title: &str| {
         eprintln!("bench: Kubernetes with {} nodes, {title}", setup.nodes);
         let run = kubernetes::drive(setup, cluster, setup.nodes, title)?;
         outcome.case(&format!("{title}: all work is done"), run.verified);
@@ -64,7 +65,7 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
     };
     figures.extend(drive(&cluster, "while compacting")?);
     eprintln!("bench: restarting");
-    figures.push(figure("SIGKILL to healthy", "s", cluster.restart(side)?.as_secs_f64()));
+    figures.push(figure("SIGKILL to healthy", "s", cluster.restart()?.as_secs_f64()));
     block_on(async { kubernetes::clear(&cluster.connect(0).await?).await })?;
     thread::scope(|scope| {
         let download = || block_on(async { download(&cluster.connect(0).await?).await });

@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until, timeout};
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{MeasuredCluster, PATIENCE};
 use crate::pace::block_on;
 use crate::rounds::{Figure, Result, Setup, figure};
 use crate::{Row, Side};
@@ -76,7 +76,7 @@ pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
 }
 
 fn measure(setup: &Setup, side: &Side) -> Result<Vec<Figure>> {
-    let cluster = Cluster::secured(side, &setup.work, MEMBERS, &[])?;
+    let cluster = MeasuredCluster::secured(side, &setup.work, MEMBERS, &[])?;
     let renewals = Rc::new(Renewals {
         addresses: (0..MEMBERS).map(|member| cluster.address(member)).collect(),
         leases: i64::try_from(setup.leases)?,

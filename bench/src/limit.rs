@@ -8,7 +8,6 @@ use std::fmt::Write as _;
 use std::fs;
 
 use harness::Outcome;
-use harness::server::Server;
 use harness::tools::Tools;
 
 use crate::rounds::Setup;
@@ -129,12 +128,15 @@ impl Run<'_> {
         let count = self.setup.rounds;
         let round = |number| {
             eprintln!("bench: {}, round {number} of {count}", load.title);
-            let drive = |cluster| drive(self.tools, cluster, load, "", self.setup.quick);
-            let (etcd, limit) = (drive(&clusters[0])?, limit()?);
-            Ok(([etcd, drive(&clusters[1])?], limit))
+            let drive = |side: usize| {
+                let servers = Vec::from_iter(clusters[side].servers());
+                drive(self.tools, &servers, load, "", self.setup.quick)
+            };
+            let (etcd, limit) = (drive(0)?, limit()?);
+            Ok(([etcd, drive(1)?], limit))
         };
         let rounds = (1..=count).map(round).collect::<Result<_, String>>();
-        clusters.into_iter().flatten().for_each(Server::kill);
+        drop(clusters);
         let _ = fs::remove_dir_all(folder);
         rounds.map(Rounds)
     }

@@ -43,10 +43,10 @@ use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use harness::Outcome;
 use harness::process;
 use harness::server::{Member, Server};
 use harness::tools::{self, Tools};
+use harness::{Cluster, Outcome};
 use lexopt::prelude::{Long, ValueExt as _};
 
 use self::rounds::Setup;
@@ -421,7 +421,7 @@ impl Comparison<'_> {
             let mut both = Vec::new();
             for (side, cluster) in sides.iter().zip(&clusters) {
                 eprintln!("bench: {} against {}", load.title, side.name);
-                let figures = drive(tools, cluster, load, "", *quick);
+                let figures = drive(tools, &Vec::from_iter(cluster.servers()), load, "", *quick);
                 let name = format!("{} against {}", load.title, side.name);
                 outcome.case(&name, figures.as_ref().map(drop).map_err(Clone::clone));
                 both.push(figures.unwrap_or_default());
@@ -497,14 +497,13 @@ fn start_cluster(
     side: &Side,
     work: &Path,
     members: usize,
-) -> Result<Vec<Server>, String> {
+) -> Result<Cluster, String> {
     let member = |number| {
         let folder = work.join(format!("{}-{members}-{number}", side.name));
         Member::named(&format!("n{number}"), folder)
     };
-    let members: Vec<Member> = (1..=members).map(member).collect();
-    let cluster = Server::start_cluster(&side.binary, &members, &[])?;
-    put_key(tools, &endpoints(&cluster))?;
+    let cluster = Cluster::found(&side.binary, (1..=members).map(member), &[])?;
+    put_key(tools, &cluster.endpoints())?;
     Ok(cluster)
 }
 
@@ -515,24 +514,20 @@ fn put_key(tools: &Tools, endpoints: &str) -> Result<(), String> {
     process::run(&mut put, b"", Duration::from_secs(10))?.success("etcdctl put").map(drop)
 }
 
-fn endpoints(cluster: &[Server]) -> String {
-    let all: Vec<String> = cluster.iter().map(Server::endpoint).collect();
-    all.join(",")
-}
-
 /// Runs a load. `options` precede its arguments.
 fn drive(
     tools: &Tools,
-    cluster: &[Server],
+    servers: &[&Server],
     load: &Load,
     options: &str,
     quick: bool,
 ) -> Result<Figures, String> {
     let size = load.size(quick);
-    let spent = || cluster.iter().map(|server| cpu_seconds(server.pid())).sum::<Result<f64, _>>();
+    let spent = || servers.iter().map(|server| cpu_seconds(server.pid())).sum::<Result<f64, _>>();
     let before = spent()?;
     let args = format!("{options}{}", load.args(size));
-    let report = benchmark(tools, &endpoints(cluster), &args)?;
+    let endpoints: Vec<String> = servers.iter().map(|server| server.endpoint()).collect();
+    let report = benchmark(tools, &endpoints.join(","), &args)?;
     settle();
     let cpu = spent()? - before;
     let mut figures = read_report(&report)?;

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::Row;
-use crate::cluster::Cluster;
+use crate::cluster::MeasuredCluster;
 use crate::memory::Sampler;
 use crate::pace::block_on;
 use crate::rounds::{Figure, Result, Setup, figure};
@@ -52,14 +52,14 @@ pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
         (Neighbour::Deletion, format!("deletion of {} keys", size.keys)),
     ] {
         rows.extend(setup.alternate(&title, |side| {
-            measure(&Cluster::plain(side, &setup.work, 1)?, neighbour, &title, size)
+            measure(&MeasuredCluster::plain(side, &setup.work, 1)?, neighbour, &title, size)
         })?);
     }
     Ok(rows)
 }
 
 fn measure(
-    cluster: &Cluster,
+    cluster: &MeasuredCluster,
     neighbour: Neighbour,
     title: &str,
     size: Size,

@@ -13,7 +13,7 @@ use harness::Outcome;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
-use crate::cluster::Cluster;
+use crate::cluster::MeasuredCluster;
 use crate::memory::Sampler;
 use crate::pace::{block_on, on_schedule};
 use crate::rounds::{Figure, Result, Setup, figure};
@@ -115,15 +115,15 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
 }
 
 /// Starts a cluster that has the keys which heavy requests compare.
-pub(crate) fn start(setup: &Setup, side: &Side) -> Result<Cluster> {
-    let cluster = Cluster::plain(side, &setup.work, MEMBERS)?;
+pub(crate) fn start(setup: &Setup, side: &Side) -> Result<MeasuredCluster> {
+    let cluster = MeasuredCluster::plain(side, &setup.work, MEMBERS)?;
     let puts = (0..COMPARED_KEYS).map(|number| Put::new(key(number), VALUE));
     block_on(async { write(&cluster.connect(0).await?, puts).await })?;
     Ok(cluster)
 }
 
 /// The latency of the modest client when it is alone.
-pub(crate) fn without_load(cluster: &Cluster) -> Result<Summary> {
+pub(crate) fn without_load(cluster: &MeasuredCluster) -> Result<Summary> {
     let wait = || {
         thread::sleep(SAMPLE);
         Ok(())
@@ -131,7 +131,7 @@ pub(crate) fn without_load(cluster: &Cluster) -> Result<Summary> {
     steady::during(cluster, 0, wait).map(|(writes, ())| Summary::of(&writes))
 }
 
-pub(crate) async fn connect(cluster: &Cluster) -> Result<Vec<Client>> {
+pub(crate) async fn connect(cluster: &MeasuredCluster) -> Result<Vec<Client>> {
     let mut clients = Vec::new();
     for number in 0..CONNECTIONS {
         clients.push(cluster.connect(number % MEMBERS).await?);

@@ -6,7 +6,7 @@ use client::Put;
 use harness::Outcome;
 use tokio::time::timeout;
 
-use crate::cluster::Cluster;
+use crate::cluster::MeasuredCluster;
 use crate::pace::block_on;
 use crate::rounds::{Figure, Result, Setup, figure};
 use crate::upkeep::{KEY_PREFIX, VALUE, key, write};
@@ -18,12 +18,12 @@ const TIME_LIMIT: Duration = Duration::from_secs(120);
 pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
     let sizes = if setup.quick { [1_000, 10_000] } else { [100_000, 1_000_000] };
     setup.alternate("pages", |side| {
-        let cluster = Cluster::plain(side, &setup.work, 1)?;
+        let cluster = MeasuredCluster::plain(side, &setup.work, 1)?;
         block_on(measure(&cluster, sizes))
     })
 }
 
-async fn measure(cluster: &Cluster, sizes: [u64; 2]) -> Result<Vec<Figure>> {
+async fn measure(cluster: &MeasuredCluster, sizes: [u64; 2]) -> Result<Vec<Figure>> {
     let client = cluster.connect(0).await?;
     let mut figures = Vec::new();
     let mut times = Vec::new();

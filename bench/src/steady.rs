@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use client::Client;
 
-use crate::cluster::Cluster;
+use crate::cluster::MeasuredCluster;
 use crate::list;
 use crate::pace::{block_on, on_schedule};
 use crate::rounds::Result;
@@ -45,7 +45,7 @@ impl Summary {
 
 /// Writes through `member` for as long as `work` runs on another thread, and checks the writes afterwards.
 pub(crate) fn during<T: Send>(
-    cluster: &Cluster,
+    cluster: &MeasuredCluster,
     member: usize,
     work: impl FnOnce() -> Result<T> + Send,
 ) -> Result<(Vec<Write>, T)> {

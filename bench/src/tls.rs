@@ -108,7 +108,7 @@ impl Secured<'_> {
 
     fn drive(&self, load: &Load, quick: bool) -> Result<Figures, String> {
         let options = format!("{} ", self.shown);
-        drive(self.tools, std::slice::from_ref(&self.server), load, &options, quick)
+        drive(self.tools, &[&self.server], load, &options, quick)
     }
 
     /// Microseconds of the server's CPU time for a full handshake, without resumption.

@@ -16,7 +16,7 @@ use super::cache::Cache;
 use super::ledger::{Entry, Ledger};
 use super::resource::{Object, Resource};
 use super::schedule::{API_SERVERS, Action, Change, PERIODS, Request};
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{MeasuredCluster, PATIENCE};
 use crate::list;
 use crate::rounds::Result;
 use crate::values::Values;
@@ -80,7 +80,12 @@ pub(super) struct ControlPlane {
 }
 
 impl ApiServer {
-    async fn start(cluster: &Cluster, at: usize, nodes: u64, values: &Rc<Values>) -> Result<Self> {
+    async fn start(
+        cluster: &MeasuredCluster,
+        at: usize,
+        nodes: u64,
+        values: &Rc<Values>,
+    ) -> Result<Self> {
         let mut clients = BTreeMap::new();
         let mut caches = BTreeMap::new();
         for resource in Resource::all() {
@@ -118,7 +123,11 @@ impl ApiServer {
 
 impl ControlPlane {
     /// Stores the first objects, and starts the API servers for a run of this duration.
-    pub(super) async fn start(cluster: &Cluster, nodes: u64, duration: Duration) -> Result<Self> {
+    pub(super) async fn start(
+        cluster: &MeasuredCluster,
+        nodes: u64,
+        duration: Duration,
+    ) -> Result<Self> {
         let mut plane = Self {
             servers: Vec::new(),
             values: Rc::new(Values::new(SEED)),

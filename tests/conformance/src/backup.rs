@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use harness::process::{self, KillOnDrop};
 use harness::server::{Member, Server};
-use harness::{Outcome, run_parallel, wait_for};
+use harness::{Cluster, Outcome, run_parallel, wait_for};
 use serde_json::Value;
 
 use super::Setup;
@@ -121,9 +121,9 @@ impl Trial<'_> {
         ))
     }
 
-    fn start_cluster(&self) -> Result<Vec<Server>, String> {
+    fn start_cluster(&self) -> Result<Cluster, String> {
         let flags = ["--heartbeat-interval=40", "--election-timeout=400"].map(String::from);
-        Server::start_cluster(&self.server, &self.members, &flags)
+        Cluster::found(&self.server, self.members.clone(), &flags)
     }
 
     fn backup(&self, command: &str) -> Command {

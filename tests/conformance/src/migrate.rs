@@ -4,18 +4,19 @@
 //! changed data, TLS and users, and [`mistakes`] gives both commands clusters that they must leave as they are.
 //! [`releases`] has members whose release is not safe beside ours.
 
-mod cluster;
 mod journey;
 mod mistakes;
 mod releases;
 mod shadows;
+mod trial;
 
 use harness::{Outcome, run_parallel};
 
-use self::cluster::{Cluster, Kind};
+use self::trial::Trial;
 use crate::Setup;
+use crate::story::{Kind, RELEASE_35};
 
-type Story = fn(&mut Cluster<'_>) -> Result<(), String>;
+type Story = fn(&mut Trial<'_>) -> Result<(), String>;
 
 /// The name, the server of the founders, and the story.
 const STORIES: [(&str, Kind, Story); 12] = [
@@ -35,7 +36,7 @@ const STORIES: [(&str, Kind, Story); 12] = [
 
 pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
     setup.tools.last_release()?;
-    let etcd35 = setup.tools.release("3.5.37")?;
+    setup.tools.release(RELEASE_35)?;
     let etcdctl = setup.our_tool("etcdctl")?;
     // The tools report it if 3.5.1 is missing.
     let stories = STORIES.into_iter().enumerate().filter(|(_, (name, kind, _))| {
@@ -43,12 +44,12 @@ pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     });
     let tell = |(number, (name, kind, story)): (usize, (&'static str, Kind, Story))| {
         // The path is short, because the shadow has sockets in it.
-        let mut cluster =
-            Cluster::new(setup, &etcdctl, &etcd35, setup.work.join(number.to_string()), name, kind);
-        if let Err(why) = story(&mut cluster) {
-            cluster.case("the rest", Err(why));
+        let mut trial =
+            Trial::new(setup, &etcdctl, setup.work.join(number.to_string()), name, kind);
+        if let Err(why) = story(&mut trial) {
+            trial.case("the rest", Err(why));
         }
-        cluster.into_cases()
+        trial.cases.results
     };
     for (case, result) in run_parallel(stories, 2, tell).into_iter().flatten() {
         outcome.case(&case, result);

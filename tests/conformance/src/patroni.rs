@@ -18,15 +18,16 @@ use std::time::{Duration, Instant};
 
 use harness::certificates::Certificates;
 use harness::process;
-use harness::server::{Member, Server, http_get};
+use harness::server::Member;
 use harness::tools::Tools;
-use harness::{Outcome, wait_for};
+use harness::{Cluster, Outcome, Wait};
 
 use self::node::{Node, Place};
 use super::{Setup, zoo};
 
 /// The longest wait for anything.
 const LIMIT: Duration = Duration::from_secs(150);
+const WAIT: Wait = Wait::new(LIMIT);
 /// The least time for which the leader is watched while a member is down.
 const WATCHED_SECONDS: u64 = 5;
 /// The folder in which Debian's packages install each version.
@@ -101,10 +102,9 @@ type Step<'a> = fn(&mut Story<'a>) -> Result<(), String>;
 /// Three members, one of which may be down, and two nodes.
 struct Story<'a> {
     tools: &'a Tools,
-    binary: &'a Path,
     /// If there are certificates, members use TLS and have users.
     certificates: Option<Certificates>,
-    members: Vec<Option<Server>>,
+    cluster: Cluster,
     /// The members that have been killed.
     killed: BTreeSet<usize>,
     nodes: Vec<Node>,
@@ -116,7 +116,7 @@ struct Story<'a> {
 impl<'a> Story<'a> {
     fn begin(
         tools: &'a Tools,
-        binary: &'a Path,
+        binary: &Path,
         place: Place,
         certificates: Option<Certificates>,
     ) -> Result<Self, String> {
@@ -125,14 +125,13 @@ impl<'a> Story<'a> {
             if certificates.is_some() { member.secured() } else { member }
         };
         let members = ["m1", "m2", "m3"].map(member);
-        let flags = server_flags(certificates.as_ref());
-        let members = Server::start_cluster(binary, &members, &flags)?;
-        let endpoints: Vec<String> = members.iter().map(Server::endpoint).collect();
-        let members = members.into_iter().map(Some).collect();
+        let endpoints = members.each_ref().map(Member::endpoint);
+        let flags = certificates.as_ref().map(Certificates::open_server_flags).unwrap_or_default();
+        let mut cluster = Cluster::found(binary, members, &flags)?;
+        cluster.limit = LIMIT;
         let killed = BTreeSet::new();
         let nodes = Vec::new();
-        let mut story =
-            Self { tools, binary, certificates, members, killed, nodes, place, rows: 0 };
+        let mut story = Self { tools, certificates, cluster, killed, nodes, place, rows: 0 };
         story.make_users()?;
         for name in ["p1", "p2"] {
             let node = Node::new(name, &endpoints, &story.place, story.certificates.as_ref())?;
@@ -172,19 +171,19 @@ impl<'a> Story<'a> {
     }
 
     fn lose_follower(&mut self) -> Result<(), String> {
-        let leader = self.raft_leader()?;
-        self.hold_without((leader + 1) % self.members.len())
+        let leader = self.cluster.leader()?;
+        self.hold_without((leader + 1) % self.cluster.nodes.len())
     }
 
     fn lose_leader(&mut self) -> Result<(), String> {
-        let leader = self.raft_leader()?;
+        let leader = self.cluster.leader()?;
         self.hold_without(leader)
     }
 
     /// Kills the member that has not been killed yet. After this step, each node has lost the
     /// member that it was using.
     fn lose_last(&mut self) -> Result<(), String> {
-        let last = (0..self.members.len()).find(|member| !self.killed.contains(member));
+        let last = (0..self.cluster.nodes.len()).find(|member| !self.killed.contains(member));
         last.map_or(Ok(()), |last| self.hold_without(last))
     }
 
@@ -194,29 +193,20 @@ impl<'a> Story<'a> {
         let primary = self.primary()?;
         let (key, started) = (self.leader_key()?, self.nodes[primary].started()?);
         let (before, begun) = (self.seconds_left(&key.lease)?, Instant::now());
-        let server = self.members[member].take().ok_or("it is down already")?;
-        let identity = server.member.clone();
-        server.kill();
+        self.cluster.take(member)?.kill();
         self.killed.insert(member);
         // Without renewals, the time left and the time passed would have a constant sum. The election
         // of a new leader among the members extends the lease once, by the duration of the election.
-        until("renewals of the lease", || {
+        WAIT.until("renewals of the lease", || {
             let passed = begun.elapsed().as_secs();
             let left = self.seconds_left(&key.lease).unwrap_or_default();
             passed >= WATCHED_SECONDS && left + passed >= before + WATCHED_SECONDS
         })?;
         self.write(primary)?;
-        let server = self.start_again(&identity)?;
-        self.members[member] = Some(server);
+        self.cluster.start(member, &[])?;
         same("the leader's key", &self.leader_key()?, &key)?;
         same("the leader", &self.primary()?, &primary)?;
         same("the start of its PostgreSQL", &self.nodes[primary].started()?, &started)
-    }
-
-    fn start_again(&self, identity: &Member) -> Result<Server, String> {
-        let flags = server_flags(self.certificates.as_ref());
-        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        Server::start_within(self.binary, identity, &flags, LIMIT)
     }
 
     fn switch_over(&mut self) -> Result<(), String> {
@@ -270,14 +260,14 @@ impl<'a> Story<'a> {
     fn write_alone(&mut self, primary: usize) -> Result<(), String> {
         let insert = format!("INSERT INTO kept VALUES ({}) ON CONFLICT DO NOTHING", self.rows);
         // A new leader can write only after it has left recovery.
-        until("a write", || self.nodes[primary].query(&self.place, &insert).is_ok())?;
+        WAIT.until("a write", || self.nodes[primary].query(&self.place, &insert).is_ok())?;
         self.rows += 1;
         Ok(())
     }
 
     fn has_all(&self, node: usize) -> Result<(), String> {
         let count = self.rows.to_string();
-        until("the rows that were written", || {
+        WAIT.until("the rows that were written", || {
             let answer = self.nodes[node].query(&self.place, "SELECT count(*) FROM kept");
             answer.is_ok_and(|answer| answer.trim() == count)
         })
@@ -286,23 +276,8 @@ impl<'a> Story<'a> {
     /// The number of the only node that leads.
     fn primary(&self) -> Result<usize, String> {
         let mut leaders = Vec::new();
-        until("one leader", || {
+        WAIT.until("one leader", || {
             leaders = (0..self.nodes.len()).filter(|&i| self.nodes[i].is("/primary")).collect();
-            leaders.len() == 1
-        })?;
-        Ok(leaders[0])
-    }
-
-    /// The member of our cluster that leads.
-    fn raft_leader(&self) -> Result<usize, String> {
-        let leads = |i: &usize| {
-            let Some(server) = &self.members[*i] else { return false };
-            http_get(server.member.health_port, "/metrics")
-                .is_ok_and(|page| page.contains("\netcd_server_is_leader 1"))
-        };
-        let mut leaders = Vec::new();
-        until("a leader of the members", || {
-            leaders = (0..self.members.len()).filter(leads).collect();
             leaders.len() == 1
         })?;
         Ok(leaders[0])
@@ -311,7 +286,7 @@ impl<'a> Story<'a> {
     /// Runs an etcdctl command with the first member that answers, and returns the output.
     fn etcdctl(&self, words: &[&str]) -> Result<String, String> {
         let mut why = "no member".to_owned();
-        for server in self.members.iter().flatten() {
+        for server in self.cluster.servers() {
             let mut command = self.tools.etcdctl(&server.endpoint());
             if let Some(certificates) = &self.certificates {
                 command.envs(certificates.etcdctl("root")).env("ETCDCTL_USER", ROOT);
@@ -348,10 +323,6 @@ impl<'a> Story<'a> {
     }
 }
 
-fn server_flags(certificates: Option<&Certificates>) -> Vec<String> {
-    certificates.map(Certificates::open_server_flags).unwrap_or_default()
-}
-
 /// PostgreSQL's leader, and its lease.
 #[derive(Debug, PartialEq)]
 struct LeaderKey {
@@ -363,11 +334,6 @@ struct LeaderKey {
 
 fn same<T: PartialEq + std::fmt::Debug>(what: &str, got: &T, want: &T) -> Result<(), String> {
     if got == want { Ok(()) } else { Err(format!("{what}: {got:?} instead of {want:?}")) }
-}
-
-fn until(what: &str, mut condition: impl FnMut() -> bool) -> Result<(), String> {
-    let found = wait_for(LIMIT, Duration::from_millis(50), || condition().then_some(()));
-    found.ok_or_else(|| format!("not after {LIMIT:?}: {what}"))
 }
 
 /// Runs a command that takes little time, and returns its output.

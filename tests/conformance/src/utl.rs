@@ -11,9 +11,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use harness::Outcome;
 use harness::process::{self, Output};
 use harness::server::{Member, Server, initial_cluster};
+use harness::{Cluster, Outcome};
 
 use super::Setup;
 
@@ -137,7 +137,7 @@ fn serve_restored(
         restore.args(["--initial-advertise-peer-urls", &member.peer_url()]);
         finish(restore.arg("--data-dir").arg(&member.dir))?;
     }
-    for server in &Server::start_cluster(server, &members, &[])? {
+    for server in Cluster::found(server, members, &[])?.servers() {
         finish(&mut writer(setup, "verify", server, files))?;
         finish(setup.tools.etcdctl(&server.endpoint()).args(["user", "get", "ann"]))?;
     }

@@ -12,8 +12,9 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use harness::Cluster;
 use harness::burst::{Client, Request};
-use harness::server::{Member, Server, http_get, initial_cluster};
+use harness::server::Member;
 
 use crate::limits::Count;
 
@@ -24,14 +25,15 @@ const REQUESTS: u32 = 200;
 const PAUSE: Duration = Duration::from_millis(5);
 /// An idle member is watched for this long, after as much time in which it finishes its start.
 const IDLE_TIME: Duration = Duration::from_secs(8);
+const START_LIMIT: Duration = Duration::from_secs(60);
 const LOADS: [(&str, Request); 2] = [
     ("replicated-put", Request::Put { value: &[b'v'; 256] }),
     ("replicated-range", Request::Range { serializable: false }),
 ];
 
 /// Three members, and a connection to one that follows.
-struct Cluster {
-    servers: Vec<Server>,
+struct Trial {
+    cluster: Cluster,
     client: Client<TcpStream>,
 }
 
@@ -43,55 +45,44 @@ pub(crate) fn measure(binary: &Path) -> Result<Vec<Count>> {
         counts.push(Count { name: format!("{load}/{what}"), count })
     };
 
-    let mut cluster = Cluster::start(binary, &folder.path().join("plain"))?;
+    let mut trial = Trial::start(binary, &folder.path().join("plain"))?;
     for (load, request) in LOADS {
-        let [wake_ups] = cluster.per_request(request, |servers| Ok([wake_ups(servers)?]))?;
+        let [wake_ups] = trial.per_request(request, |cluster| Ok([wake_ups(cluster)?]))?;
         add(load, "wake-ups", wake_ups);
     }
-    add("idle-3", "wake-ups", idle_wake_ups(&cluster.servers)?);
-    drop(cluster);
+    add("idle-3", "wake-ups", idle_wake_ups(&trial.cluster)?);
+    drop(trial);
 
     let member = Member::named("a", folder.path().join("alone"));
-    let list = format!("--initial-cluster={}", initial_cluster(std::slice::from_ref(&member)));
-    let mut alone = Server::launch(binary, &member, &[&list])?;
-    alone.wait_healthy(Duration::from_secs(60))?;
-    add("idle-1", "wake-ups", idle_wake_ups(&[alone])?);
+    let mut alone = Cluster::new(binary, [member], START_LIMIT);
+    alone.start_all()?;
+    add("idle-1", "wake-ups", idle_wake_ups(&alone)?);
+    drop(alone);
 
     // Tracing stops a thread at each call, which would count as a wake-up.
-    let mut cluster =
-        Cluster::start(&traced(binary, folder.path())?, &folder.path().join("traced"))?;
+    let mut trial = Trial::start(&traced(binary, folder.path())?, &folder.path().join("traced"))?;
     for (load, request) in LOADS {
         let [calls, messages] =
-            cluster.per_request(request, |servers| calls(servers, folder.path()))?;
+            trial.per_request(request, |cluster| calls(cluster, folder.path()))?;
         add(load, "system-calls", calls);
         add(load, "peer-messages", messages);
     }
     Ok(counts)
 }
 
-impl Cluster {
+impl Trial {
     fn start(binary: &Path, folder: &Path) -> Result<Self> {
         let members = ["a", "b", "c"].map(|name| Member::named(name, folder.join(name)));
-        let list = format!("--initial-cluster={}", initial_cluster(&members));
-        let launch = |member| Server::launch(binary, member, &[&list, "--unsafe-no-fsync"]);
-        let mut servers = members.iter().map(launch).collect::<std::result::Result<Vec<_>, _>>()?;
-        for server in &mut servers {
-            server
-                .wait_healthy(Duration::from_secs(60))
-                .map_err(|err| format!("{err}\nIs strace installed?"))?;
-        }
-        let follows = |member: &&Member| {
-            http_get(member.client_port, "/metrics")
-                .is_ok_and(|page| page.contains("etcd_server_is_leader 0"))
-        };
-        let socket = TcpStream::connect(
-            members.iter().find(follows).ok_or("no member follows")?.endpoint(),
-        )?;
+        let mut cluster = Cluster::new(binary, members, START_LIMIT);
+        cluster.flags.push("--unsafe-no-fsync".to_owned());
+        cluster.start_all().map_err(|err| format!("{err}\nIs strace installed?"))?;
+        let first_follower = usize::from(cluster.leader()? == 0);
+        let socket = TcpStream::connect(cluster.endpoint(first_follower))?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(Duration::from_secs(30)))?;
-        let mut cluster = Self { servers, client: Client::new(socket, "cost") };
-        cluster.send(LOADS[0].1)?;
-        Ok(cluster)
+        let mut trial = Self { cluster, client: Client::new(socket, "cost") };
+        trial.send(LOADS[0].1)?;
+        Ok(trial)
     }
 
     fn send(&mut self, request: Request) -> Result<()> {
@@ -107,7 +98,7 @@ impl Cluster {
     fn per_request<const N: usize>(
         &mut self,
         request: Request,
-        counters: impl Fn(&[Server]) -> Result<[u64; N]>,
+        counters: impl Fn(&Cluster) -> Result<[u64; N]>,
     ) -> Result<[f64; N]> {
         let rounds = (0..ROUNDS).map(|_| self.round(request, &counters));
         let mut rounds = rounds.collect::<Result<Vec<_>>>()?;
@@ -120,18 +111,18 @@ impl Cluster {
     fn round<const N: usize>(
         &mut self,
         request: Request,
-        counters: impl Fn(&[Server]) -> Result<[u64; N]>,
+        counters: impl Fn(&Cluster) -> Result<[u64; N]>,
     ) -> Result<[f64; N]> {
-        let before = counters(&self.servers)?;
+        let before = counters(&self.cluster)?;
         let begun = Instant::now();
         for _ in 0..REQUESTS {
             self.send(request)?;
             thread::sleep(PAUSE);
         }
         let took = begun.elapsed();
-        let loaded = counters(&self.servers)?;
+        let loaded = counters(&self.cluster)?;
         thread::sleep(took);
-        let idle = counters(&self.servers)?;
+        let idle = counters(&self.cluster)?;
         let added = |at: usize| {
             (loaded[at] as f64 - before[at] as f64) - (idle[at] as f64 - loaded[at] as f64)
         };
@@ -140,17 +131,17 @@ impl Cluster {
 }
 
 /// The wake-ups of members without requests, in a second.
-fn idle_wake_ups(servers: &[Server]) -> Result<f64> {
+fn idle_wake_ups(cluster: &Cluster) -> Result<f64> {
     thread::sleep(IDLE_TIME);
-    let before = wake_ups(servers)?;
+    let before = wake_ups(cluster)?;
     thread::sleep(IDLE_TIME);
-    Ok(wake_ups(servers)?.saturating_sub(before) as f64 / IDLE_TIME.as_secs_f64())
+    Ok(wake_ups(cluster)?.saturating_sub(before) as f64 / IDLE_TIME.as_secs_f64())
 }
 
 /// How often the threads of all members have gone to sleep so far.
-fn wake_ups(servers: &[Server]) -> Result<u64> {
+fn wake_ups(cluster: &Cluster) -> Result<u64> {
     let mut sum = 0;
-    for server in servers {
+    for server in cluster.servers() {
         for thread in fs::read_dir(format!("/proc/{}/task", server.pid()))? {
             let status = fs::read_to_string(thread?.path().join("status")).unwrap_or_default();
             let count =
@@ -174,9 +165,9 @@ exec strace -D -f -qq -yy -s 0 -o "${0%/*}/$$.calls" "${0%/*}/server" "$@"
 }
 
 /// The system calls of all members so far, and those of them that write to a peer.
-fn calls(servers: &[Server], folder: &Path) -> Result<[u64; 2]> {
+fn calls(cluster: &Cluster, folder: &Path) -> Result<[u64; 2]> {
     let mut sums = [0; 2];
-    for server in servers {
+    for server in cluster.servers() {
         // A member sends raft's messages on connections that its peers have opened to its port.
         let own_port = format!(":{}->", server.member.peer_port);
         let text = fs::read_to_string(folder.join(format!("{}.calls", server.pid())))?;

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use harness::grpc::{Address, Channel};
-use harness::server::{Member, Server, free_port, initial_cluster};
+use harness::server::{Member, Server, free_port};
+use harness::{Cluster, Node, Wait};
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use super::access::{self, Access};
 use super::network::Network;
@@ -17,42 +18,21 @@ use super::network::Network;
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// The pause between two checks.
 pub(super) const PAUSE: Duration = Duration::from_millis(20);
+pub(super) const WAIT: Wait = Wait::new(PATIENCE).every(PAUSE);
 /// The time limit for one request to a member.
 const CALL_LIMIT: Duration = Duration::from_secs(2);
 
-/// Waits until `holds` is true, for as long as [`PATIENCE`]. The caller then finds out whether it is.
-pub(super) async fn wait_until(mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() && Instant::now() <= deadline {
-        sleep(PAUSE).await;
-    }
-}
-
-/// A member, and its process if it runs.
-#[derive(Debug)]
-struct Node {
-    /// The member. Its peer port is that of its proxy.
-    member: Member,
-    own_peer_port: u16,
-    /// A program to run instead of the server itself.
-    wrapper: Option<PathBuf>,
-    /// Flags that only this member has.
-    flags: Vec<&'static str>,
-    server: Option<Server>,
-}
-
 /// A cluster, and what can be done to it.
 #[derive(Debug)]
-pub(super) struct Cluster {
-    binary: PathBuf,
-    nodes: Vec<Node>,
-    flags: Vec<String>,
+pub(super) struct FaultyCluster {
+    /// With proxies, a member's peer port is that of its proxy.
+    processes: Cluster,
     access: Access,
     /// The proxies; `None` if the members connect directly.
     pub(super) network: Option<Network>,
 }
 
-impl Cluster {
+impl FaultyCluster {
     /// A cluster that has not started. With `seed`, its members talk through proxies.
     pub(super) fn new(
         binary: &Path,
@@ -62,25 +42,22 @@ impl Cluster {
         access: Access,
         seed: Option<u64>,
     ) -> Self {
-        let node = |number: usize| {
-            let name = format!("m{number}");
-            let member = access.of(Member::named(&name, folder.join(&name)));
-            let own_peer_port = if seed.is_some() { free_port() } else { member.peer_port };
-            Node { member, own_peer_port, wrapper: None, flags: Vec::new(), server: None }
-        };
-        let nodes: Vec<Node> = (0..size).map(node).collect();
-        let ports = nodes.iter().map(|node| (node.member.peer_port, node.own_peer_port)).collect();
-        Self {
-            binary: binary.to_owned(),
-            nodes,
-            flags: flags.iter().map(|flag| (*flag).to_owned()).chain(access.flags()).collect(),
-            access,
-            network: seed.map(|seed| Network::new(ports, seed)),
+        let names = (0..size).map(|number| format!("m{number}"));
+        let members = names.map(|name| access.of(Member::named(&name, folder.join(&name))));
+        let mut processes = Cluster::new(binary, members, PATIENCE);
+        processes.flags =
+            flags.iter().map(|flag| (*flag).to_owned()).chain(access.flags()).collect();
+        let mut ports = Vec::new();
+        for Node { member, flags, .. } in &mut processes.nodes {
+            let own_port = if seed.is_some() { free_port() } else { member.peer_port };
+            flags.push(format!("--listen-peer-urls={}://127.0.0.1:{own_port}", member.peer_scheme));
+            ports.push((member.peer_port, own_port));
         }
+        Self { processes, access, network: seed.map(|seed| Network::new(ports, seed)) }
     }
 
     pub(super) fn members(&self) -> Vec<usize> {
-        (0..self.nodes.len()).collect()
+        (0..self.processes.nodes.len()).collect()
     }
 
     /// All members except those in `than`.
@@ -90,7 +67,7 @@ impl Cluster {
 
     /// The address of a member, for a client that reads and writes.
     pub(super) fn address(&self, member: usize) -> Address {
-        self.access.writer(self.nodes[member].member.endpoint())
+        self.access.writer(self.processes.endpoint(member))
     }
 
     pub(super) fn addresses(&self) -> Vec<Address> {
@@ -98,26 +75,26 @@ impl Cluster {
     }
 
     pub(super) fn folder(&self, member: usize) -> &Path {
-        &self.nodes[member].member.dir
+        &self.processes.member(member).dir
     }
 
     pub(super) fn binary(&self) -> &Path {
-        &self.binary
+        &self.processes.binary
     }
 
     pub(super) fn pid(&self, member: usize) -> Option<u32> {
-        self.nodes[member].server.as_ref().map(Server::pid)
+        self.processes.nodes[member].server.as_ref().map(Server::pid)
     }
 
     /// Runs the server of a member through `wrapper` from now on. The wrapper must replace itself
     /// by the server's process.
     pub(super) fn wrap(&mut self, member: usize, wrapper: PathBuf) {
-        self.nodes[member].wrapper = Some(wrapper);
+        self.processes.nodes[member].binary = wrapper;
     }
 
     /// Gives a member another flag from its next start on.
-    pub(super) fn add_flag(&mut self, member: usize, flag: &'static str) {
-        self.nodes[member].flags.push(flag);
+    pub(super) fn add_flag(&mut self, member: usize, flag: &str) {
+        self.processes.nodes[member].flags.push(flag.to_owned());
     }
 
     /// Starts all members, and waits until they serve.
@@ -142,40 +119,28 @@ impl Cluster {
         if let Some(network) = &mut self.network {
             network.open(member).await?;
         }
-        let list = initial_cluster(self.nodes.iter().map(|node| &node.member));
-        let node = &mut self.nodes[member];
-        let listen = format!("{}://127.0.0.1:{}", node.member.peer_scheme, node.own_peer_port);
-        let mut flags = vec!["--initial-cluster", &list];
-        flags.extend(["--listen-peer-urls", &listen]);
-        flags.extend(self.flags.iter().map(String::as_str));
-        flags.extend(&node.flags);
-        let binary = node.wrapper.as_deref().unwrap_or(&self.binary);
-        let server = Server::launch(binary, &node.member, &flags)?;
+        let server = self.processes.launch(member, &[])?;
         if let Some(network) = &self.network {
             network.is_process(member, server.pid());
         }
-        node.server = Some(server);
         Ok(())
     }
 
     pub(super) async fn wait_healthy(&mut self, member: usize) -> Result<(), String> {
-        let name = self.nodes[member].member.name.clone();
-        let server = self.nodes[member].server.take().ok_or("it is down")?;
+        let name = self.processes.member(member).name.clone();
+        let mut server = self.processes.take(member)?;
         let waiting = tokio::task::spawn_blocking(move || {
-            let mut server = server;
             let result = server.wait_healthy(PATIENCE);
             (server, result)
         });
         let (server, result) = waiting.await.map_err(|e| e.to_string())?;
-        self.nodes[member].server = Some(server);
+        self.processes.nodes[member].server = Some(server);
         result.map_err(|why| format!("{name}: {why}"))
     }
 
     /// Kills a member with SIGKILL.
     pub(super) fn kill(&mut self, member: usize) {
-        if let Some(server) = self.nodes[member].server.take() {
-            server.kill();
-        }
+        self.processes.kill(member);
         if let Some(network) = &mut self.network {
             network.close(member);
         }
@@ -183,7 +148,7 @@ impl Cluster {
 
     /// Waits until a member's process has ended by itself, and returns its exit code.
     pub(super) async fn wait_end(&mut self, member: usize) -> Result<i32, String> {
-        let mut server = self.nodes[member].server.take().ok_or("it is down")?;
+        let mut server = self.processes.take(member)?;
         let waiting = tokio::task::spawn_blocking(move || server.wait(PATIENCE));
         let code = waiting.await.map_err(|e| e.to_string())?;
         if let Some(network) = &mut self.network {
@@ -224,7 +189,7 @@ impl Cluster {
             return Ok(());
         }
         self.leader(&self.members()).await?;
-        let address = self.access.operator(self.nodes[0].member.endpoint());
+        let address = self.access.operator(self.processes.endpoint(0));
         let channel = Channel::connect_to(&address).await.map_err(|e| e.to_string())?;
         access::make_users(&channel).await.map_err(|e| format!("no users: {e}"))
     }
@@ -237,7 +202,7 @@ impl Cluster {
         request: &Q,
     ) -> Result<A, String> {
         let asking = async {
-            let address = self.access.operator(self.nodes[member].member.endpoint());
+            let address = self.access.operator(self.processes.endpoint(member));
             let channel = Channel::connect_to(&address).await?;
             channel.unary(path, request).await
         };
@@ -248,14 +213,7 @@ impl Cluster {
 
     /// The leader, once all members in `among` agree on it and it is one of them.
     pub(super) async fn leader(&self, among: &[usize]) -> Result<usize, String> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            match self.look_for_leader(among).await {
-                Ok(leader) => return Ok(leader),
-                Err(why) if Instant::now() > deadline => return Err(format!("no leader: {why}")),
-                Err(_) => sleep(PAUSE).await,
-            }
-        }
+        WAIT.until_async("a leader", async || self.look_for_leader(among).await).await
     }
 
     async fn look_for_leader(&self, among: &[usize]) -> Result<usize, String> {
@@ -271,7 +229,7 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
+impl Drop for FaultyCluster {
     fn drop(&mut self) {
         for member in self.members() {
             self.kill(member);

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, timeout};
 
 use super::access::Access;
-use super::cluster::{Cluster, wait_until};
+use super::cluster::{FaultyCluster, WAIT};
 
 /// The interval at which puts begin through each survivor, whether or not earlier ones have ended.
 const PACE: Duration = Duration::from_millis(10);
@@ -61,7 +61,7 @@ pub(super) async fn measure(
     times: usize,
 ) -> Result<Gaps, String> {
     let mut clusters = [("etcd", etcd), ("ours", ours)].map(|(name, binary)| {
-        Cluster::new(binary, &folder.join(name), 3, &[], Access::default(), None)
+        FaultyCluster::new(binary, &folder.join(name), 3, &[], Access::default(), None)
     });
     for cluster in &mut clusters {
         cluster.start_all().await?;
@@ -79,7 +79,7 @@ pub(super) async fn measure(
 
 /// Kills the leader once, and restarts it. Returns the longest time, in seconds, in which one of
 /// the survivors acknowledged nothing.
-async fn gap(cluster: &mut Cluster) -> Result<f64, String> {
+async fn gap(cluster: &mut FaultyCluster) -> Result<f64, String> {
     let leader = cluster.leader(&cluster.members()).await?;
     let survivors = cluster.others(&[leader]);
     let mut puts = JoinSet::new();
@@ -120,8 +120,7 @@ async fn gap(cluster: &mut Cluster) -> Result<f64, String> {
 }
 
 async fn wait_for_puts(holds: impl Fn() -> bool) -> Result<(), String> {
-    wait_until(&holds).await;
-    if holds() { Ok(()) } else { Err("no put is acknowledged".to_owned()) }
+    WAIT.until_async("an acknowledged put", async || holds()).await
 }
 
 async fn put_on_and_on(channel: Channel, acknowledged: Arc<Mutex<Vec<Instant>>>) {

@@ -6,9 +6,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use api::etcdserverpb as pb;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::cluster::{PATIENCE, PAUSE};
+use super::cluster::{PAUSE, WAIT};
 use super::story::Story;
 use super::watchers::{Habit, Watcher};
 
@@ -81,7 +81,7 @@ impl Story {
         // The file is read, since a request would be another way to meet the damage.
         let path = self.cluster.folder(member).join("member/snap/db");
         let size = rustix::param::page_size();
-        until("a mended page", async || {
+        WAIT.until_async("a mended page", async || {
             fs::read(&path).ok()?.chunks_exact(size).any(is_first_leaf).then_some(())
         })
         .await?;
@@ -93,7 +93,7 @@ impl Story {
 
     async fn overwrite_page(&mut self, member: usize) -> Result<(), String> {
         // This call returns when the file has all rows up to the revision in its answer.
-        until("a file with a full page", async || {
+        WAIT.until_async("a file with a full page", async || {
             let (path, request) = ("/etcdserverpb.Maintenance/Hash", pb::HashRequest {});
             let answer: pb::HashResponse = self.cluster.ask(member, path, &request).await.ok()?;
             (answer.header?.revision >= PAGE_FILLED).then_some(())
@@ -120,7 +120,7 @@ impl Story {
 
     /// Waits until a member votes under another id than `not`, in a cluster of the original size. Returns its id.
     async fn wait_for_voter(&self, member: usize, not: u64) -> Result<u64, String> {
-        until(&format!("m{member} as a voter"), async || {
+        WAIT.until_async(&format!("m{member} as a voter"), async || {
             let path = "/etcdserverpb.Cluster/MemberList";
             let request = pb::MemberListRequest { linearizable: true };
             let list: pb::MemberListResponse =
@@ -131,17 +131,6 @@ impl Story {
         })
         .await
     }
-}
-
-async fn until<T>(what: &str, look: impl AsyncFn() -> Option<T>) -> Result<T, String> {
-    let deadline = Instant::now() + PATIENCE;
-    while Instant::now() < deadline {
-        match look().await {
-            Some(found) => return Ok(found),
-            None => sleep(PAUSE).await,
-        }
-    }
-    Err(format!("waited in vain for {what}"))
 }
 
 fn is_first_leaf(page: &[u8]) -> bool {

@@ -34,7 +34,7 @@ use harness::{Outcome, our_binary, run_parallel};
 use lexopt::prelude::{Long, ValueExt as _};
 
 use access::{Access, Manner};
-use cluster::Cluster;
+use cluster::FaultyCluster;
 use stories::{KINDS, Kind};
 use story::{FLAGS, Report, Story};
 
@@ -232,7 +232,7 @@ fn tell(kind: Kind, ours: &Path, folder: &Path, options: &Options) -> Result<Rep
     let telling = async {
         let access = Access::new(options.manner.unwrap_or(kind.manner), folder)?;
         let proxies = kind.has_proxies().then_some(seed);
-        let mut cluster = Cluster::new(ours, folder, kind.members, &FLAGS, access, proxies);
+        let mut cluster = FaultyCluster::new(ours, folder, kind.members, &FLAGS, access, proxies);
         kind.prepare(&mut cluster)?;
         let mut story = Story::begin(cluster, folder, &kind, seed).await?;
         kind.tell(&mut story).await?;

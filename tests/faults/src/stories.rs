@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::access::Manner;
-use super::cluster::Cluster;
+use super::cluster::FaultyCluster;
 use super::disk::{Injection, SmallDisk};
 use super::healing::Loss;
 use super::holders::TTL;
@@ -180,7 +180,7 @@ impl Kind {
     }
 
     /// Chooses the programs and the flags of the members before they start.
-    pub(super) fn prepare(&self, cluster: &mut Cluster) -> Result<(), String> {
+    pub(super) fn prepare(&self, cluster: &mut FaultyCluster) -> Result<(), String> {
         let etcd = || harness::tools::folders().map(|tools| tools.bin("etcd"));
         for member in cluster.members() {
             match self.plot {

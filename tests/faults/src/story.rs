@@ -10,7 +10,7 @@ use sim::rng::Rng;
 use tokio::time::{Instant, sleep};
 
 use super::calls;
-use super::cluster::{Cluster, PATIENCE, PAUSE, wait_until};
+use super::cluster::{FaultyCluster, PATIENCE, PAUSE, WAIT};
 use super::disk::SmallDisk;
 use super::history::{Call, Change, Heard, History, Keys, Operation, Watched};
 use super::holders::Holders;
@@ -40,7 +40,7 @@ const WATCHER_PACE: Duration = Duration::from_millis(700);
 /// A story that is running.
 #[derive(Debug)]
 pub(super) struct Story {
-    pub(super) cluster: Cluster,
+    pub(super) cluster: FaultyCluster,
     pub(super) load: Load,
     pub(super) watchers: Vec<Watcher>,
     pub(super) folder: PathBuf,
@@ -64,7 +64,7 @@ pub(super) struct Report {
 impl Story {
     /// Starts the members, the clients and the watchers.
     pub(super) async fn begin(
-        mut cluster: Cluster,
+        mut cluster: FaultyCluster,
         folder: &Path,
         kind: &Kind,
         seed: u64,
@@ -123,19 +123,18 @@ impl Story {
             let mut all = members.iter().zip(&wanted);
             all.find(|(member, wanted)| record.written(**member) < **wanted)
         };
-        wait_until(|| late().is_none()).await;
-        match late() {
+        WAIT.until_async("writes", async || match late() {
             Some((member, _)) => Err(format!("m{member} acknowledges no writes")),
             None => Ok(()),
-        }
+        })
+        .await
     }
 
     /// Waits until there are this many more revisions.
     pub(super) async fn write_on(&self, revisions: i64) -> Result<(), String> {
         let wanted = self.load.record.revision() + revisions;
-        let is_there = || self.load.record.revision() >= wanted;
-        wait_until(is_there).await;
-        if is_there() { Ok(()) } else { Err(format!("no revision {wanted}")) }
+        let is_there = async || self.load.record.revision() >= wanted;
+        WAIT.until_async(&format!("revision {wanted}"), is_there).await
     }
 
     /// Ends the story after all faults: all members must serve and agree, all leases must end, all watchers
@@ -204,7 +203,7 @@ fn changes(teller: Option<&Watched>, revision: i64) -> Vec<Change> {
 }
 
 /// Waits until no member has a lease, for as long as [`PATIENCE`]. The judge finds those that remain.
-async fn wait_for_expiry(cluster: &Cluster) {
+async fn wait_for_expiry(cluster: &FaultyCluster) {
     let deadline = Instant::now() + PATIENCE;
     let request = pb::LeaseLeasesRequest::default();
     for member in cluster.members() {
@@ -219,21 +218,18 @@ async fn wait_for_expiry(cluster: &Cluster) {
 }
 
 /// Waits until a linearizable read of each member has the same revision. There are no more writes.
-async fn settle(cluster: &Cluster) -> Result<i64, String> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+async fn settle(cluster: &FaultyCluster) -> Result<i64, String> {
+    WAIT.until_async("one revision", async || {
         let mut revisions = Vec::new();
         for member in cluster.members() {
             revisions.push(read_all(cluster, member).await.map(|(revision, _)| revision));
         }
         match &revisions[0] {
-            Ok(first) if revisions.iter().all(|other| other.as_ref() == Ok(first)) => {
-                return Ok(*first);
-            }
-            _ if Instant::now() > deadline => return Err(format!("not settled: {revisions:?}")),
-            _ => sleep(PAUSE).await,
+            Ok(first) if revisions.iter().all(|other| other.as_ref() == Ok(first)) => Ok(*first),
+            _ => Err(format!("{revisions:?}")),
         }
-    }
+    })
+    .await
 }
 
 fn everything() -> Operation {
@@ -241,7 +237,7 @@ fn everything() -> Operation {
 }
 
 async fn read_all(
-    cluster: &Cluster,
+    cluster: &FaultyCluster,
     member: usize,
 ) -> Result<(i64, super::history::Answer), String> {
     let asking = async {
@@ -257,7 +253,7 @@ async fn read_all(
 }
 
 /// A read of all keys that begins after all other calls.
-async fn last_read(cluster: &Cluster, member: usize) -> Result<Call, String> {
+async fn last_read(cluster: &FaultyCluster, member: usize) -> Result<Call, String> {
     let answer = read_all(cluster, member).await?;
     Ok(Call {
         begin: u64::MAX - 2,
@@ -267,7 +263,7 @@ async fn last_read(cluster: &Cluster, member: usize) -> Result<Call, String> {
     })
 }
 
-async fn same_hash(cluster: &Cluster, revision: i64) -> Result<(), String> {
+async fn same_hash(cluster: &FaultyCluster, revision: i64) -> Result<(), String> {
     let mut hashes = Vec::new();
     for member in cluster.members() {
         let request = pb::HashKvRequest { revision };

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::calls;
-use super::cluster::wait_until;
+use super::cluster::WAIT;
 use super::history::{Heard, Watched};
 
 /// The pause before a watcher connects again.
@@ -172,9 +172,9 @@ impl Eyes {
 /// Waits until all watchers have received everything up to `revision`.
 pub(super) async fn wait_for(watchers: &[Watcher], revision: i64) -> Result<(), String> {
     let late = || watchers.iter().find(|watcher| watcher.heard() < revision);
-    wait_until(|| late().is_none()).await;
-    match late() {
+    WAIT.until_async("the watchers", async || match late() {
         Some(late) => Err(format!("{} has heard {}, not {revision}", late.name, late.heard())),
         None => Ok(()),
-    }
+    })
+    .await
 }

@@ -1,19 +1,22 @@
 //! Makes certificates for clients and servers: an authority, what it signs, and certificates that
 //! must be refused.
 
+use std::error::Error;
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
-    DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
+    DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose,
     RevokedCertParams, SerialNumber, date_time_ymd,
 };
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
+use testkit::authority::Authority;
 use tokio_rustls::TlsConnector;
 
 /// The serial number of the certificate in the revocation list.
@@ -91,7 +94,7 @@ impl Certificates {
         Ok(made)
     }
 
-    fn write_all(&self) -> Result<(), Box<dyn std::error::Error>> {
+    fn write_all(&self) -> Result<(), Box<dyn Error>> {
         let ours = self.authority("ca")?;
         for (number, text) in SIGNED.iter().enumerate() {
             let serial = if text.name == "revoked" { REVOKED } else { 100 + number as u64 };
@@ -101,7 +104,7 @@ impl Certificates {
         self.signed(&client("stranger", "root"), 1, &stranger)?;
         let key = KeyPair::generate()?;
         let own = params(&client("self", "root"), 2)?.self_signed(&key)?;
-        self.write("self", &own.pem(), &key)?;
+        self.write("self", &own.pem(), &key.serialize_pem())?;
         let list = CertificateRevocationListParams {
             this_update: date_time_ymd(2020, 1, 1),
             next_update: date_time_ymd(2100, 1, 1),
@@ -115,42 +118,27 @@ impl Certificates {
             }],
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        fs::write(self.file("revoked.crl"), list.signed_by(&ours)?.der())?;
+        fs::write(self.file("revoked.crl"), list.signed_by(&ours.issuer)?.der())?;
         Ok(())
     }
 
-    fn authority(
-        &self,
-        name: &str,
-    ) -> Result<Issuer<'static, KeyPair>, Box<dyn std::error::Error>> {
-        let key = KeyPair::generate()?;
-        let mut params = params(&Text { usages: &[], ..client(name, name) }, 10)?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        self.write(name, &params.self_signed(&key)?.pem(), &key)?;
-        Ok(Issuer::new(params, key))
+    fn authority(&self, name: &str) -> Result<Authority, Box<dyn Error>> {
+        let mut own = params(&Text { usages: &[], ..client(name, name) }, 10)?;
+        own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        own.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let authority = Authority::with(name, |params| *params = own);
+        self.write(name, &authority.pem, &authority.issuer.key().serialize_pem())?;
+        Ok(authority)
     }
 
-    fn signed(
-        &self,
-        text: &Text<'_>,
-        serial: u64,
-        issuer: &Issuer<'_, KeyPair>,
-    ) -> Result<(), Box<dyn std::error::Error>> {
-        let key = KeyPair::generate()?;
-        let certificate = params(text, serial)?.signed_by(&key, issuer)?;
-        self.write(text.name, &certificate.pem(), &key)
+    fn signed(&self, text: &Text<'_>, serial: u64, by: &Authority) -> Result<(), Box<dyn Error>> {
+        let (pem, key) = by.sign(&params(text, serial)?);
+        Ok(self.write(text.name, &pem, &key)?)
     }
 
-    fn write(
-        &self,
-        name: &str,
-        pem: &str,
-        key: &KeyPair,
-    ) -> Result<(), Box<dyn std::error::Error>> {
+    fn write(&self, name: &str, pem: &str, key: &str) -> io::Result<()> {
         fs::write(self.crt(name), pem)?;
-        fs::write(self.key(name), key.serialize_pem())?;
-        Ok(())
+        fs::write(self.key(name), key)
     }
 
     pub fn folder(&self) -> &Path {
@@ -201,7 +189,7 @@ impl Certificates {
 
     /// A connector for a client that presents the certificate `name` and speaks HTTP/2.
     pub fn connector(&self, name: &str) -> Result<TlsConnector, String> {
-        let made = || -> Result<ClientConfig, Box<dyn std::error::Error>> {
+        let made = || -> Result<ClientConfig, Box<dyn Error>> {
             let mut roots = RootCertStore::empty();
             roots.add(CertificateDer::from_pem_file(self.crt("ca"))?)?;
             let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());

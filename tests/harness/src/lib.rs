@@ -1,13 +1,14 @@
 //! What the programs in `tests` and `bench` share: they start servers and official tools as processes, and report cases.
 //!
 //! A program calls [`main`] with functions that parse its arguments and run it. [`tools::prepare`] builds or installs etcd's
-//! programs, and [`our_binary`] builds the server under test. [`server::Server`] runs one of them as a member of a cluster.
-//! [`Outcome`] counts the cases, and decides the exit code.
+//! programs, and [`our_binary`] builds the server under test. [`server::Server`] runs one of them as a member, and [`Cluster`] several.
+//! [`Wait`] waits for a condition. [`Outcome`] counts the cases, and decides the exit code.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
 pub mod burst;
 pub mod certificates;
+mod cluster;
 pub mod go_test;
 pub mod grpc;
 mod outcome;
@@ -19,12 +20,16 @@ mod repository;
 pub mod seaweed;
 pub mod server;
 pub mod tools;
+mod wait;
 
 use std::process::ExitCode;
 
+pub use cluster::{Cluster, Node};
 pub use outcome::Outcome;
-pub use parallel::{run_both, run_parallel, wait_for};
+pub use parallel::{run_both, run_parallel};
 pub use repository::{cargo, cargo_build, our_binary, our_tool, root, target_dir};
+pub use testkit::{authority, wait_for};
+pub use wait::{Attempt, Wait};
 
 /// Runs a program: parses the arguments of this process, and exits with 0 if `run` returns true. An error in the
 /// arguments is printed with the usage.

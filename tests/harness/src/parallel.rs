@@ -1,8 +1,7 @@
-//! Several jobs at the same time, since most of a test is waiting for processes, and the waiting itself.
+//! Several jobs at the same time, since most of a test is waiting for processes.
 
 use std::sync::Mutex;
 use std::thread;
-use std::time::{Duration, Instant};
 
 /// Calls `work` for each job, on `workers` threads, and returns the results in the order in which they arrived.
 pub fn run_parallel<Job: Send, Result: Send>(
@@ -42,20 +41,4 @@ pub fn run_both<T: Send>(
         let second = second();
         (first.join().unwrap_or_else(|_| Err("it panicked".to_owned())), second)
     })
-}
-
-/// Calls `look`, with pauses, until it returns something. After `limit` the result is `None`.
-pub fn wait_for<T>(
-    limit: Duration,
-    pause: Duration,
-    mut look: impl FnMut() -> Option<T>,
-) -> Option<T> {
-    let deadline = Instant::now() + limit;
-    loop {
-        let found = look();
-        if found.is_some() || Instant::now() > deadline {
-            return found;
-        }
-        thread::sleep(pause);
-    }
 }

@@ -5,6 +5,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+pub use testkit::KillOnDrop;
+
 use crate::wait_for;
 
 /// The result of a finished command.
@@ -125,17 +127,6 @@ pub fn run_interrupted(command: &mut Command, limit: Duration) -> Result<Output,
     let rest = rest.join().map_err(|_| "reader panicked")?.map_err(|e| e.to_string())?;
     output.stdout.extend(rest);
     Ok(output)
-}
-
-/// A process that is killed when this is dropped.
-#[derive(Debug)]
-pub struct KillOnDrop(pub Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 /// Sends a signal, which is given by its name with a dash before it.

@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 use crate::process::{KillOnDrop, exit_code, last_lines, signal};
 use crate::wait_for;
 
+/// How long a server may take to become healthy, unless its caller sets another limit.
+pub(crate) const START_LIMIT: Duration = Duration::from_secs(40);
 /// The number of ports in the block of a process.
 const BLOCK_PORTS: u16 = 300;
 
@@ -29,7 +31,8 @@ static BLOCK: LazyLock<(u16, UdpSocket)> = LazyLock::new(|| {
 });
 
 /// A free port of the loopback address. Nothing else takes it before the server binds it: it is below the ports that
-/// the system chooses, and in this process's own block.
+/// the system chooses, and in this process's own block. Unlike a `testkit::Port` it is not kept bound, so it also
+/// suits other projects' programs, and the next port can be free as well.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {
@@ -99,13 +102,17 @@ impl Member {
         format!("127.0.0.1:{}", self.client_port)
     }
 
+    pub fn client_url(&self) -> String {
+        format!("{}://{}", self.client_scheme, self.endpoint())
+    }
+
     pub fn peer_url(&self) -> String {
         format!("{}://127.0.0.1:{}", self.peer_scheme, self.peer_port)
     }
 
     /// The flags with which it starts as the only member.
     pub fn args(&self) -> Vec<String> {
-        let client = format!("{}://127.0.0.1:{}", self.client_scheme, self.client_port);
+        let client = self.client_url();
         let peer = self.peer_url();
         let mut flags = vec![
             ("name", self.name.clone()),
@@ -146,7 +153,7 @@ pub struct Server {
 impl Server {
     /// Starts `binary`, and waits until it is healthy.
     pub fn start(binary: &Path, member: &Member, extra: &[&str]) -> Result<Self, String> {
-        Self::start_within(binary, member, extra, Duration::from_secs(40))
+        Self::start_within(binary, member, extra, START_LIMIT)
     }
 
     pub fn start_within(
@@ -158,35 +165,6 @@ impl Server {
         let mut server = Self::launch(binary, member, extra)?;
         server.wait_healthy(limit)?;
         Ok(server)
-    }
-
-    /// Starts a new cluster of `members` with additional flags, and waits until all are healthy.
-    pub fn start_cluster(
-        binary: &Path,
-        members: &[Member],
-        extra: &[String],
-    ) -> Result<Vec<Self>, String> {
-        Self::start_cluster_with(binary, members, extra, &[], Duration::from_secs(40))
-    }
-
-    /// Like [`Server::start_cluster`], with additional environment variables and a limit for the wait.
-    pub fn start_cluster_with(
-        binary: &Path,
-        members: &[Member],
-        extra: &[String],
-        variables: &[(&str, &str)],
-        limit: Duration,
-    ) -> Result<Vec<Self>, String> {
-        let list = initial_cluster(members);
-        let mut flags = vec!["--initial-cluster", &list];
-        flags.extend(extra.iter().map(String::as_str));
-        let launch = |member: &Member| Self::launch_with(binary, member, &flags, variables);
-        let servers: Result<Vec<Self>, String> = members.iter().map(launch).collect();
-        let mut servers = servers?;
-        for server in &mut servers {
-            server.wait_healthy(limit)?;
-        }
-        Ok(servers)
     }
 
     /// Starts `binary` without waiting, since it may never become healthy.

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 use harness::certificates::Certificates;
 use harness::process::{self, KillOnDrop};
-use harness::server::{Member, Server, free_port, initial_cluster};
-use harness::{Outcome, our_binary};
+use harness::server::{Member, free_port};
+use harness::{Cluster, Outcome, our_binary};
 use lexopt::prelude::{Long, ValueExt as _};
 
 const USAGE: &str = "usage: cargo xtask kube [--ours PATH] [--count N]";
@@ -95,10 +95,8 @@ impl Programs {
 }
 
 struct Story {
-    binary: PathBuf,
     certificates: Certificates,
-    /// The running members; `None` while one restarts.
-    members: Vec<Option<Server>>,
+    cluster: Cluster,
     apiserver: KillOnDrop,
     log: PathBuf,
     url: String,
@@ -113,9 +111,8 @@ impl Story {
             Member { peer_scheme: "https", ..member }
         };
         let members = ["n1", "n2", "n3"].map(member);
-        let started = Server::start_cluster(ours, &members, &kubeadm(&certificates))?;
-        let endpoints: Vec<String> =
-            started.iter().map(|server| format!("https://{}", server.endpoint())).collect();
+        let endpoints = members.each_ref().map(Member::client_url);
+        let cluster = Cluster::found(ours, members, &kubeadm(&certificates))?;
         let port = free_port();
         let log = work.join("kube-apiserver.log");
         let flags = apiserver(&certificates, &endpoints.join(","), port, work)?;
@@ -128,9 +125,8 @@ impl Story {
             .spawn()
             .map_err(|e| format!("kube-apiserver: {e}"))?;
         let mut story = Self {
-            binary: ours.to_owned(),
             certificates,
-            members: started.into_iter().map(Some).collect(),
+            cluster,
             apiserver: KillOnDrop(child),
             log,
             url: format!("https://localhost:{port}"),
@@ -174,8 +170,9 @@ impl Story {
             last = line.map_err(|e| e.to_string())?;
             println!("kube: {last}");
             let has_come_on = last.starts_with("created") || last.starts_with("updated");
-            if has_come_on && next < self.members.len() {
-                self.restart(next)?;
+            if has_come_on && next < self.cluster.nodes.len() {
+                self.cluster.restart(next, &["--initial-cluster-state=existing"])?;
+                println!("kube: {} was restarted", self.cluster.member(next).name);
                 next += 1;
             }
         }
@@ -185,26 +182,6 @@ impl Story {
             (true, restarted) => Err(format!("only {restarted} members were restarted")),
             _ => Err(last),
         }
-    }
-
-    fn restart(&mut self, number: usize) -> Result<(), String> {
-        let server = self.members[number].take().ok_or("it is down")?;
-        let member = server.member.clone();
-        server.stop()?;
-        let mut flags = kubeadm(&self.certificates);
-        flags.extend([
-            format!("--initial-cluster={}", self.initial_cluster(&member)),
-            "--initial-cluster-state=existing".to_owned(),
-        ]);
-        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        self.members[number] = Some(Server::start(&self.binary, &member, &flags)?);
-        println!("kube: {} was restarted", member.name);
-        Ok(())
-    }
-
-    fn initial_cluster(&self, down: &Member) -> String {
-        let others = self.members.iter().flatten().map(|server| &server.member);
-        initial_cluster(others.chain([down]))
     }
 
     fn logs(&self) -> String {

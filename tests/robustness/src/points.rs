@@ -6,14 +6,13 @@
 //! come back. At the end all members must have the same data.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use harness::Outcome;
 use harness::grpc::Channel;
-use harness::server::{Member, Server, free_port, http, initial_cluster};
+use harness::server::{Member, free_port, http};
+use harness::{Cluster, Outcome, Wait};
 
 /// The time limit for a process to end, or to become healthy.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -75,82 +74,59 @@ const POINTS: [(&str, Trigger); 32] = [
 pub(crate) fn run(binary: &Path, work: &Path, outcome: &mut Outcome) -> Result<(), String> {
     let folder = work.join("points");
     fs::create_dir_all(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-    let mut cluster = Cluster::start(binary, &folder)?;
+    let mut trial = Trial::start(binary, &folder)?;
     for (point, trigger) in POINTS {
-        let result = cluster.strike(point, trigger);
+        let result = trial.strike(point, trigger);
         let is_lost = result.is_err();
         outcome.case(point, result);
         if is_lost {
             // All members are restarted. Otherwise each further point would wait in vain for a
             // member that is down.
-            cluster.restart_all()?;
+            trial.restart_all()?;
         }
     }
-    outcome.case("hashes after all points", cluster.compare());
+    outcome.case("hashes after all points", trial.compare());
     Ok(())
 }
 
-struct Cluster {
-    binary: PathBuf,
-    nodes: Vec<Node>,
+struct Trial {
+    cluster: Cluster,
+    /// For each member, the port of gofail's HTTP server.
+    gofail: [u16; 3],
 }
 
-struct Node {
-    member: Member,
-    /// The port of gofail's HTTP server.
-    gofail: u16,
-    /// The running process; `None` while the member is down.
-    server: Option<Server>,
-}
-
-impl Cluster {
+impl Trial {
     fn start(binary: &Path, folder: &Path) -> Result<Self, String> {
-        let node = |number| {
-            let name = format!("n{number}");
-            let member = Member::named(&name, folder.join(&name));
-            Node { member, gofail: free_port(), server: None }
-        };
-        let mut cluster = Self { binary: binary.to_owned(), nodes: (0..3).map(node).collect() };
-        cluster.restart_all()?;
-        Ok(cluster)
+        let members = ["n0", "n1", "n2"].map(|name| Member::named(name, folder.join(name)));
+        let mut cluster = Cluster::new(binary, members, LIMIT);
+        cluster.flags = vec![
+            format!("--snapshot-count={SNAPSHOT_COUNT}"),
+            format!("--snapshot-catchup-entries={SNAPSHOT_COUNT}"),
+            "--compaction-batch-limit=10".to_owned(),
+        ];
+        let mut trial = Self { cluster, gofail: std::array::from_fn(|_| free_port()) };
+        trial.restart_all()?;
+        Ok(trial)
     }
 
     fn restart_all(&mut self) -> Result<(), String> {
-        for at in 0..self.nodes.len() {
-            self.nodes[at].server = None;
-            self.launch(at, "")?;
-        }
-        (0..self.nodes.len()).try_for_each(|at| self.server(at)?.wait_healthy(LIMIT))
+        (0..self.gofail.len()).try_for_each(|at| self.launch(at, ""))?;
+        self.cluster.wait_all_healthy()
     }
 
     /// Starts a member with these failpoints set from the start.
     fn launch(&mut self, at: usize, points: &str) -> Result<(), String> {
-        let list = initial_cluster(self.nodes.iter().map(|node| &node.member));
-        let count = SNAPSHOT_COUNT.to_string();
-        let node = &mut self.nodes[at];
-        let address = format!("127.0.0.1:{}", node.gofail);
+        let address = format!("127.0.0.1:{}", self.gofail[at]);
         let variables = [("GOFAIL_HTTP", address.as_str()), ("GOFAIL_FAILPOINTS", points)];
-        let flags = [
-            ["--initial-cluster", &list],
-            ["--snapshot-count", &count],
-            ["--snapshot-catchup-entries", &count],
-            ["--compaction-batch-limit", "10"],
-        ];
-        let flags = flags.as_flattened();
-        node.server = Some(Server::launch_with(&self.binary, &node.member, flags, &variables)?);
-        Ok(())
-    }
-
-    fn server(&mut self, at: usize) -> Result<&mut Server, String> {
-        self.nodes[at].server.as_mut().ok_or_else(|| format!("member n{at} is down"))
+        self.cluster.launch_with(at, &[], &variables).map(drop)
     }
 
     /// Triggers a failpoint. The member must end and come back.
     fn strike(&mut self, point: &str, trigger: Trigger) -> Result<(), String> {
-        let leader = self.leader()?;
+        let leader = self.cluster.leader()?;
         let target = if trigger == Trigger::Lead { leader } else { (leader + 1) % 3 };
         if trigger == Trigger::Snapshot {
-            self.nodes[target].server = None;
+            self.cluster.kill(target);
             // The entries that the member needs must no longer be in the leader's log.
             self.fill(leader, 3 * SNAPSHOT_COUNT)?;
             self.launch(target, &format!("{point}=panic"))?;
@@ -164,7 +140,7 @@ impl Cluster {
         }
         self.wait_end(target)?;
         self.launch(target, "")?;
-        self.server(target)?.wait_healthy(LIMIT)
+        self.cluster.wait_healthy(target)
     }
 
     fn trigger(&self, trigger: Trigger, target: usize, leader: usize) -> Result<(), String> {
@@ -183,7 +159,7 @@ impl Cluster {
             }
             Trigger::MemberUpdate => {
                 let id = self.status(leader)?.header.unwrap_or_default().member_id;
-                let peer_urls = vec![self.nodes[leader].member.peer_url()];
+                let peer_urls = vec![self.cluster.member(leader).peer_url()];
                 let request = pb::MemberUpdateRequest { id, peer_urls };
                 self.call::<_, pb::MemberUpdateResponse>(leader, "Cluster/MemberUpdate", &request)
                     .map(drop)
@@ -194,7 +170,7 @@ impl Cluster {
 
     /// Sets a failpoint through gofail's HTTP server.
     fn set(&self, at: usize, point: &str) -> Result<(), String> {
-        let port = self.nodes[at].gofail;
+        let port = self.gofail[at];
         let rest = "Content-Length: 5\r\n\r\npanic";
         match http(port, &format!("PUT /{point}"), rest, LIMIT) {
             Ok(answer) if answer.starts_with("HTTP/1.1 204") => Ok(()),
@@ -203,9 +179,7 @@ impl Cluster {
     }
 
     fn wait_end(&mut self, at: usize) -> Result<(), String> {
-        let code = self.server(at)?.wait(LIMIT);
-        self.nodes[at].server = None;
-        match code {
+        match self.cluster.take(at)?.wait(LIMIT) {
             Ok(EXIT_PANIC) => Ok(()),
             Ok(code) => Err(format!("the process ended with {code}")),
             Err(why) => Err(format!("the point was not reached: {why}")),
@@ -219,7 +193,7 @@ impl Cluster {
     {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|err| err.to_string())?;
-        let address = self.nodes[at].member.endpoint();
+        let address = self.cluster.endpoint(at);
         runtime.block_on(async {
             let call = async {
                 let channel = Channel::connect(&address).await?;
@@ -246,38 +220,20 @@ impl Cluster {
         self.call(at, "Maintenance/Status", &pb::StatusRequest {})
     }
 
-    /// The number of the member that leads.
-    fn leader(&self) -> Result<usize, String> {
-        let begun = Instant::now();
-        while begun.elapsed() < LIMIT {
-            for at in 0..self.nodes.len() {
-                let status = self.status(at)?;
-                if status.header.is_some_and(|header| header.member_id == status.leader) {
-                    return Ok(at);
-                }
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
-        Err("nobody leads".to_owned())
-    }
-
     /// Checks that all members have the same data, as soon as they have applied the same entries.
     fn compare(&self) -> Result<(), String> {
-        let begun = Instant::now();
-        let mut hashes = Vec::new();
-        while begun.elapsed() < LIMIT {
-            hashes.clear();
-            for at in 0..self.nodes.len() {
-                let request = pb::HashKvRequest { revision: 0 };
-                let answer: pb::HashKvResponse = self.call(at, "Maintenance/HashKV", &request)?;
-                let revision = answer.header.unwrap_or_default().revision;
-                hashes.push((revision, answer.hash, answer.compact_revision));
+        let hash = |at| {
+            let request = pb::HashKvRequest { revision: 0 };
+            let answer: pb::HashKvResponse = self.call(at, "Maintenance/HashKV", &request)?;
+            Ok((answer.header.unwrap_or_default().revision, answer.hash, answer.compact_revision))
+        };
+        let wait = Wait::new(LIMIT).until("equal revisions, hashes and compact revisions", || {
+            match (0..self.gofail.len()).map(hash).collect::<Result<Vec<_>, String>>() {
+                Ok(all) if all.iter().any(|it| *it != all[0]) => Err(format!("{all:?}")),
+                // A call that fails ends the wait, and fails the case.
+                result => Ok(result),
             }
-            if hashes.windows(2).all(|pair| pair[0] == pair[1]) {
-                return Ok(());
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
-        Err(format!("revision, hash and compact revision differ: {hashes:?}"))
+        });
+        wait?.map(drop)
     }
 }

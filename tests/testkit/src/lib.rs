@@ -1,4 +1,4 @@
-//! What the tests of several crates share. Crates name it only as a dev-dependency, and it is never published.
+//! What the tests of several crates share. Only `harness` names it other than as a dev-dependency, and it is never published.
 //!
 //! A [`Cluster`] gives its members addresses and directories, and starts and stops them. The type of its [`Member`] says
 //! how they run: the module `etcd` has one for processes and one for embedded members. Tests without a cluster take a
@@ -25,4 +25,4 @@ pub use files::{Scratch, copy_dir, program};
 pub use process::{End, KillOnDrop, Process};
 pub use request::{http, http_with};
 pub use skip::skip;
-pub use wait::{PATIENCE, eventually, eventually_within};
+pub use wait::{PATIENCE, eventually, eventually_within, wait_for};

@@ -16,13 +16,23 @@ pub fn eventually<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
 
 /// Like [`eventually`], for a condition that a timeout of the product would also bring about after `limit`.
 #[track_caller]
-pub fn eventually_within<T>(limit: Duration, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+pub fn eventually_within<T>(limit: Duration, what: &str, look: impl FnMut() -> Option<T>) -> T {
+    let Some(found) = wait_for(limit, PAUSE, look) else { panic!("waited in vain: {what}") };
+    found
+}
+
+/// Calls `look`, with pauses, until it returns something. After `limit` the result is `None`.
+pub fn wait_for<T>(
+    limit: Duration,
+    pause: Duration,
+    mut look: impl FnMut() -> Option<T>,
+) -> Option<T> {
     let deadline = Instant::now() + limit;
     loop {
-        if let Some(found) = look() {
+        let found = look();
+        if found.is_some() || Instant::now() > deadline {
             return found;
         }
-        assert!(Instant::now() < deadline, "waited in vain: {what}");
-        thread::sleep(PAUSE);
+        thread::sleep(pause);
     }
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use harness::grpc::{Channel, Failure};
 use harness::prometheus::Programs;
-use harness::server::{Member, Server, http_page};
-use harness::wait_for;
+use harness::server::{Member, http_page};
+use harness::{Cluster, Wait};
 use prost::Message;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use super::prometheus::{Prometheus, Samples};
 use super::{PATIENCE, Result};
 
+const WAIT: Wait = Wait::new(PATIENCE);
 /// The number of writes in a minute that fail for lack of a leader. The alert needs more than five in a second.
 const FAILED_WRITES: usize = 330;
 /// How long each of them waits. The alert for slow requests needs more than 150 ms.
@@ -47,15 +48,15 @@ pub(super) fn tell(
     let start =
         |names: &[&str]| Story::start(binary, &folder.join(names[0]), names, programs, metrics);
     let mut situations = start(&["a", "b", "c"])?.failures()?;
-    situations.extend(start(&["alone"])?.space(binary)?);
+    situations.extend(start(&["alone"])?.space()?);
     Ok(situations)
 }
 
 struct Story {
     runtime: Runtime,
     prometheus: Prometheus,
-    /// The members that run, in the order of their names.
-    servers: Vec<Server>,
+    /// The members that run, in the order of their names. Removing one kills it.
+    cluster: Cluster,
     situations: Vec<Situation>,
 }
 
@@ -73,7 +74,7 @@ impl Story {
         Ok(Self {
             runtime: runtime.map_err(|e| e.to_string())?,
             prometheus: Prometheus::start(programs, folder, &members, metrics)?,
-            servers: Server::start_cluster(binary, &members, &["--metrics=extensive".to_owned()])?,
+            cluster: Cluster::found(binary, members, &["--metrics=extensive".to_owned()])?,
             situations: Vec::new(),
         })
     }
@@ -84,14 +85,14 @@ impl Story {
         let changes = vec![cluster("etcdHighNumberOfLeaderChanges")];
         self.record_calm("the leader changes", 1, changes, Self::move_leader)?;
 
-        self.servers.remove((self.leader()? + 1) % 3).kill();
+        self.cluster.nodes.remove((self.leader()? + 1) % 3);
         let mut alerts = vec![cluster("etcdMembersDown")];
         self.record_calm("a member is down", 0, alerts.clone(), Self::fail_to_send)?;
         self.repeat_without_up();
 
-        self.servers.remove(1).kill();
-        eventually("loss of the leader", || (self.status(0).ok()?.leader == 0).then_some(()))?;
-        let last = self.servers[0].member.name.clone();
+        self.cluster.nodes.remove(1);
+        WAIT.until("loss of the leader", || (self.status(0).ok()?.leader == 0).then_some(()))?;
+        let last = self.cluster.member(0).name.clone();
         alerts.extend([cluster("etcdInsufficientMembers"), ("etcdNoLeader", last.clone())]);
         self.record("no leader", alerts.clone(), |_| Ok(()))?;
         alerts.push(("etcdHighNumberOfFailedProposals", last.clone()));
@@ -103,26 +104,27 @@ impl Story {
         Ok(self.situations)
     }
 
-    fn space(mut self, binary: &Path) -> Result<Vec<Situation>> {
+    fn space(mut self) -> Result<Vec<Situation>> {
         let alert = |name| (name, "alone".to_owned());
         // At this rate, the default quota lasts for longer than the evaluation, but not for four hours.
         let growth = vec![alert("etcdExcessiveDatabaseGrowth")];
         self.record("the database grows", growth, |story| story.fill(0..20))?;
         self.fill(20..ALL_MEGABYTES)?;
 
+        self.cluster.flags.clear();
         // Only after a stop is the size certain to include the last rows.
-        self.restart(binary, &[])?;
+        self.cluster.restart(0, &[])?;
         let quota = format!("--quota-backend-bytes={}", self.status(0)?.db_size / 97 * 100);
-        self.restart(binary, &[&quota])?;
+        self.cluster.restart(0, &[&quota])?;
         self.record_idle("the quota is nearly full", vec![alert("etcdDatabaseQuotaLowSpace")])?;
 
         // The next commits can grow the file, and must not exceed a quota.
-        self.restart(binary, &[])?;
+        self.cluster.restart(0, &[])?;
         let (key, range_end) = (key(KEPT_MEGABYTES).into(), key(ALL_MEGABYTES).into());
         let delete = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
         self.insist::<()>(0, "KV/DeleteRange", &delete)?;
         // Only later commits release the pages that a compaction has freed.
-        eventually("free space", || {
+        WAIT.until("free space", || {
             let put: pb::PutResponse = self.call(0, "KV/Put", &put("later", 1)).ok()?;
             let compact = pb::CompactionRequest { revision: put.header?.revision, physical: true };
             self.call::<()>(0, "KV/Compact", &compact).ok()?;
@@ -133,17 +135,8 @@ impl Story {
         Ok(self.situations)
     }
 
-    /// Stops the only member, and starts it with these flags.
-    fn restart(&mut self, binary: &Path, flags: &[&str]) -> Result {
-        let server = self.servers.remove(0);
-        let member = server.member.clone();
-        server.stop()?;
-        self.servers.push(Server::start(binary, &member, flags)?);
-        Ok(())
-    }
-
     fn scrape(&self) -> Result<Samples> {
-        let running: Vec<_> = self.servers.iter().map(|it| it.member.name.as_str()).collect();
+        let running: Vec<_> = self.cluster.servers().map(|it| it.member.name.as_str()).collect();
         self.prometheus.scrape(&running)
     }
 
@@ -180,7 +173,7 @@ impl Story {
             let term = self.status(self.leader()?)?.raft_term + elections;
             self.record(name, alerts.clone(), &minute)?;
             let is_calm = |member| self.status(member).is_ok_and(|it| it.raft_term == term);
-            if (0..self.servers.len()).all(is_calm) {
+            if (0..self.cluster.nodes.len()).all(is_calm) {
                 return Ok(());
             }
             self.situations.pop();
@@ -210,7 +203,7 @@ impl Story {
     ) -> std::result::Result<A, Failure> {
         self.runtime.block_on(async {
             let call = async {
-                let channel = Channel::connect(&self.servers[member].endpoint()).await?;
+                let channel = Channel::connect(&self.cluster.endpoint(member)).await?;
                 channel.unary(&format!("/etcdserverpb.{method}"), request).await
             };
             let result = tokio::time::timeout(PATIENCE, call).await;
@@ -225,7 +218,7 @@ impl Story {
         method: &str,
         request: &impl Message,
     ) -> Result<A> {
-        eventually(method, || self.call(member, method, request).ok())
+        WAIT.until(method, || self.call(member, method, request).ok())
     }
 
     fn status(&self, member: usize) -> Result<pb::StatusResponse> {
@@ -238,15 +231,15 @@ impl Story {
 
     /// The member that leads, once all agree on it.
     fn leader(&self) -> Result<usize> {
-        let members = || 0..self.servers.len();
+        let members = || 0..self.cluster.nodes.len();
         let follows =
             |member, leader| self.status(member).ok().map(|it| it.leader) == self.id(leader);
-        eventually("leader", || members().find(|it| members().all(|member| follows(member, *it))))
+        WAIT.until("leader", || members().find(|it| members().all(|member| follows(member, *it))))
     }
 
     /// The sum of a member's series with this name and label.
     fn metric(&self, member: usize, name: &str, label: &str) -> Option<f64> {
-        let page = http_page(self.servers[member].member.client_port, "/metrics", PATIENCE).ok()?;
+        let page = http_page(self.cluster.member(member).client_port, "/metrics", PATIENCE).ok()?;
         let lines = page.lines().filter(|line| line.starts_with(name) && line.contains(label));
         lines.map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
     }
@@ -254,7 +247,7 @@ impl Story {
     /// Reads and writes through each member, and mistakes of clients, which are not failures of the cluster.
     fn ordinary_requests(&self) -> Result {
         let range = pb::RangeRequest { key: "k".into(), ..Default::default() };
-        for member in 0..self.servers.len() {
+        for member in 0..self.cluster.nodes.len() {
             self.call::<()>(member, "KV/Put", &put("k", 10)).map_err(|e| e.to_string())?;
             self.call::<()>(member, "KV/Range", &range).map_err(|e| e.to_string())?;
             let future = pb::RangeRequest { revision: 1 << 40, ..range.clone() };
@@ -282,17 +275,17 @@ impl Story {
     fn fail_to_send(&self) -> Result {
         let leader = self.leader()?;
         let failures = || self.metric(leader, "etcd_network_peer_sent_failures_total", "To=");
-        let before = eventually("metrics", failures)?;
-        eventually("failure to send", || failures().filter(|now| *now > before)).map(drop)
+        let before = WAIT.until("metrics", failures)?;
+        WAIT.until("failure to send", || failures().filter(|now| *now > before)).map(drop)
     }
 
     /// Makes writes that wait for a leader, until the member gives up, or their client after `timeout`.
     fn failing_writes(&self, timeout: Option<Duration>) -> Result {
-        let count = |name| eventually("metrics", || self.metric(0, name, "grpc_method=\"Put\""));
+        let count = |name| WAIT.until("metrics", || self.metric(0, name, "grpc_method=\"Put\""));
         let (received, ended) = ("grpc_server_msg_received_total", "grpc_server_handled_total");
         let all = count(received)? + FAILED_WRITES as f64;
-        let wait_for_all = |name| eventually(name, || count(name).ok().filter(|now| *now >= all));
-        let channel = self.runtime.block_on(Channel::connect(&self.servers[0].endpoint()));
+        let wait_for_all = |name| WAIT.until(name, || count(name).ok().filter(|now| *now >= all));
+        let channel = self.runtime.block_on(Channel::connect(&self.cluster.endpoint(0)));
         let channel = Arc::new(channel.map_err(|e| e.to_string())?);
         let mut writes = JoinSet::new();
         for channel in vec![channel; FAILED_WRITES] {
@@ -314,12 +307,8 @@ impl Story {
         for number in keys {
             self.insist::<()>(0, "KV/Put", &put(&key(number), 1_000_000))?;
         }
-        eventually("commit", || self.status(0).ok().filter(|it| it.db_size > size)).map(drop)
+        WAIT.until("commit", || self.status(0).ok().filter(|it| it.db_size > size)).map(drop)
     }
-}
-
-fn eventually<T>(what: &str, look: impl FnMut() -> Option<T>) -> Result<T> {
-    wait_for(PATIENCE, Duration::from_millis(50), look).ok_or_else(|| format!("no {what}"))
 }
 
 fn key(number: usize) -> String {

@@ -10,7 +10,7 @@ use harness::process::{self, KillOnDrop};
 use harness::server::{Member, http_get};
 
 use super::Result;
-use super::lab::{PATIENCE, Report, eventually};
+use super::lab::{PATIENCE, Report, WAIT};
 use crate::Setup;
 
 /// Where a case has its settings, beside those that every member needs.
@@ -123,7 +123,7 @@ impl<'a> Case<'a> {
         shell.current_dir(self.folder).stdout(Stdio::null()).stderr(Stdio::null());
         shell.args(["-c", r#"set -a; [ -e env ] && . ./env; exec "$0" "$@""#]).arg(server);
         let mut child = KillOnDrop(shell.args(&self.flags).spawn().map_err(|e| e.to_string())?);
-        eventually("the start", || {
+        WAIT.until("the start", || {
             if child.0.try_wait().map_err(|e| e.to_string())?.is_some() {
                 return Ok(false);
             }

@@ -5,27 +5,24 @@ use std::process::Command;
 use std::time::Duration;
 
 use client::{Client, Config};
-use harness::server::{Member, Server, initial_cluster};
-use harness::{process, wait_for};
+use harness::server::Member;
+use harness::{Cluster, Wait, process};
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
 use super::Result;
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const WAIT: Wait = Wait::new(PATIENCE).every(Duration::from_millis(200));
 
 pub(super) struct Lab {
     /// The name of the server under test, such as `3.5`.
     pub(super) server: &'static str,
-    pub(super) binary: PathBuf,
     /// etcd's previous release.
     pub(super) previous: PathBuf,
     etcdctl: PathBuf,
     pub(super) folder: PathBuf,
-    pub(super) members: Vec<Member>,
-    pub(super) servers: Vec<Option<Server>>,
-    /// The flags of all members.
-    pub(super) flags: Vec<String>,
+    pub(super) cluster: Cluster,
     /// Where the doctor begins. It must find the other members itself.
     pub(super) endpoints: String,
     /// The variables of `etcdctl`.
@@ -74,17 +71,6 @@ pub(super) fn text<'a>(object: &'a Value, field: &str) -> &'a str {
     object[field].as_str().unwrap_or_default()
 }
 
-/// Repeats an attempt until it succeeds.
-pub(super) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    let mut last = String::new();
-    let look = || attempt().map_err(|why| last = why).ok();
-    wait_for(PATIENCE, Duration::from_millis(200), look).ok_or_else(|| format!("{what}: {last}"))
-}
-
-pub(super) fn url(member: &Member) -> String {
-    format!("{}://{}", member.client_scheme, member.endpoint())
-}
-
 impl Lab {
     pub(super) fn new(
         server: &'static str,
@@ -95,13 +81,10 @@ impl Lab {
     ) -> Self {
         Self {
             server,
-            binary: binary.to_owned(),
             previous: previous.to_owned(),
             etcdctl: etcdctl.to_owned(),
             folder,
-            members: Vec::new(),
-            servers: Vec::new(),
-            flags: Vec::new(),
+            cluster: Cluster::new(binary, [], 3 * PATIENCE),
             endpoints: String::new(),
             variables: Vec::new(),
             runtime: Builder::new_current_thread().enable_all().build().expect("a runtime"),
@@ -126,38 +109,14 @@ impl Lab {
 
     pub(super) fn start_members(&mut self, members: Vec<Member>, flags: Vec<String>) -> Result {
         self.prepare(members, flags);
-        (0..self.members.len()).try_for_each(|number| self.launch(number, &[]))?;
-        self.wait_healthy()
+        self.cluster.start_all()
     }
 
     /// Sets the members of a new cluster, without starting them.
     pub(super) fn prepare(&mut self, members: Vec<Member>, flags: Vec<String>) {
-        self.endpoints = url(&members[0]);
-        self.flags =
-            [vec![format!("--initial-cluster={}", initial_cluster(&members))], flags].concat();
-        self.servers = members.iter().map(|_| None).collect();
-        self.members = members;
-    }
-
-    /// Starts a member, with flags that replace those of all.
-    pub(super) fn launch(&mut self, number: usize, extra: &[&str]) -> Result {
-        let flags: Vec<&str> =
-            self.flags.iter().map(String::as_str).chain(extra.iter().copied()).collect();
-        self.servers[number] = Some(Server::launch(&self.binary, &self.members[number], &flags)?);
-        Ok(())
-    }
-
-    pub(super) fn wait_healthy(&mut self) -> Result {
-        // The limit counts from each member's start.
-        self.servers.iter_mut().flatten().try_for_each(|server| server.wait_healthy(3 * PATIENCE))
-    }
-
-    pub(super) fn stop(&mut self, number: usize) -> Result {
-        self.servers[number].take().ok_or("the member does not run")?.stop()
-    }
-
-    pub(super) fn pid(&self, number: usize) -> Result<String> {
-        Ok(self.servers[number].as_ref().ok_or("the member does not run")?.pid().to_string())
+        self.endpoints = members[0].client_url();
+        self.cluster = Cluster::new(&self.cluster.binary, members, self.cluster.limit);
+        self.cluster.flags = flags;
     }
 
     /// Repeats calls to a member without TLS until they succeed.
@@ -166,15 +125,18 @@ impl Lab {
         number: usize,
         calls: impl AsyncFn(&Client) -> client::Result<T>,
     ) -> Result<T> {
-        let config = Config::new([url(&self.members[number])]).timeout(Duration::from_secs(20));
-        eventually("a call", || {
+        let config = Config::new([self.cluster.member(number).client_url()])
+            .timeout(Duration::from_secs(20));
+        WAIT.until("a call", || {
             let work = async { calls(&Client::connect(config.clone()).await?).await };
             self.runtime.block_on(work).map_err(|error| error.to_string())
         })
     }
 
     pub(super) fn status(&self, number: usize) -> Result<client::maintenance::StatusResponse> {
-        self.call(number, async |client| client.status(&url(&self.members[number])).await)
+        self.call(number, async |client| {
+            client.status(&self.cluster.member(number).client_url()).await
+        })
     }
 
     pub(super) fn id(&self, number: usize) -> Result<u64> {
@@ -191,7 +153,7 @@ impl Lab {
     /// Repeats a command of `etcdctl` until it succeeds.
     pub(super) fn insist(&self, line: &str) -> Result<String> {
         let words: Vec<&str> = line.split(' ').collect();
-        eventually(line, || self.etcdctl(&words)?.success(line))
+        WAIT.until(line, || self.etcdctl(&words)?.success(line))
     }
 
     /// Whether the server is a release of etcd that is not safe beside ours.
@@ -217,7 +179,7 @@ impl Lab {
         what: &str,
         is_right: impl Fn(&Report) -> bool,
     ) -> Result<Report> {
-        let report = eventually(what, || {
+        let report = WAIT.until(what, || {
             let report = self.examine(&[])?;
             report.require(is_right(&report)).map(|()| report)
         })?;

@@ -28,9 +28,9 @@ pub(super) fn slow_and_cut(lab: &mut Lab) -> Result {
         let port = free_port();
         let listener = proxies.block_on(TcpListener::bind(("127.0.0.1", member.peer_port)));
         proxies.spawn(serve(listener.map_err(|e| e.to_string())?, port, number, victim.clone()));
-        lab.launch(number, &[&format!("--listen-peer-urls=http://127.0.0.1:{port}")])?;
+        lab.cluster.launch(number, &[&format!("--listen-peer-urls=http://127.0.0.1:{port}")])?;
     }
-    lab.wait_healthy()?;
+    lab.cluster.wait_all_healthy()?;
     lab.finds("network", "warning", "round trips between members are slow")?;
 
     // A member that is cut off makes the cluster refuse additions, but not removals.

@@ -1,9 +1,9 @@
 //! Members that are missing, too many, or set up differently.
 
-use harness::server::{Server, initial_cluster};
+use harness::server::{Member, Server};
 
 use super::Result;
-use super::lab::{Lab, url};
+use super::lab::Lab;
 
 pub(super) fn come_and_go(lab: &mut Lab) -> Result {
     lab.start(&["a", "b", "c"], &[])?;
@@ -14,42 +14,40 @@ pub(super) fn come_and_go(lab: &mut Lab) -> Result {
     lab.cures(&finding)?;
 
     lab.insist(&add)?;
-    lab.members.push(fourth);
-    lab.servers.push(None);
-    let list = format!("--initial-cluster={}", initial_cluster(&lab.members));
-    lab.launch(3, &[&list, "--initial-cluster-state=existing"])?;
+    lab.cluster.add(fourth);
+    lab.cluster.launch(3, &["--initial-cluster-state=existing"])?;
     lab.finds("members", "warning", "the number of voters is even")?;
 
-    lab.servers[3] = None;
+    lab.cluster.kill(3);
     lab.finds("reachability", "warning", "d does not answer")?;
     lab.expect("nothing passes without d", |it| {
         it.list("passed").is_empty() && it.lacks("quota", "d: ")
     })?;
-    lab.servers[2] = None;
+    lab.cluster.kill(2);
     lab.finds("quorum", "critical", "no member that answers has a quorum")?;
-    lab.servers.clear();
+    lab.cluster.nodes.clear();
     lab.finds("reachability", "critical", "no endpoint answers").map(drop)
 }
 
 pub(super) fn settings(lab: &mut Lab) -> Result {
     let members = ["a", "b", "c"].map(|name| lab.member(name));
-    let wrong_url = format!("--advertise-client-urls={}", url(&members[0]));
+    let wrong_url = format!("--advertise-client-urls={}", members[0].client_url());
     lab.prepare(members.to_vec(), Vec::new());
-    lab.launch(0, &[])?;
-    lab.launch(1, &["--quota-backend-bytes=100000000"])?;
-    lab.launch(2, &[&wrong_url])?;
-    lab.wait_healthy()?;
+    lab.cluster.launch(0, &[])?;
+    lab.cluster.launch(1, &["--quota-backend-bytes=100000000"])?;
+    lab.cluster.launch(2, &[&wrong_url])?;
+    lab.cluster.wait_all_healthy()?;
     lab.finds("quota", "warning", "different quotas")?;
     lab.finds("reachability", "warning", "c advertises a client URL that leads to another member")?;
 
-    lab.endpoints = members.each_ref().map(url).join(",");
+    lab.endpoints = members.each_ref().map(Member::client_url).join(",");
     for number in [0, 1, 2, 0, 1, 2] {
         lab.insist(&format!("move-leader {:x}", lab.id(number)?))?;
     }
     lab.finds("elections", "warning", "the leader changes often")?;
 
-    let stranger = Server::start(&lab.binary, &lab.member("stranger"), &[])?;
-    lab.endpoints = format!("{},{}", lab.endpoints, url(&stranger.member));
+    let stranger = Server::start(&lab.cluster.binary, &lab.member("stranger"), &[])?;
+    lab.endpoints = format!("{},{}", lab.endpoints, stranger.member.client_url());
     lab.finds("members", "critical", "different clusters").map(drop)
 }
 
@@ -60,9 +58,7 @@ pub(super) fn versions(lab: &mut Lab) -> Result {
     lab.cures(&finding)?;
 
     lab.prepare(["old", "new", "newer"].map(|name| lab.member(name)).to_vec(), Vec::new());
-    lab.servers[0] = Some(Server::launch(&lab.previous, &lab.members[0], &[&lab.flags[0]])?);
-    lab.launch(1, &[])?;
-    lab.launch(2, &[])?;
-    lab.wait_healthy()?;
+    lab.cluster.nodes[0].binary.clone_from(&lab.previous);
+    lab.cluster.start_all()?;
     lab.finds("versions", "warning", "the voters run different releases").map(drop)
 }

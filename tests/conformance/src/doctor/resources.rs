@@ -7,7 +7,7 @@ use harness::process::{self, KillOnDrop};
 use tokio::task::JoinSet;
 
 use super::Result;
-use super::lab::{Lab, PATIENCE, eventually, url};
+use super::lab::{Lab, PATIENCE, WAIT};
 use super::sound::while_writing;
 
 const QUOTA: &str = "--quota-backend-bytes=64000000";
@@ -29,7 +29,7 @@ pub(super) fn space(lab: &mut Lab) -> Result {
     let finding = lab.finds("compaction", "info", "never compacted")?;
     lab.cures(&finding)?;
 
-    while_writing(&url(&lab.members[0]), 150_000, || {
+    while_writing(&lab.cluster.member(0).client_url(), 150_000, || {
         lab.finds("forecast", "warning", "reaches its quota")
     })?;
 
@@ -49,7 +49,7 @@ pub(super) fn space(lab: &mut Lab) -> Result {
         lab.status(0)?.header.unwrap_or_default().revision
     ))?;
     // Only later commits release the pages that the compaction has freed.
-    let finding = while_writing(&url(&lab.members[0]), 1, || {
+    let finding = while_writing(&lab.cluster.member(0).client_url(), 1, || {
         lab.finds("fragmentation", "warning", "free space")
     })?;
     lab.cures(&finding)
@@ -69,20 +69,20 @@ fn fill(lab: &Lab) -> Result {
 
 pub(super) fn host(lab: &mut Lab) -> Result {
     lab.start(&["a"], &[])?;
-    let pid = lab.pid(0)?;
+    let pid = lab.cluster.server(0)?.pid().to_string();
     let mut strace = Command::new("strace");
     strace.args(["-f", "-p", &pid, "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]);
     strace.args(["-e", "inject=fsync,fdatasync:delay_enter=200000"]).stderr(Stdio::null());
     let strace = KillOnDrop(strace.spawn().map_err(|e| format!("cannot run strace: {e}"))?);
-    while_writing(&url(&lab.members[0]), 1, || {
+    while_writing(&lab.cluster.member(0).client_url(), 1, || {
         lab.finds("disk", "warning", "the disk of a is slow")
     })?;
     drop(strace);
 
-    let connect = |_| std::net::TcpStream::connect(lab.members[0].endpoint());
+    let connect = |_| std::net::TcpStream::connect(lab.cluster.member(0).endpoint());
     let leaked: Vec<_> =
         (0..200).map(connect).collect::<std::io::Result<_>>().map_err(|e| e.to_string())?;
-    let limit = eventually("the connections", || {
+    let limit = WAIT.until("the connections", || {
         let open = std::fs::read_dir(format!("/proc/{pid}/fd")).map_err(|e| e.to_string())?.count();
         if open > leaked.len() { Ok(open * 100 / 85) } else { Err(format!("{open} are open")) }
     })?;

@@ -106,6 +106,6 @@ pub(super) fn permissions(lab: &mut Lab) -> Result {
     lab.variables = vec![("ETCDCTL_USER", "root:secret".to_owned())];
     lab.expect("as root", |it| it.has_passed("hashes") && it.has_passed("quorum"))?;
 
-    lab.servers.truncate(1);
+    lab.cluster.nodes.truncate(1);
     lab.finds("quorum", "critical", "no leader").map(drop)
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::runtime::Builder;
 
 use super::Result;
-use super::lab::{Lab, Report, eventually, text, url};
+use super::lab::{Lab, Report, WAIT, text};
 use crate::mixed::altered::alter;
 
 /// All checks but those of certificates.
@@ -64,7 +64,7 @@ fn nothing_is_found(lab: &mut Lab) -> Result {
     )?;
     lab.case("the log is unchanged", report.require(lab.status(0)?.raft_index == before))?;
 
-    let report = while_writing(&url(&lab.members[1]), 10, || lab.examine(&[]))?;
+    let report = while_writing(&lab.cluster.member(1).client_url(), 10, || lab.examine(&[]))?;
     lab.case(
         "under writes",
         report.require(is_clean(lab, &report) && report.has_passed("hashes")),
@@ -105,14 +105,14 @@ pub(super) fn different_data(lab: &mut Lab) -> Result {
     lab.insist("put key value")?;
     lab.call(2, async |client| client.get("key").await)?;
     let id = lab.id(2)?;
-    lab.stop(2)?;
-    alter(&lab.members[2].dir)?;
-    lab.launch(2, &[])?;
+    lab.cluster.stop(2)?;
+    alter(&lab.cluster.member(2).dir)?;
+    lab.cluster.launch(2, &[])?;
     let finding = lab.finds("hashes", "critical", "the data of c differs")?;
 
     let alarm = |action: &str| {
         let body = format!(r#"{{"action":"{action}","memberID":"{id}","alarm":"CORRUPT"}}"#);
-        let port = lab.members[0].client_port;
+        let port = lab.cluster.member(0).client_port;
         move || {
             let answer =
                 http_post(port, "/v3/maintenance/alarm", &body).map_err(|e| e.to_string())?;
@@ -120,11 +120,11 @@ pub(super) fn different_data(lab: &mut Lab) -> Result {
         }
     };
     let [raise, disarm] = ["ACTIVATE", "DEACTIVATE"].map(alarm);
-    eventually("the alarm", raise)?;
+    WAIT.until("the alarm", raise)?;
     let alarm = lab.finds("alarms", "critical", "CORRUPT")?;
     let names_c = text(&alarm, "evidence") == "raised for c";
     lab.case("the alarm names the member", names_c.then_some(()).ok_or(alarm.to_string()))?;
-    eventually("the end of the alarm", disarm)?;
+    WAIT.until("the end of the alarm", disarm)?;
 
     // The steps of the remedy that are comments, around those that are commands.
     let remedy = text(&finding, "remedy");
@@ -135,15 +135,15 @@ pub(super) fn different_data(lab: &mut Lab) -> Result {
         "the remedy saves the member's data first",
         is_saved.then_some(()).ok_or(remedy.to_owned()),
     )?;
-    lab.stop(2)?;
-    std::fs::remove_dir_all(&lab.members[2].dir).map_err(|e| e.to_string())?;
+    lab.cluster.stop(2)?;
+    std::fs::remove_dir_all(&lab.cluster.member(2).dir).map_err(|e| e.to_string())?;
     for line in commands {
         // The cluster refuses changes for some seconds after a member has connected.
-        eventually(line, || lab.follow(&serde_json::json!({ "remedy": line })))?;
+        WAIT.until(line, || lab.follow(&serde_json::json!({ "remedy": line })))?;
     }
-    lab.launch(2, &["--initial-cluster-state=existing"])?;
+    lab.cluster.launch(2, &["--initial-cluster-state=existing"])?;
     let learner = lab.finds("members", "info", "c is a learner")?;
-    eventually("the promotion", || lab.follow(&learner))?;
+    WAIT.until("the promotion", || lab.follow(&learner))?;
     let is_cured = |report: &Report| report.has_passed("hashes") && report.has_passed("members");
     lab.expect("the replaced member agrees", is_cured).map(drop)
 }

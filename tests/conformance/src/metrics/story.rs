@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use harness::grpc::{Channel, Failure, Stream};
-use harness::server::{Member, Server, http, http_get, initial_cluster};
+use harness::server::{Member, Server, http, http_get};
+use harness::{Cluster, Wait};
 use pb::request_op::Request;
 use pb::watch_request::RequestUnion;
 use prost::Message;
@@ -18,7 +19,7 @@ use super::watch::Watch;
 
 /// The longest wait for something that takes a while.
 const PATIENCE: Duration = Duration::from_secs(40);
-const PAUSE: Duration = Duration::from_millis(20);
+const WAIT: Wait = Wait::new(PATIENCE).every(Duration::from_millis(20));
 /// The logs are small, so that snapshots are sent.
 const FLAGS: [&str; 3] =
     ["--metrics=extensive", "--snapshot-count=50", "--snapshot-catchup-entries=5"];
@@ -37,11 +38,12 @@ pub(super) fn tell(binary: &Path, folder: &Path) -> Result<Told, String> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(|e| e.to_string())?;
+    let mut cluster = Cluster::new(binary, [], PATIENCE);
+    cluster.flags = FLAGS.map(str::to_owned).to_vec();
     let mut story = Story {
-        binary: binary.to_owned(),
         folder: folder.to_owned(),
         watch: Watch::start(),
-        nodes: Vec::new(),
+        cluster,
         ids: BTreeSet::new(),
         told: Told::default(),
     };
@@ -53,17 +55,10 @@ pub(super) fn tell(binary: &Path, folder: &Path) -> Result<Told, String> {
     Ok(story.told)
 }
 
-struct Node {
-    member: Member,
-    /// The running process; `None` while the member is down.
-    server: Option<Server>,
-}
-
 struct Story {
-    binary: PathBuf,
     folder: PathBuf,
     watch: Watch,
-    nodes: Vec<Node>,
+    cluster: Cluster,
     /// The ids of the members, as they appear in labels.
     ids: BTreeSet<String>,
     told: Told,
@@ -90,45 +85,22 @@ impl Story {
         self.told.chapters.push((title, changed));
     }
 
-    /// Calls `look` until it returns something.
-    async fn eventually<T>(
-        &self,
-        what: &str,
-        mut look: impl AsyncFnMut() -> Option<T>,
-    ) -> Result<T, String> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            match look().await {
-                Some(found) => return Ok(found),
-                None if Instant::now() > deadline => return Err(format!("no {what}")),
-                None => tokio::time::sleep(PAUSE).await,
-            }
-        }
-    }
-
     fn node(&mut self, name: &str) -> usize {
-        let member = Member::named(name, self.folder.join(name));
-        self.nodes.push(Node { member, server: None });
-        self.nodes.len() - 1
+        self.cluster.add(Member::named(name, self.folder.join(name)))
     }
 
     fn port(&self, number: usize) -> u16 {
-        self.nodes[number].member.client_port
+        self.cluster.member(number).client_port
     }
 
     /// Starts members of one cluster at the same time, and notes their ids.
     async fn start(&mut self, numbers: &[usize], state: &str) -> Result<(), String> {
-        let cluster = initial_cluster(self.nodes.iter().map(|node| &node.member));
-        let flags = ["--initial-cluster", &cluster, "--initial-cluster-state", state];
-        let flags: Vec<&str> = FLAGS.iter().chain(&flags).copied().collect();
         for &number in numbers {
-            let member = &self.nodes[number].member;
-            self.nodes[number].server = Some(Server::launch(&self.binary, member, &flags)?);
+            self.cluster.launch(number, &["--initial-cluster-state", state])?;
             self.watch.add(self.port(number));
         }
         for &number in numbers {
-            let server = self.nodes[number].server.as_mut().ok_or("it is down")?;
-            server.wait_healthy(PATIENCE)?;
+            self.cluster.wait_healthy(number)?;
             let (id, _) = self.status(number).await?;
             self.ids.insert(format!("{id:x}"));
         }
@@ -137,15 +109,15 @@ impl Story {
 
     fn take(&mut self, number: usize) -> Result<Server, String> {
         self.watch.remove(self.port(number));
-        self.nodes[number].server.take().ok_or_else(|| "it is down".to_owned())
+        self.cluster.take(number)
     }
 
     fn signal(&self, number: usize, name: &str) -> Result<(), String> {
-        self.nodes[number].server.as_ref().ok_or("it is down")?.signal(name)
+        self.cluster.server(number)?.signal(name)
     }
 
     async fn channel(&self, number: usize) -> Result<Channel, String> {
-        let address = self.nodes[number].member.endpoint();
+        let address = self.cluster.member(number).endpoint();
         Channel::connect(&address).await.map_err(failed(&address))
     }
 
@@ -169,7 +141,7 @@ impl Story {
         method: &str,
         request: &impl Message,
     ) -> Result<A, String> {
-        self.eventually(method, async || self.call(number, method, request).await.ok()).await
+        WAIT.until_async(method, async || self.call(number, method, request).await.ok()).await
     }
 
     /// Makes a call that must be refused.
@@ -194,11 +166,10 @@ impl Story {
 
     /// The member that leads, once all running members agree on it.
     async fn leader(&self) -> Result<usize, String> {
-        self.eventually("leader", async || {
+        WAIT.until_async("leader", async || {
             let mut leaders = BTreeSet::new();
             let mut ids = BTreeMap::new();
-            let running = self.nodes.iter().enumerate().filter(|(_, node)| node.server.is_some());
-            for (number, _) in running {
+            for number in self.cluster.running() {
                 let (id, leader) = self.status(number).await.ok()?;
                 ids.insert(id, number);
                 leaders.insert(leader);
@@ -260,7 +231,7 @@ impl Story {
         }
         self.end_chapter("health checks");
         self.take(one)?.stop()?;
-        self.nodes.clear();
+        self.cluster.nodes.clear();
         self.ids.clear();
         Ok(())
     }
@@ -316,13 +287,13 @@ impl Story {
         let channel = self.channel(one).await?;
         let stream = self.watched(&channel).await?;
         self.puts(one, 700, 50_000).await?;
-        self.eventually("slow watcher", async || {
+        WAIT.until_async("slow watcher", async || {
             let slow = self.watch.value(self.port(one), "etcd_debugging_mvcc_slow_watcher_total");
             slow.filter(|slow| *slow > 0.0)
         })
         .await?;
         drop((stream, channel));
-        self.eventually("end of the watcher", async || {
+        WAIT.until_async("end of the watcher", async || {
             let all = self.watch.value(self.port(one), "etcd_debugging_mvcc_watcher_total");
             all.filter(|all| *all == 0.0)
         })
@@ -347,7 +318,7 @@ impl Story {
         self.call::<pb::LeaseTimeToLiveResponse>(one, "Lease/LeaseTimeToLive", &left).await?;
         let revoke = pb::LeaseRevokeRequest { id: 2 };
         self.call::<pb::LeaseRevokeResponse>(one, "Lease/LeaseRevoke", &revoke).await?;
-        self.eventually("end of a lease", async || {
+        WAIT.until_async("end of a lease", async || {
             let request = pb::LeaseLeasesRequest {};
             let leases: pb::LeaseLeasesResponse =
                 self.call(one, "Lease/LeaseLeases", &request).await.ok()?;
@@ -387,7 +358,7 @@ impl Story {
             self.call(one, "Maintenance/Status", &pb::StatusRequest::default()).await?;
         let cluster = status.header.map_or(0, |header| header.cluster_id);
         for page in ["/raft", "/raft/snapshot"] {
-            let port = self.nodes[one].member.peer_port;
+            let port = self.cluster.member(one).peer_port;
             let body = "\u{ff}".repeat(8);
             let rest = format!(
                 "X-Server-From: 1\r\nX-Server-Version: 3.7.5\r\nX-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: {cluster:x}\r\nContent-Length: {}\r\n\r\n{body}",
@@ -405,7 +376,7 @@ impl Story {
         for number in all {
             self.put(number, "a", 10).await?;
         }
-        self.eventually("round-trip times", async || {
+        WAIT.until_async("round-trip times", async || {
             let times = "etcd_network_peer_round_trip_time_seconds_count";
             let have = all.iter().filter(|&&number| self.watch.has(self.port(number), times));
             (have.count() == all.len()).then_some(())
@@ -422,12 +393,7 @@ impl Story {
         self.end_chapter("no quorum");
         self.learner().await?;
         self.end_chapter("a learner");
-        for number in 0..self.nodes.len() {
-            if self.nodes[number].server.is_some() {
-                self.take(number)?.stop()?;
-            }
-        }
-        Ok(())
+        self.cluster.running().into_iter().try_for_each(|number| self.take(number)?.stop())
     }
 
     /// Stops a follower until the leader no longer has the entries that it needs, so that it gets a snapshot.
@@ -457,7 +423,7 @@ impl Story {
             self.signal(leader, "-CONT").ok()?;
             None
         };
-        let leader = self.eventually("read during a change of leader", attempt).await?;
+        let leader = WAIT.until_async("read during a change of leader", attempt).await?;
         self.take(leader)?.kill();
         let next = self.leader().await?;
         self.put(next, "a", 10).await?;
@@ -468,7 +434,7 @@ impl Story {
     /// Pauses the leader for longer than two heartbeats, but shorter than an election timeout.
     async fn paused_leader(&mut self) -> Result<(), String> {
         let late = "etcd_server_heartbeat_send_failures_total";
-        self.eventually("late heartbeat", async || {
+        WAIT.until_async("late heartbeat", async || {
             let leader = self.leader().await.ok()?;
             self.signal(leader, "-STOP").ok()?;
             tokio::time::sleep(Duration::from_millis(600)).await;
@@ -496,7 +462,7 @@ impl Story {
         read.and(write)?;
         // Ours measures the wait in ticks, which fall behind the client's clock on a busy machine.
         let slow = "etcd_server_slow_read_indexes_total";
-        self.eventually(slow, async || self.watch.has(self.port(leader), slow).then_some(()))
+        WAIT.until_async(slow, async || self.watch.has(self.port(leader), slow).then_some(()))
             .await?;
         http_get(self.port(leader), "/health").map_err(|e| format!("/health: {e}"))?;
         self.start(&others, "existing").await?;
@@ -510,7 +476,7 @@ impl Story {
         self.refused(leader, "Cluster/MemberPromote", &pb::MemberPromoteRequest { id: voter })
             .await?;
         let learner = self.node("n4");
-        let url = self.nodes[learner].member.peer_url();
+        let url = self.cluster.member(learner).peer_url();
         let add = pb::MemberAddRequest { peer_urls: vec![url], is_learner: true };
         // The call is refused until all members have been connected for a while.
         let added = |members: &[pb::Member]| Some(members.iter().find(|it| it.is_learner)?.id);
@@ -521,7 +487,7 @@ impl Story {
         }
         self.start(&[learner], "existing").await?;
         let is_learner = "etcd_server_is_learner";
-        self.eventually(is_learner, async || {
+        WAIT.until_async(is_learner, async || {
             self.watch.value(self.port(learner), is_learner).filter(|value| *value > 0.0)
         })
         .await?;
@@ -530,7 +496,7 @@ impl Story {
             |members: &[pb::Member]| members.iter().all(|it| !it.is_learner).then_some(());
         self.change_members(leader, "Cluster/MemberPromote", &promote, all_vote).await?;
         let lead = pb::MoveLeaderRequest { target_id: id };
-        self.eventually("move of the leader", async || {
+        WAIT.until_async("move of the leader", async || {
             let leader = self.leader().await.ok()?;
             self.call::<pb::MoveLeaderResponse>(leader, "Maintenance/MoveLeader", &lead).await.ok()
         })
@@ -552,7 +518,7 @@ impl Story {
         request: &impl Message,
         effect: impl Fn(&[pb::Member]) -> Option<T>,
     ) -> Result<T, String> {
-        self.eventually(method, async || {
+        WAIT.until_async(method, async || {
             drop(self.call::<()>(number, method, request).await);
             let listed = self.call::<pb::MemberListResponse>(number, "Cluster/MemberList", &LIST);
             effect(&listed.await.ok()?.members)

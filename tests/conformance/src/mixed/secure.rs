@@ -4,34 +4,26 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use harness::authority;
 use transport::{Call, PeerUrl, Tls, TlsFiles, TlsVersion};
 
-use super::{Cluster, Kind};
+use super::{Kind, Trial};
 
 /// The time limit for an answer of a running member.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 /// A certificate authority. Its folder contains its own certificate in `ca.crt`, and one for all
 /// members in `peer.crt` and `peer.key`.
-pub(super) struct Authority {
+struct Authority {
     folder: PathBuf,
 }
 
 impl Authority {
     fn new(folder: PathBuf) -> Result<Self, String> {
         fs::create_dir_all(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-        let made = || -> Result<[(&str, String); 3], rcgen::Error> {
-            let key = KeyPair::generate()?;
-            let mut params = named("authority", Vec::new())?;
-            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-            let own = params.self_signed(&key)?.pem();
-            let issuer = Issuer::new(params, key);
-            let key = KeyPair::generate()?;
-            let peer = named("peer", vec!["127.0.0.1".to_owned()])?.signed_by(&key, &issuer)?;
-            Ok([("ca.crt", own), ("peer.crt", peer.pem()), ("peer.key", key.serialize_pem())])
-        };
-        for (name, pem) in made().map_err(|e| format!("no certificate: {e}"))? {
+        let own = authority::Authority::new("authority");
+        let (peer, key) = own.sign(&authority::params("peer", &["127.0.0.1"]));
+        for (name, pem) in [("ca.crt", own.pem), ("peer.crt", peer), ("peer.key", key)] {
             let path = folder.join(name);
             fs::write(&path, pem).map_err(|e| format!("{}: {e}", path.display()))?;
         }
@@ -43,7 +35,7 @@ impl Authority {
     }
 
     /// The flags with which members use these certificates.
-    pub(super) fn flags(&self) -> Vec<String> {
+    fn flags(&self) -> Vec<String> {
         let files = [("cert", "peer.crt"), ("key", "peer.key"), ("trusted-ca", "ca.crt")]
             .map(|(flag, name)| format!("--peer-{flag}-file={}", self.file(name).display()));
         files.into_iter().chain(["--peer-client-cert-auth".to_owned()]).collect()
@@ -62,12 +54,6 @@ impl Authority {
     }
 }
 
-fn named(name: &str, hosts: Vec<String>) -> Result<CertificateParams, rcgen::Error> {
-    let mut params = CertificateParams::new(hosts)?;
-    params.distinguished_name.push(DnType::CommonName, name);
-    Ok(params)
-}
-
 /// Requests `/version` at the peer port, and returns the status of the answer.
 fn ask(url: &str, tls: Option<&Tls>) -> Result<u16, String> {
     let url = PeerUrl::parse_all(&[url.to_owned()]).map_err(|e| e.to_string())?;
@@ -76,22 +62,23 @@ fn ask(url: &str, tls: Option<&Tls>) -> Result<u16, String> {
     call.send_blocking().map(|answer| answer.status).map_err(|e| e.to_string())
 }
 
-impl Cluster<'_> {
+impl Trial<'_> {
     /// Lets each kind lead, refuse clients with foreign certificates, and send a snapshot to the other.
     pub(super) fn live_secured(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
         let authority = Authority::new(self.folder.join("authority"))?;
         let stranger = Authority::new(self.folder.join("stranger"))?;
         let clients = [authority.client(&authority)?, stranger.client(&authority)?];
-        self.authority = Some(authority);
+        self.cluster.flags.extend(authority.flags());
+        self.peer_scheme = "https";
         self.found(&kinds)?;
         let (etcd, ours) = (0, 2);
         for number in [etcd, ours] {
-            let kind = self.nodes[number].kind.name();
+            let kind = self.kinds[number].name();
             self.lead(number)?;
             let result = self.write_and_read(&format!("led-by-{kind}"));
-            self.case(&format!("{kind} leads, each reads what each wrote"), result);
-            let url = self.nodes[number].member.peer_url();
-            self.case(&format!("{kind} refuses strangers"), refuses_strangers(&url, &clients));
+            self.cases.add(&format!("{kind} leads, each reads what each wrote"), result);
+            let url = self.cluster.member(number).peer_url();
+            self.cases.add(&format!("{kind} refuses strangers"), refuses_strangers(&url, &clients));
         }
         self.come_and_go(etcd, Kind::Ours)?;
         self.catch_up(etcd, ours)?;

@@ -2,9 +2,9 @@
 //! have the same users, give the same permissions, accept each other's tokens, and store the same bytes.
 
 use harness::server::http_post;
-use platform::OsDisk;
 
-use super::{Cluster, Kind, finish};
+use super::{Kind, Trial, WAIT, ensure, finish};
+use crate::database;
 
 const ROOT: &str = "root:root";
 /// Makes hashing cheap, because it is not what these stories test.
@@ -14,10 +14,10 @@ const BUCKETS: [&[u8]; 3] = [b"auth", b"authRoles", b"authUsers"];
 /// Keys with different permissions for the users.
 const KEYS: [&str; 4] = ["a/1", "b/1", "c", "z"];
 
-impl Cluster<'_> {
+impl Trial<'_> {
     /// Lets each kind lead while users are made through members of both kinds, and compares all members.
     pub(super) fn live_with_users(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
-        self.extra = vec![CHEAP.to_owned()];
+        self.cluster.flags.push(CHEAP.to_owned());
         self.found(&kinds)?;
         let (etcd, ours) = (0, 2);
         self.etcdctl(ours, &["user", "add", ROOT])?;
@@ -36,34 +36,34 @@ impl Cluster<'_> {
                 self.user = Some(ROOT);
             }
             let result = self.same_users(&users);
-            self.case(&format!("{title}: all list the same users and roles"), result);
+            self.cases.add(&format!("{title}: all list the same users and roles"), result);
             let result = users.iter().try_for_each(|user| self.same_permissions(user));
-            self.case(&format!("{title}: all give the same permissions"), result);
+            self.cases.add(&format!("{title}: all give the same permissions"), result);
             let result = self.shared_tokens(&users[0]);
-            self.case(&format!("{title}: all take each other's tokens"), result);
+            self.cases.add(&format!("{title}: all take each other's tokens"), result);
             self.agree(&title)?;
         }
         let result = self.lost_users();
-        self.case("who is deleted through one is lost to all", result);
+        self.cases.add("who is deleted through one is lost to all", result);
         self.etcdctl(etcd, &["auth", "disable"])?;
         self.user = None;
-        self.eventually("open cluster", |this| this.write_and_read("open"))?;
+        WAIT.until("open cluster", || self.write_and_read("open"))?;
         self.etcdctl(etcd, &["auth", "enable"])?;
         self.user = Some(ROOT);
         self.catch_up(etcd, ours)?;
         self.catch_up(ours, etcd)?;
         self.lose_leader(ours)?;
         let result = self.same_users(&users).and_then(|()| self.same_permissions(&users[1]));
-        self.case("behind snapshots and a kill: the same users and permissions", result);
+        self.cases.add("behind snapshots and a kill: the same users and permissions", result);
         let result = self.same_buckets();
-        self.case("all store the same bytes", result);
+        self.cases.add("all store the same bytes", result);
         Ok(())
     }
 
     /// Moves a cluster with users from etcd to ours and back, while clients write.
     pub(super) fn move_with_users(&mut self) -> Result<(), String> {
-        self.extra = vec![CHEAP.to_owned()];
-        let kinds = [Kind::Etcd; 3];
+        self.cluster.flags.push(CHEAP.to_owned());
+        let kinds = [Kind::Etcd37; 3];
         self.found(&kinds)?;
         self.etcdctl(0, &["user", "add", ROOT])?;
         self.etcdctl(0, &["user", "grant-role", "root", "root"])?;
@@ -72,9 +72,9 @@ impl Cluster<'_> {
         self.user = Some(ROOT);
         self.go_and_return(kinds)?;
         let result = self.same_users(&["u".to_owned()]).and_then(|()| self.same_permissions("u"));
-        self.case("the same users and permissions as before", result);
+        self.cases.add("the same users and permissions as before", result);
         let result = self.same_buckets();
-        self.case("all store the same bytes", result);
+        self.cases.add("all store the same bytes", result);
         Ok(())
     }
 
@@ -102,14 +102,12 @@ impl Cluster<'_> {
 
     /// Checks that all running members give the same answer.
     fn same_answer(&self, words: &[&str]) -> Result<(), String> {
-        self.eventually("common answer", |this| {
-            let asked = this.running().into_iter().map(|number| this.etcdctl(number, words));
+        WAIT.until("common answer", || {
+            let asked =
+                self.cluster.running().into_iter().map(|number| self.etcdctl(number, words));
             let answers: Vec<String> = asked.collect::<Result<_, _>>()?;
-            if answers.iter().all(|answer| *answer == answers[0]) {
-                Ok(())
-            } else {
-                Err(format!("{words:?}: {answers:?}"))
-            }
+            let is_common = answers.iter().all(|answer| *answer == answers[0]);
+            ensure(is_common, || format!("{words:?}: {answers:?}"))
         })
     }
 
@@ -117,7 +115,7 @@ impl Cluster<'_> {
     fn same_permissions(&self, user: &str) -> Result<(), String> {
         let login = format!("{user}:p");
         let denied = |through: usize, words: &[&str]| {
-            let mut command = self.command(&self.endpoint(through));
+            let mut command = self.command(&self.cluster.endpoint(through));
             match finish(command.env("ETCDCTL_USER", &login).args(words)) {
                 Ok(_) => Ok(false),
                 Err(why) if why.contains("permission denied") => Ok(true),
@@ -125,11 +123,11 @@ impl Cluster<'_> {
             }
         };
         let expected = [(false, true), (false, false), (true, false), (true, true)];
-        for number in self.running() {
+        for number in self.cluster.running() {
             for (key, expected) in KEYS.into_iter().zip(expected) {
                 let got = (denied(number, &["get", key])?, denied(number, &["put", key, "v"])?);
                 if got != expected {
-                    let kind = self.nodes[number].kind.name();
+                    let kind = self.kinds[number].name();
                     return Err(format!(
                         "{kind}: {user} is denied reads and writes of {key}: {got:?}"
                     ));
@@ -141,10 +139,10 @@ impl Cluster<'_> {
 
     /// Checks that each member accepts the tokens of all members.
     fn shared_tokens(&self, user: &str) -> Result<(), String> {
-        for at in self.running() {
+        for at in self.cluster.running() {
             let token = self.token(at, user)?;
-            for through in self.running() {
-                self.eventually("entry", |this| this.get_with(through, &token))?;
+            for through in self.cluster.running() {
+                WAIT.until("entry", || self.get_with(through, &token))?;
             }
         }
         Ok(())
@@ -152,14 +150,14 @@ impl Cluster<'_> {
 
     fn token(&self, at: usize, user: &str) -> Result<String, String> {
         let login = format!("{{\"name\":\"{user}\",\"password\":\"p\"}}");
-        let port = self.nodes[at].member.client_port;
+        let port = self.cluster.member(at).client_port;
         let answer = http_post(port, "/v3/auth/authenticate", &login).map_err(|e| e.to_string())?;
         let token = answer.split_once("\"token\":").and_then(|(_, rest)| rest.split('"').nth(1));
         token.map(str::to_owned).ok_or(answer)
     }
 
     fn get_with(&self, through: usize, token: &str) -> Result<String, String> {
-        let mut command = self.command(&self.endpoint(through));
+        let mut command = self.command(&self.cluster.endpoint(through));
         finish(command.env_remove("ETCDCTL_USER").args(["--auth-jwt-token", token, "get", "a/1"]))
     }
 
@@ -168,10 +166,10 @@ impl Cluster<'_> {
             let user = format!("lost{number}");
             self.make_user(number, &user)?;
             let token = self.token(number, &user)?;
-            self.eventually("entry", |this| this.get_with(number, &token))?;
+            WAIT.until("entry", || self.get_with(number, &token))?;
             self.etcdctl(deleted_through, &["user", "delete", &user])?;
-            for through in self.running() {
-                self.eventually("refusal", |this| match this.get_with(through, &token) {
+            for through in self.cluster.running() {
+                WAIT.until("refusal", || match self.get_with(through, &token) {
                     Err(why) if why.contains("invalid auth token") => Ok(()),
                     other => Err(format!("member {through}: {other:?}")),
                 })?;
@@ -182,23 +180,15 @@ impl Cluster<'_> {
 
     /// Stops all members, and compares the users and roles in their databases.
     fn same_buckets(&mut self) -> Result<(), String> {
-        for number in self.running() {
-            self.take(number)?.stop()?;
+        for number in self.cluster.running() {
+            self.cluster.stop(number)?;
         }
         let rows = |number: usize| {
-            let path = self.nodes[number].member.dir.join("member/snap/db");
-            let failed = |err: bolt::Error| format!("{}: {err}", path.display());
-            let db = bolt::Db::open(OsDisk, &path, bolt::Options::default()).map_err(failed)?;
-            let tx = db.begin_read();
             let mut rows = Vec::new();
             for bucket in BUCKETS {
-                let Some(mut cursor) = tx.cursor(bucket).map_err(failed)? else { continue };
-                let mut next = cursor.first().map_err(failed)?;
-                while let Some(item) = next {
-                    let [bucket, key, value] =
-                        [bucket, item.key, item.value].map(<[u8]>::escape_ascii);
+                for (key, value) in database::rows(&self.cluster.member(number).dir, bucket)? {
+                    let [bucket, key, value] = [bucket, &key, &value].map(<[u8]>::escape_ascii);
                     rows.push(format!("{bucket} {key}={value}"));
-                    next = cursor.next().map_err(failed)?;
                 }
             }
             Ok::<_, String>(rows)
@@ -207,10 +197,10 @@ impl Cluster<'_> {
         if first.len() < 4 {
             return Err(format!("{} rows about users", first.len()));
         }
-        for number in 1..self.nodes.len() {
+        for number in 1..self.kinds.len() {
             let other = rows(number)?;
             if let Some((want, got)) = first.iter().zip(&other).find(|(want, got)| want != got) {
-                let [one, another] = [0, number].map(|number| self.nodes[number].kind.name());
+                let [one, another] = [0, number].map(|number| self.kinds[number].name());
                 return Err(format!("\n    {one}: {want}\n    {another}: {got}"));
             }
             if other.len() != first.len() {

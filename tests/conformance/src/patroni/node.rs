@@ -12,7 +12,7 @@ use harness::certificates::Certificates;
 use harness::process;
 use harness::server::{free_port, http_get, http_post};
 
-use super::{PATRONI, SCOPE, quick, until};
+use super::{PATRONI, SCOPE, WAIT, quick};
 
 /// Ways to run a command as a named user other than root. The first that works is used.
 const USERS: [&[&str]; 2] = [
@@ -180,7 +180,7 @@ postgresql:
     /// Waits until the node has a role, or Patroni has ended.
     pub(super) fn becomes(&mut self, path: &str) -> Result<(), String> {
         let ended = |child: &mut Child| child.try_wait().is_ok_and(|status| status.is_some());
-        until(&format!("{}: {path}", self.name), || {
+        WAIT.until(&format!("{}: {path}", self.name), || {
             self.is(path) || self.patroni.as_mut().is_none_or(ended)
         })?;
         if self.is(path) { Ok(()) } else { Err(format!("{}: Patroni has ended", self.name)) }
@@ -239,12 +239,14 @@ postgresql:
     pub(super) fn stop(&mut self) -> Result<(), String> {
         let Some(mut child) = self.patroni.take() else { return Ok(()) };
         process::signal(&child, "-TERM")?;
-        let ended = until(&format!("{}: the end", self.name), || {
+        let ended = WAIT.until(&format!("{}: the end", self.name), || {
             child.try_wait().is_ok_and(|status| status.is_some())
         });
         self.patroni = Some(child);
         ended?;
-        until(&format!("{}: the end of all", self.name), || processes_in(&self.folder).is_empty())
+        WAIT.until(&format!("{}: the end of all", self.name), || {
+            processes_in(&self.folder).is_empty()
+        })
     }
 
     pub(super) fn log_tail(&self) -> String {

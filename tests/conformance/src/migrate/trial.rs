@@ -3,73 +3,42 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use harness::process::{self, KillOnDrop, Output};
-use harness::server::{Member, Server, free_port, http_get, initial_cluster};
-use harness::wait_for;
+use harness::server::{Member, free_port, http_get};
+use harness::{Cluster, Wait};
 use serde_json::Value;
 
 use crate::Setup;
+use crate::story::{Cases, Kind, ensure};
 
 /// The time limit of each command, and of everything that takes a while.
 pub(super) const PATIENCE: Duration = Duration::from_secs(180);
-const PAUSE: Duration = Duration::from_millis(50);
+pub(super) const WAIT: Wait = Wait::new(PATIENCE);
 /// The flags of a shadow that compares three times.
 pub(super) const SHORT: [&str; 2] = ["--duration=1s", "--interval=500ms"];
 pub(super) const ALLOW: &str = "--allow-unsafe-release";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// Release 3.5.1, which is not safe beside ours.
-    Etcd351,
-    Etcd35,
-    Etcd36,
-    Etcd37,
-    Ours,
-}
-
-impl Kind {
-    /// The version of a cluster of such members.
-    pub(super) fn version(self) -> &'static str {
-        match self {
-            Self::Etcd351 | Self::Etcd35 => "3.5",
-            Self::Etcd36 => "3.6",
-            Self::Etcd37 | Self::Ours => "3.7",
-        }
-    }
-}
-
-pub(super) struct Node {
-    pub(super) member: Member,
-    /// `None` while the member is down.
-    pub(super) server: Option<Server>,
-}
-
-pub(super) struct Cluster<'a> {
+/// The cluster of one story, and its cases.
+pub(super) struct Trial<'a> {
     pub(super) setup: &'a Setup<'a>,
     etcdctl: &'a Path,
-    etcd35: &'a Path,
+    pub(super) cluster: Cluster,
     pub(super) folder: PathBuf,
-    name: &'static str,
     /// The server of the founders.
     pub(super) kind: Kind,
     /// Whether the doctor, the shadow and the plan always get [`ALLOW`].
     pub(super) allows_unsafe_release: bool,
-    /// Flags for all members.
-    pub(super) flags: Vec<String>,
     /// Variables for all clients.
     pub(super) variables: Vec<(&'static str, PathBuf)>,
-    pub(super) nodes: Vec<Node>,
-    begun: Instant,
-    cases: Vec<(String, Result<(), String>)>,
+    pub(super) cases: Cases,
 }
 
-impl<'a> Cluster<'a> {
+impl<'a> Trial<'a> {
     pub(super) fn new(
         setup: &'a Setup<'a>,
         etcdctl: &'a Path,
-        etcd35: &'a Path,
         folder: PathBuf,
         name: &'static str,
         kind: Kind,
@@ -77,36 +46,23 @@ impl<'a> Cluster<'a> {
         Self {
             setup,
             etcdctl,
-            etcd35,
+            cluster: Cluster::new(&kind.binary(setup), [], PATIENCE),
             folder,
-            name,
             kind,
             allows_unsafe_release: kind == Kind::Etcd351,
-            flags: Vec::new(),
             variables: Vec::new(),
-            nodes: Vec::new(),
-            begun: Instant::now(),
-            cases: Vec::new(),
+            cases: Cases::new(setup.part, name),
         }
     }
 
     pub(super) fn case(&mut self, name: &str, result: Result<(), String>) {
-        let verdict = if result.is_ok() { "ok" } else { "FAIL" };
-        let seconds = self.begun.elapsed().as_secs_f64();
-        eprintln!("migrate: {} {seconds:5.1} s {verdict} {name}", self.name);
-        self.cases.push((format!("{}: {name}", self.name), result));
-    }
-
-    pub(super) fn into_cases(self) -> Vec<(String, Result<(), String>)> {
-        self.cases
+        self.cases.add(name, result);
     }
 
     /// Gives a further member its name and its ports.
     pub(super) fn add_node(&mut self, name: &str) -> &mut Member {
-        let member = Member::named(name, self.folder.join(name));
-        let number = self.nodes.len();
-        self.nodes.push(Node { member, server: None });
-        &mut self.nodes[number].member
+        let number = self.cluster.add(Member::named(name, self.folder.join(name)));
+        &mut self.cluster.nodes[number].member
     }
 
     /// Starts a new cluster with the members n1, n2 and so on.
@@ -119,68 +75,38 @@ impl<'a> Cluster<'a> {
 
     /// Starts all members with the founders' server.
     pub(super) fn start_all(&mut self) -> Result<(), String> {
-        let numbers = 0..self.nodes.len();
-        numbers.clone().try_for_each(|number| self.launch(number, self.kind, &[]))?;
-        numbers.into_iter().try_for_each(|number| self.wait_healthy(number))?;
-        eventually("cluster version", || self.has_version(self.kind.version()))
+        for node in &mut self.cluster.nodes {
+            node.binary = self.kind.binary(self.setup);
+        }
+        self.cluster.start_all()?;
+        WAIT.until("cluster version", || self.has_version(self.kind.version()))
     }
 
-    pub(super) fn launch(
-        &mut self,
-        number: usize,
-        kind: Kind,
-        extra: &[&str],
-    ) -> Result<(), String> {
-        let tools = self.setup.tools;
-        let binary = match kind {
-            Kind::Etcd351 => tools.bin35("etcd"),
-            Kind::Etcd35 => self.etcd35.to_owned(),
-            Kind::Etcd36 => tools.bin("etcd36"),
-            Kind::Etcd37 => tools.bin("etcd"),
-            Kind::Ours => self.setup.ours.to_owned(),
-        };
-        let list = initial_cluster(self.nodes.iter().map(|node| &node.member));
-        let mut flags = vec!["--initial-cluster", &list];
-        flags.extend(self.flags.iter().map(String::as_str));
-        flags.extend(extra);
-        let node = &mut self.nodes[number];
-        node.server = Some(Server::launch(&binary, &node.member, &flags)?);
-        Ok(())
+    pub(super) fn launch(&mut self, at: usize, kind: Kind, extra: &[&str]) -> Result<(), String> {
+        self.cluster.nodes[at].binary = kind.binary(self.setup);
+        self.cluster.launch(at, extra).map(drop)
     }
 
-    pub(super) fn wait_healthy(&mut self, number: usize) -> Result<(), String> {
-        let Node { member, server } = &mut self.nodes[number];
-        let healthy = server.as_mut().ok_or("it is down")?.wait_healthy(PATIENCE);
-        healthy.map_err(|why| format!("{}: {why}", member.name))
+    pub(super) fn start(&mut self, at: usize, kind: Kind, extra: &[&str]) -> Result<(), String> {
+        self.launch(at, kind, extra)?;
+        self.cluster.wait_healthy(at)
     }
 
-    pub(super) fn start(
-        &mut self,
-        number: usize,
-        kind: Kind,
-        extra: &[&str],
-    ) -> Result<(), String> {
-        self.launch(number, kind, extra)?;
-        self.wait_healthy(number)
-    }
-
-    pub(super) fn take(&mut self, number: usize) -> Result<Server, String> {
-        self.nodes[number].server.take().ok_or_else(|| format!("member {number} is down"))
-    }
-
-    pub(super) fn stop(&mut self, number: usize) -> Result<(), String> {
-        self.take(number)?.stop()
+    /// Stops a member, and starts it with this server.
+    pub(super) fn replace(&mut self, at: usize, kind: Kind, extra: &[&str]) -> Result<(), String> {
+        self.cluster.stop(at)?;
+        self.start(at, kind, extra)
     }
 
     pub(super) fn number(&self, name: &str) -> Result<usize, String> {
-        let found = self.nodes.iter().position(|node| node.member.name == name);
+        let found = self.cluster.nodes.iter().position(|node| node.member.name == name);
         found.ok_or_else(|| format!("no member {name}"))
     }
 
     /// Whether all running members report this cluster version.
     pub(super) fn has_version(&self, version: &str) -> Result<(), String> {
         let wanted = format!("etcd_cluster_version{{cluster_version=\"{version}\"}} 1");
-        for server in self.nodes.iter().filter_map(|node| node.server.as_ref()) {
+        for server in self.cluster.servers() {
             let page = http_get(server.member.health_port, "/metrics").unwrap_or_default();
             if !page.contains(&wanted) {
                 let lines = page.lines().filter(|line| line.starts_with("etcd_cluster_version"));
@@ -192,11 +118,7 @@ impl<'a> Cluster<'a> {
 
     /// The client URLs of the running members.
     pub(super) fn endpoints(&self) -> String {
-        let running = self.nodes.iter().filter(|node| node.server.is_some());
-        let url = |Node { member, .. }: &Node| {
-            format!("{}://{}", member.client_scheme, member.endpoint())
-        };
-        running.map(url).collect::<Vec<_>>().join(",")
+        self.cluster.servers().map(|it| it.member.client_url()).collect::<Vec<_>>().join(",")
     }
 
     /// Our `etcdctl` for the running members, in the cluster's folder.
@@ -229,7 +151,7 @@ impl<'a> Cluster<'a> {
 
     /// The members, one on each line.
     pub(super) fn members(&self) -> Result<String, String> {
-        let list = eventually("list of members", || self.succeed(&["member", "list"]))?;
+        let list = WAIT.until("list of members", || self.succeed(&["member", "list"]))?;
         let mut lines: Vec<&str> = list.lines().collect();
         lines.sort_unstable();
         Ok(lines.join("\n"))
@@ -256,7 +178,7 @@ impl<'a> Cluster<'a> {
 
     /// A shadow on a free port.
     pub(super) fn shadow(&self, args: &[&str]) -> Command {
-        let scheme = self.nodes[0].member.peer_scheme;
+        let scheme = self.cluster.member(0).peer_scheme;
         let url = format!("--peer-url={scheme}://127.0.0.1:{}", free_port());
         let mut command = self.command(&["migrate", "shadow", &url]);
         // It finds the server beside etcdctl, unless the tests were given one in another place.
@@ -275,7 +197,8 @@ impl<'a> Cluster<'a> {
     pub(super) fn shadow_agrees(&self, args: &[&str]) -> Result<(), String> {
         let members = self.members()?;
         let output = self.run_shadow(&[&["--write-out=json"], &SHORT[..], args].concat())?;
-        let names: Vec<&str> = self.nodes.iter().map(|node| node.member.name.as_str()).collect();
+        let names: Vec<&str> =
+            self.cluster.nodes.iter().map(|node| node.member.name.as_str()).collect();
         expect(&output, 0, &[&format!("the same hash as {}", names.join(", "))])?;
         let report: Value = serde_json::from_slice(&output.stdout).map_err(|e| e.to_string())?;
         let usages = report["members"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -296,7 +219,7 @@ impl<'a> Cluster<'a> {
         let path = self.folder.join("shadow.out");
         let file = File::create(&path).map_err(|e| e.to_string())?;
         let mut command = self.shadow(&["--duration=0", "--interval=300ms"]);
-        command.args(self.flags.iter().filter(|flag| flag.starts_with("--max-learners=")));
+        command.args(self.cluster.flags.iter().filter(|flag| flag.starts_with("--max-learners=")));
         command.stdin(Stdio::null()).stdout(file.try_clone().map_err(|e| e.to_string())?);
         let child = command.stderr(file).spawn().map_err(|e| e.to_string())?;
         let shadow = Shadow { child: KillOnDrop(child), path };
@@ -320,7 +243,7 @@ impl Shadow {
     pub(super) fn wait_for_comparisons(&self, more: usize) -> Result<(), String> {
         let count = || self.text().matches("the same hash as").count();
         let wanted = count() + more;
-        eventually("comparison", || ensure(count() >= wanted, || self.text()))
+        WAIT.until("comparison", || ensure(count() >= wanted, || self.text()))
     }
 
     /// The process id of its server.
@@ -336,8 +259,8 @@ impl Shadow {
     }
 
     pub(super) fn wait(mut self) -> Result<Output, String> {
-        let ended = wait_for(PATIENCE, PAUSE, || self.child.0.try_wait().ok().flatten());
-        let code = ended.ok_or_else(|| format!("it goes on: {}", self.text()))?.code();
+        let ended = WAIT.until("its end", || self.child.0.try_wait().ok().flatten());
+        let code = ended.map_err(|why| format!("{why}: {}", self.text()))?.code();
         Ok(Output { stdout: self.text().into(), stderr: Vec::new(), code: code.unwrap_or(-1) })
     }
 }
@@ -348,18 +271,4 @@ pub(super) fn expect(output: &Output, code: i32, texts: &[&str]) -> Result<(), S
     ensure(output.code == code && texts.iter().all(|text| all.contains(text)), || {
         format!("expected exit {code} and {texts:?}, got exit {}:\n{all}", output.code)
     })
-}
-
-pub(super) fn ensure(is_true: bool, why: impl FnOnce() -> String) -> Result<(), String> {
-    if is_true { Ok(()) } else { Err(why()) }
-}
-
-/// Calls `look` until it succeeds. At the end of the time limit, the error contains the last reason.
-pub(super) fn eventually<T>(
-    what: &str,
-    mut look: impl FnMut() -> Result<T, String>,
-) -> Result<T, String> {
-    let mut last = String::new();
-    let found = wait_for(PATIENCE, PAUSE, || look().map_err(|why| last = why).ok());
-    found.ok_or_else(|| format!("no {what}: {last}"))
 }

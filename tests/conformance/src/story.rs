@@ -1,0 +1,113 @@
+//! What the stories of `mixed` and `migrate` share: the kinds of servers, the cases of a story, and writers.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Instant;
+
+use harness::Wait;
+use harness::process::KillOnDrop;
+
+use crate::Setup;
+
+/// The release of [`Kind::Etcd35`].
+pub(crate) const RELEASE_35: &str = "3.5.37";
+
+/// The server that runs a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// Release 3.5.1, which is not safe beside ours.
+    Etcd351,
+    Etcd35,
+    Etcd36,
+    Etcd37,
+    Ours,
+}
+
+impl Kind {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Etcd351 => "3.5.1",
+            Self::Etcd35 => RELEASE_35,
+            Self::Etcd36 => "3.6",
+            Self::Etcd37 => "3.7.5",
+            Self::Ours => "ours",
+        }
+    }
+
+    /// The version of a cluster of such members.
+    pub(crate) fn version(self) -> &'static str {
+        match self {
+            Self::Etcd351 | Self::Etcd35 => "3.5",
+            Self::Etcd36 => "3.6",
+            Self::Etcd37 | Self::Ours => "3.7",
+        }
+    }
+
+    /// The path of the server. The part must have built those of 3.5 and 3.6.
+    pub(crate) fn binary(self, setup: &Setup<'_>) -> PathBuf {
+        match self {
+            Self::Etcd351 => setup.tools.bin35("etcd"),
+            Self::Etcd35 => setup.tools.bin(&format!("etcd-{RELEASE_35}")),
+            Self::Etcd36 => setup.tools.bin("etcd36"),
+            Self::Etcd37 => setup.tools.bin("etcd"),
+            Self::Ours => setup.ours.to_owned(),
+        }
+    }
+}
+
+/// The cases of one story, which runs beside others.
+pub(crate) struct Cases {
+    part: &'static str,
+    story: &'static str,
+    begun: Instant,
+    pub(crate) results: Vec<(String, Result<(), String>)>,
+}
+
+impl Cases {
+    pub(crate) fn new(part: &'static str, story: &'static str) -> Self {
+        Self { part, story, begun: Instant::now(), results: Vec::new() }
+    }
+
+    /// Records a case, and prints it as progress.
+    pub(crate) fn add(&mut self, name: &str, result: Result<(), String>) {
+        let verdict = if result.is_ok() { "ok" } else { "FAIL" };
+        let seconds = self.begun.elapsed().as_secs_f64();
+        eprintln!("{}: {} {seconds:5.1} s {verdict} {name}", self.part, self.story);
+        self.results.push((format!("{}: {name}", self.story), result));
+    }
+}
+
+/// A program that writes until it is dropped, and records what was acknowledged.
+pub(crate) struct Writers {
+    _child: KillOnDrop,
+    record: PathBuf,
+    step: usize,
+    wait: Wait,
+}
+
+impl Writers {
+    /// Starts a command `writer load`. [`Writers::wait_for_more`] waits for `step` writes.
+    pub(crate) fn start(
+        load: &mut Command,
+        record: &Path,
+        step: usize,
+        wait: Wait,
+    ) -> Result<Self, String> {
+        load.args(["-persist", "-record"]).arg(record);
+        load.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let child = load.spawn().map_err(|e| format!("writer: {e}"))?;
+        Ok(Self { _child: KillOnDrop(child), record: record.to_owned(), step, wait })
+    }
+
+    pub(crate) fn wait_for_more(&self) -> Result<(), String> {
+        let count = || fs::read_to_string(&self.record).map_or(0, |it| it.matches('\n').count());
+        let wanted = count() + self.step;
+        self.wait
+            .until("writes", || ensure(count() >= wanted, || format!("{} of {wanted}", count())))
+    }
+}
+
+pub(crate) fn ensure(is_true: bool, why: impl FnOnce() -> String) -> Result<(), String> {
+    if is_true { Ok(()) } else { Err(why()) }
+}
