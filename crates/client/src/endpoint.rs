@@ -82,6 +82,7 @@ impl Target {
     }
 
     /// The name that the server's certificate must be valid for: the authority up to its last colon.
+    #[cfg(any(feature = "tls", test))]
     pub(crate) fn host(&self) -> &str {
         let authority = self.authority();
         authority.rsplit_once(':').map_or(authority, |(host, _)| host)

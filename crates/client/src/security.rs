@@ -160,6 +160,7 @@ impl Security {
         self.cached(&self.http, HTTP_PROTOCOLS, scheme)
     }
 
+    #[cfg_attr(not(feature = "tls"), expect(unreachable_code, reason = "there is no connector"))]
     fn cached(
         &self,
         cache: &OnceLock<Connector>,
