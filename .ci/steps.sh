@@ -12,7 +12,7 @@ readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # The default run has no time for an optimised build. Its samples of the long suites use the programs that the tests have built.
 readonly DEFAULT=("${CHECKS[@]}" build tests raft-scripts peers manual chart-sample conformance-sample cases-sample suite-sample faults-sample)
 readonly ALL=(
-    "${CHECKS[@]}" clippy-plain oldest-rust build tests tests-threads raft-scripts peers manual
+    "${CHECKS[@]}" clippy-plain oldest-rust build tests tests-threads client-features raft-scripts peers manual
     release chart cost dist conformance cases suite faults robustness
     sim sim-heal sim-mistakes sim-twice sim-found sim-quiet crash semver
 )
@@ -175,6 +175,16 @@ step_tests_threads() {
     ETCD_FRONT_DOOR_THREADS=32 cargo test --workspace --locked --no-fail-fast --test member
 }
 
+step client-features 20m 'the client without TLS, without the resolver, and without both' --totals "$TEST_TOTALS"
+step_client_features() {
+    local feature
+    for feature in tls resolver; do
+        cargo clippy --locked --package client --no-default-features --features "$feature" -- -D warnings
+    done
+    cargo clippy --locked --package plain-client --all-targets --features alone -- -D warnings
+    cargo test --locked --package plain-client --features alone
+}
+
 step quick-tests 30m 'the tests that start no servers' --totals "$TEST_TOTALS"
 step_quick_tests() {
     cargo test --workspace --locked --no-fail-fast --exclude={etcd,client,proxy,raftexample,released,ui}
@@ -277,7 +287,7 @@ step_cases() {
 }
 
 step suite 55m "etcd's own tests" --needs 'build release' --totals 'suite: '
-step_suite() { "$debug/suite" --all; }
+step_suite() { "$debug/suite"; }
 
 step faults 10m 'kills, cut links and failing disks' --needs 'build release' --totals 'faults: '
 step_faults() {

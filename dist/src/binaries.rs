@@ -113,9 +113,7 @@ fn require_toolchain(arch: Arch) -> Result {
     if std::env::var_os(&variable).is_none() {
         find(&format!("{}-linux-musl-gcc", arch.rust), &format!("musl-dev:{}", arch.name))
             .map_err(|why| {
-                format!(
-                    "{why}, or name a C compiler in {variable}; see docs/getting-started/install.md"
-                )
+                format!("{why}, or name a C compiler in {variable}; see docs/internals/release.md")
             })?;
     }
     Ok(())

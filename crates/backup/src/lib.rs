@@ -1,5 +1,5 @@
 //! Point-in-time backups: follows a cluster as a client, keeps every revision with its time, and rebuilds the database
-//! at any of them. `etcdutl backup` is the command line, and `docs/tasks/backup.md` describes the format.
+//! at any of them. `etcdutl backup` is the command line, and `docs/internals/backup.md` describes the format.
 //!
 //! A [`Store`] holds *timelines*. A [`Timeline`] is an unbroken run of revisions of one cluster. It consists of *bases*,
 //! which are snapshots, and *segments*, which hold consecutive revisions. [`follow()`] writes them. A reader loads the

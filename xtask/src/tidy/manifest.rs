@@ -16,7 +16,8 @@ const RANKS: &[&[&str]] = &[
     &["doctor", "proxy", "rpc"],
     &["backup", "server", "ui"],
     &["benchmark", "etcd", "etcdctl", "etcdutl", "raftexample"],
-    &["harness", "testkit"],
+    &["testkit"],
+    &["harness"],
     &[
         "bench",
         "cases",
@@ -28,6 +29,7 @@ const RANKS: &[&[&str]] = &[
         "kube",
         "manual",
         "peers",
+        "plain-client",
         "raft-scripts",
         "released",
         "robustness",
