@@ -115,7 +115,8 @@ fn measure(
     work: &Path,
     round: usize,
 ) -> Result<Vec<f64>, Box<dyn Error>> {
-    let (mut servers, mut clients) = (Vec::new(), Vec::new());
+    let mut servers = Vec::new();
+    let mut clients = Vec::new();
     for turn in 0..flags.len() {
         let member = Member::new(work.join(format!("activity-{turn}")));
         servers.push(Server::start(&ours.binary, &member, flags[(turn + round) % flags.len()])?);

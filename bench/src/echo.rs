@@ -60,7 +60,8 @@ impl Server {
 
 /// Measures all loads, and returns the table.
 pub(super) fn run(tools: &Tools, quick: bool, outcome: &mut Outcome) -> Result<String, String> {
-    let (tonic, ours) = (tonic()?, ours()?);
+    let tonic = tonic()?;
+    let ours = ours()?;
     let servers = [
         Server::start("tonic", &tonic, None)?,
         Server::start("ours", &ours, None)?,
@@ -76,7 +77,8 @@ pub(super) fn run(tools: &Tools, quick: bool, outcome: &mut Outcome) -> Result<S
         let [Some(tonic), Some(ours), ..] = best[..] else { continue };
         let part = ours / tonic;
         let handed_over = best.get(2).copied().flatten().map_or_else(|| "-".to_owned(), digits);
-        let (tonic, ours) = (digits(tonic), digits(ours));
+        let tonic = digits(tonic);
+        let ours = digits(ours);
         let title = load.title;
         text.push_str(&format!("| {title} | {tonic} | {ours} | {part:.2} | {handed_over} |\n"));
         let result = if part <= PART_MAX { Ok(()) } else { Err(format!("{part:.2}")) };

@@ -51,7 +51,8 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
     }
     let ballast =
         Ballast { keys: setup.large_bytes / VALUE_BYTES as u64 * 4 / 5, values: Values::new(2) };
-    let (begun, memory) = (Instant::now(), Sampler::start(cluster.pids()));
+    let begun = Instant::now();
+    let memory = Sampler::start(cluster.pids());
     block_on(async { ballast.write(&cluster.connect(0).await?).await })?;
     let mut figures = vec![figure("filling: time", "s", begun.elapsed().as_secs_f64())];
     figures.extend(memory.finish("filling")?);
@@ -128,7 +129,9 @@ impl Ballast {
 async fn download(client: &Client) -> Result<Vec<Figure>> {
     let begun = Instant::now();
     let mut parts = client.snapshot().await?;
-    let (mut hash, mut last, mut bytes) = (Sha256::new(), Default::default(), 0);
+    let mut hash = Sha256::new();
+    let mut last = Default::default();
+    let mut bytes = 0;
     while let Some(part) = parts.next().await? {
         bytes += part.len();
         hash.update(std::mem::replace(&mut last, part));

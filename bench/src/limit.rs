@@ -71,8 +71,10 @@ impl Table {
         };
         let [limit, of_limit] =
             limit.map(|limit| [digits(limit), format!("{:.1}", ours / limit)]).unwrap_or_default();
-        let (of_etcd, met) = (digits(ours / etcd), if is_met { "yes" } else { "no" });
-        let (etcd, ours) = (digits(etcd), digits(ours));
+        let of_etcd = digits(ours / etcd);
+        let met = if is_met { "yes" } else { "no" };
+        let etcd = digits(etcd);
+        let ours = digits(ours);
         let _ = writeln!(
             self.0,
             "| {what} | {etcd} | {ours} | {limit} | {of_etcd} | {of_limit} | {text} | {met} | {etcd_spread} | {our_spread} |"
@@ -132,7 +134,8 @@ impl Run<'_> {
                 let servers = Vec::from_iter(clusters[side].servers());
                 drive(self.tools, &servers, load, "", self.setup.quick)
             };
-            let (etcd, limit) = (drive(0)?, limit()?);
+            let etcd = drive(0)?;
+            let limit = limit()?;
             Ok(([etcd, drive(1)?], limit))
         };
         let rounds = (1..=count).map(round).collect::<Result<_, String>>();

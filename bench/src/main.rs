@@ -472,7 +472,8 @@ impl Comparison<'_> {
     fn measure_keys(&mut self) -> Result<(), String> {
         let Self { tools, sides, work, quick, rows, .. } = self;
         let keys = if *quick { 100_000 } else { 1_000_000 };
-        let (mut memory, mut restart) = (Vec::new(), Vec::new());
+        let mut memory = Vec::new();
+        let mut restart = Vec::new();
         for side in &*sides {
             let filled = filled::Filled::start(tools, side, work, keys)?;
             thread::sleep(Duration::from_secs(1));
@@ -603,7 +604,8 @@ fn print_table(rows: &[Row]) {
     );
     for row in rows {
         let what = format!("{} [{}]", row.what, row.unit);
-        let (etcd, ours) = (cell(row.etcd, row.unit), cell(row.ours, row.unit));
+        let etcd = cell(row.etcd, row.unit);
+        let ours = cell(row.ours, row.unit);
         let [of_etcd, of_ours] = spread(row);
         print(&what, [&etcd, &ours, &ratio(row)], [&of_etcd, &of_ours]);
     }
@@ -620,9 +622,11 @@ fn markdown(rows: &[Row], quick: bool) -> String {
     let _ = writeln!(text, "| | unit | etcd 3.7.5 | ours | ours/etcd |{}", more(SPREAD_TITLES));
     let _ = writeln!(text, "|---|---|---:|---:|---:|{}", more(["---:"; 2]));
     for row in rows {
-        let (etcd, ours) = (cell(row.etcd, row.unit), cell(row.ours, row.unit));
+        let etcd = cell(row.etcd, row.unit);
+        let ours = cell(row.ours, row.unit);
         let [of_etcd, of_ours] = spread(row);
-        let (ratio, more) = (ratio(row), more([&of_etcd, &of_ours]));
+        let ratio = ratio(row);
+        let more = more([&of_etcd, &of_ours]);
         let _ = writeln!(text, "| {} | {} | {etcd} | {ours} | {ratio} |{more}", row.what, row.unit);
     }
     text

@@ -75,7 +75,8 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
     let memory = memory.finish("overload")?;
     thread::sleep(RECOVERY.saturating_sub(ended.elapsed()));
     let waited = ended.elapsed();
-    let (during, after) = (Summary::of(&writes), without_load(&cluster)?);
+    let during = Summary::of(&writes);
+    let after = without_load(&cluster)?;
     let elections = block_on(cluster.term())? - term;
 
     let mut judge = |name: &str, value: f64, max: f64| {
@@ -175,7 +176,8 @@ async fn flood(clients: Vec<Client>, rate: f64, duration: Duration) -> Result<Fl
         spawn_local(check_health(client.clone(), Rc::clone(&checks)));
     }
     let jobs = (0..).map(move |number| (Duration::from_secs_f64(number as f64 / rate), number));
-    let (begun, ended) = (Instant::now(), Cell::new(None));
+    let begun = Instant::now();
+    let ended = Cell::new(None);
     let start = |_, number| {
         ended.set(Some((Instant::now(), begun.elapsed())));
         heavy(&clients, number)

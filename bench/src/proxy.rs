@@ -28,11 +28,14 @@ pub(crate) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
         put.args(["put", "bench", &"v".repeat(256)]),
         Duration::from_secs(10),
     )?;
-    let (etcd, ours) = (Proxy::start(etcd, &member)?, Proxy::start(ours, &member)?);
+    let etcd = Proxy::start(etcd, &member)?;
+    let ours = Proxy::start(ours, &member)?;
     for load in LOADS {
         eprintln!("bench: {} through both proxies", load.title);
-        let (etcd, ours) = (etcd.cpu_us(tools, load, *quick)?, ours.cpu_us(tools, load, *quick)?);
-        let (what, part) = (format!("{}: proxy CPU each", load.title), ours / etcd);
+        let etcd = etcd.cpu_us(tools, load, *quick)?;
+        let ours = ours.cpu_us(tools, load, *quick)?;
+        let what = format!("{}: proxy CPU each", load.title);
+        let part = ours / etcd;
         let result = if part <= CPU_MAX { Ok(()) } else { Err(format!("{part:.2}")) };
         outcome.case(&format!("{what} is at most a third of etcd's"), result);
         rows.push(Row::new(what, "us", etcd, ours));
@@ -62,7 +65,8 @@ impl Proxy {
 
     /// Runs a load, and returns the proxy's CPU time for each operation.
     fn cpu_us(&self, tools: &Tools, load: &Load, quick: bool) -> Result<f64, String> {
-        let (pid, size) = (self.process.0.id(), load.size(quick));
+        let pid = self.process.0.id();
+        let size = load.size(quick);
         let before = cpu_seconds(pid)?;
         read_report(&benchmark(tools, &self.address, &load.args(size))?)?;
         Ok((cpu_seconds(pid)? - before) * 1e6 / (size * load.weight) as f64)

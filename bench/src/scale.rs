@@ -76,13 +76,14 @@ pub(crate) fn run(
         let both = |data: Data| {
             measure_both(sides, folder, data, measure).map_err(|err| format!("{data}: {err}"))
         };
-        let (small, large) = (both(smaller)?, both(larger)?);
+        let small = both(smaller)?;
+        let large = both(larger)?;
         let [from, to] = [&small, &large].map(|it| digits(it.file_bytes as f64 / 1e9));
         let _ =
             writeln!(table, "| **{smaller} ({from} GB) against {larger} ({to} GB)** | | | | | | |");
         for (at, (quantity, _)) in small.ours.iter().enumerate() {
-            let (etcd, ours) =
-                ([small.etcd[at].1, large.etcd[at].1], [small.ours[at].1, large.ours[at].1]);
+            let etcd = [small.etcd[at].1, large.etcd[at].1];
+            let ours = [small.ours[at].1, large.ours[at].1];
             let cells = [etcd[0], etcd[1], ours[0], ours[1], ours[1] / ours[0], ours[1] / etcd[1]];
             let _ = writeln!(table, "| {} | {} |", quantity.name, cells.map(digits).join(" | "));
             outcome.case(&format!("{larger}: {}", quantity.name), quantity.judge(etcd, ours));
@@ -139,14 +140,16 @@ fn measure_all(subject: &Subject<'_>) -> Result<Figures> {
 fn measure_restarts(subject: &Subject<'_>) -> Result<Figures> {
     // A long value costs a page fault of its own, however long it is.
     let bounded = |quantity| Quantity { growth_max: 2.0, ..quantity };
-    let (cold, (_, warm)) = (subject.cold_restart()?, subject.restart()?);
+    let cold = subject.cold_restart()?;
+    let (_, warm) = subject.restart()?;
     Ok(vec![(bounded(RESTART), warm.seconds), (bounded(COLD_RESTART), cold.seconds)])
 }
 
 impl Quantity {
     /// Checks the figures for the smaller and the larger database.
     fn judge(&self, etcd: [f64; 2], ours: [f64; 2]) -> std::result::Result<(), String> {
-        let (growth, share) = (ours[1] / ours[0], f64::max(ours[0] / etcd[0], ours[1] / etcd[1]));
+        let growth = ours[1] / ours[0];
+        let share = f64::max(ours[0] / etcd[0], ours[1] / etcd[1]);
         if growth > self.growth_max {
             return Err(format!("grows {growth:.1} times; the bound is {}", self.growth_max));
         }

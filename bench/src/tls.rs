@@ -121,7 +121,8 @@ impl Secured<'_> {
         runtime.block_on(async {
             let mut callers = JoinSet::new();
             for _ in 0..CALLERS {
-                let (connector, address) = (connector.clone(), address.clone());
+                let connector = connector.clone();
+                let address = address.clone();
                 callers.spawn(async move {
                     for _ in 0..count / CALLERS {
                         let socket = TcpStream::connect(&address).await?;
@@ -165,7 +166,8 @@ impl Secured<'_> {
         let total = if quick { RANGE.quick } else { 3 * RANGE.full };
         // The difference leaves out the cost of connecting and logging in.
         let cost = |user: &str| Ok::<_, String>(spend(user, total)? - spend(user, total / 100)?);
-        let (mut without, mut with) = (f64::MAX, f64::MAX);
+        let mut without = f64::MAX;
+        let mut with = f64::MAX;
         for round in 1..=rounds {
             eprintln!("bench: permission checks, round {round} of {rounds}");
             without = without.min(cost("")?);

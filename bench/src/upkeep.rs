@@ -53,8 +53,10 @@ pub(crate) fn run(_: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<Str
         rounds,
         duration_min: Duration::from_secs(10),
     });
-    let (etcd, ours) = (measure(etcd, folder, &etcd_size)?, measure(ours, folder, &our_size)?);
-    let (etcd_idle, our_idle) = (etcd[0].put_tail(), ours[0].put_tail());
+    let etcd = measure(etcd, folder, &etcd_size)?;
+    let ours = measure(ours, folder, &our_size)?;
+    let etcd_idle = etcd[0].put_tail();
+    let our_idle = ours[0].put_tail();
     let mut table = String::from(
         "| ms | | put p50 | p99 | p99.9 | max | read p50 | p99 | p99.9 | max | put p99.9 / idle | work, s |\n\
          |---|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n",
@@ -63,7 +65,8 @@ pub(crate) fn run(_: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<Str
         for (head, figures, idle) in [(name, etcd, etcd_idle), ("", ours, our_idle)] {
             let side = if head.is_empty() { "ours" } else { "etcd" };
             let took = if work == Work::Idle { "-".to_owned() } else { digits(figures.seconds) };
-            let (cells, rise) = (figures.cells(), figures.put_tail() / idle);
+            let cells = figures.cells();
+            let rise = figures.put_tail() / idle;
             let _ = writeln!(table, "| {head} | {side} | {cells} | {rise:.2} | {took} |");
         }
         if work == Work::Idle {
@@ -98,7 +101,8 @@ fn measure(side: &Side, folder: &Path, size: &Size) -> Result<Vec<Figures>, Stri
             let mut seconds = 0.0;
             let mut latencies = probe::during(&member.endpoint(), size.keys, || {
                 work::yield_to_others()?;
-                let (begun, mut times) = (Instant::now(), 0);
+                let begun = Instant::now();
+                let mut times = 0;
                 while times == 0 || work.is_repeatable() && begun.elapsed() < size.duration_min {
                     runtime.block_on(target.perform(&client, work)).map_err(failed)?;
                     times += 1;

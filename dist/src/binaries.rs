@@ -158,7 +158,8 @@ fn strip(release: &Release, built: &Path) -> Result<Binaries> {
     let folder = files::empty_folder(release.out.join(format!("linux-{}", arch.name)))?;
     let debug = release.scratch(&format!("debug-{}", arch.name))?;
     for name in PROGRAMS {
-        let (whole, symbols) = (built.join(name), debug.join(format!("{name}.debug")));
+        let whole = built.join(name);
+        let symbols = debug.join(format!("{name}.debug"));
         run(objcopy()?.arg("--only-keep-debug").args([&whole, &symbols]))?;
         let mut strip = objcopy()?;
         run(strip.args(["--strip-all", "--add-gnu-debuglink"]).args([

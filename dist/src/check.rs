@@ -42,7 +42,8 @@ fn check_binaries(
     binaries: &Binaries,
     outcome: &mut Outcome,
 ) {
-    let (arch, is_native) = (binaries.arch.name, binaries.arch.is_native());
+    let arch = binaries.arch.name;
+    let is_native = binaries.arch.is_native();
     if options.has(Part::Archive) {
         case(outcome, &format!("the archive for {arch}"), |_| archive::content(release, binaries));
     }

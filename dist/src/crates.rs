@@ -13,7 +13,8 @@ pub(crate) fn build(release: &Release) -> Result {
     package.args(["package", "--quiet", "--workspace", "--no-verify", "--allow-dirty"]);
     eprintln!("dist: packing the crates");
     run(package.arg("--target-dir").arg(&target))?;
-    let (from, to) = (target.join("package"), files::empty_folder(release.out.join("crates"))?);
+    let from = target.join("package");
+    let to = files::empty_folder(release.out.join("crates"))?;
     let names = files::list(&from)?;
     names.iter().try_for_each(|name| files::copy(&from.join(name), &to.join(name)))?;
     println!("dist: {} crates in {}", names.len(), to.display());

@@ -123,7 +123,8 @@ fn add_documents(release: &Release, sbom: &Sbom, folder: &Path) -> Result {
 }
 
 fn add_changelog(release: &Release, folder: &Path, package: &str, version: &str) -> Result {
-    let (maintainer, date) = (&release.maintainer, last_commit("%cD")?);
+    let maintainer = &release.maintainer;
+    let date = last_commit("%cD")?;
     let entry = format!(
         "{package} ({version}) unstable; urgency=medium\n\n  * /usr/share/doc/{NAME}/NEWS.gz lists the changes.\n\n -- {maintainer}  {date}\n"
     );
@@ -143,7 +144,8 @@ fn add_control_files(release: &Release, tree: &Path, fields: &str) -> Result {
     let found = paths.iter().filter_map(|path| tree.join(path).metadata().ok());
     let size_kib: u64 = found.map(|file| file.len().div_ceil(1024)).sum();
     let homepage = release.repository.as_ref().map(|url| format!("Homepage: {url}\n"));
-    let (maintainer, homepage) = (&release.maintainer, homepage.unwrap_or_default());
+    let maintainer = &release.maintainer;
+    let homepage = homepage.unwrap_or_default();
     let control = format!(
         "{fields}Maintainer: {maintainer}\nInstalled-Size: {size_kib}\nPriority: optional\n{homepage}"
     );
@@ -151,7 +153,8 @@ fn add_control_files(release: &Release, tree: &Path, fields: &str) -> Result {
 }
 
 fn control(binaries: &Binaries) -> String {
-    let (version, arch) = (version(), binaries.arch.name);
+    let version = version();
+    let arch = binaries.arch.name;
     let libraries = binaries.glibc_minor.map(|minor| format!(", libc6 (>= 2.{minor}), libgcc-s1"));
     let libraries = libraries.unwrap_or_default();
     format!(

@@ -51,7 +51,8 @@ pub(crate) fn published_crates() -> Result<Vec<Package>> {
 
 /// Writes the workspace into an empty folder.
 pub(crate) fn write_workspace(release: &Release, folder: &Path) -> Result {
-    let (packages, public) = (published_crates()?, public_crates()?);
+    let packages = published_crates()?;
+    let public = public_crates()?;
     for package in &packages {
         let listing = public.get(&package.name);
         let copy = folder.join("crates").join(&package.name);

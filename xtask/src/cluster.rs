@@ -169,7 +169,8 @@ impl Members<'_> {
             .spawn()
             .map_err(|err| format!("{program}: {err}"))?;
         self.running.push((entry.name.clone(), Pid::from_child(&child)));
-        let (sender, name) = (self.sender.clone(), entry.name.clone());
+        let sender = self.sender.clone();
+        let name = entry.name.clone();
         thread::spawn(move || {
             let _ = child.wait();
             // If the program itself has ended first, nothing receives this.

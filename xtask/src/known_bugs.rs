@@ -86,7 +86,8 @@ pub(crate) fn run(root: &Path, args: &[String], out: &mut impl Write) -> Result<
     if sound != Outcome::Passed {
         return Err(format!("without a bug: {sound}"));
     }
-    let (mut passed, mut failed) = (0, 0);
+    let mut passed = 0;
+    let mut failed = 0;
     for bug in &bugs {
         if !names.is_empty() && !names.contains(&bug.name) {
             continue;

@@ -74,7 +74,9 @@ fn search_all(
     let next = AtomicUsize::new(0);
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-            let (send, next, search) = (send.clone(), &next, &search);
+            let send = send.clone();
+            let next = &next;
+            let search = &search;
             scope.spawn(move || {
                 while let number = next.fetch_add(1, Ordering::Relaxed)
                     && let Some(bug) = bugs.get(number)
@@ -83,7 +85,9 @@ fn search_all(
             });
         }
         drop(send);
-        let (mut waiting, mut written, mut found) = (BTreeMap::new(), 0, 0);
+        let mut waiting = BTreeMap::new();
+        let mut written = 0;
+        let mut found = 0;
         for (number, search) in receive {
             waiting.insert(number, search?);
             while let Some(search) = waiting.remove(&written) {

@@ -18,7 +18,8 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<bool, String> {
     }
     let lock = std::fs::read_to_string(root.join("Cargo.lock"));
     let settings = instead_of_build_scripts(&lock.map_err(|err| format!("Cargo.lock: {err}"))?)?;
-    let (mut passed, mut failed) = (0, 0);
+    let mut passed = 0;
+    let mut failed = 0;
     for (target, crates) in TARGETS {
         if let Err(why) = install(root, target) {
             println!("!! skipped: {target} is not checked: {why}");

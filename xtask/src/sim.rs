@@ -54,8 +54,10 @@ fn twice(program: &Path, seeds: &str) -> Result<bool, String> {
         let lines = text.lines().filter(|line| line.contains(": trace "));
         Ok::<_, String>(lines.map(str::to_owned).collect::<Vec<_>>())
     };
-    let (one, other) = (start(), start());
-    let (one, other) = (traces(one)?, traces(other)?);
+    let one = start();
+    let other = start();
+    let one = traces(one)?;
+    let other = traces(other)?;
     let mut same = 0;
     for (a, b) in one.iter().zip(&other) {
         if a == b {

@@ -157,7 +157,8 @@ fn table(order: &[String], [ours, go, raft_rs]: &[Results; 3]) -> (String, bool)
     let mut is_fast_enough = true;
     for name in order {
         let Some(own) = ours.get(name) else { continue };
-        let (go, raft_rs) = (go.get(name), raft_rs.get(name));
+        let go = go.get(name);
+        let raft_rs = raft_rs.get(name);
         let wall = |figures: Option<&Figures>| {
             figures.map_or("-".to_owned(), |figures| number(figures.wall_ns))
         };
@@ -168,7 +169,8 @@ fn table(order: &[String], [ours, go, raft_rs]: &[Results; 3]) -> (String, bool)
             let mark = if ratio < least { " (!)" } else { "" };
             format!("{ratio:.1}{mark}")
         };
-        let (to_go, to_raft_rs) = (ratio(go, 2.0), ratio(raft_rs, 1.0));
+        let to_go = ratio(go, 2.0);
+        let to_raft_rs = ratio(raft_rs, 1.0);
         let allocations = |figures: Option<&Figures>| {
             figures.map_or("-".to_owned(), |figures| figures.allocations.to_string())
         };

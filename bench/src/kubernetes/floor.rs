@@ -53,7 +53,8 @@ pub(super) fn measure(folder: &Path, rate: f64, duration: Duration) -> io::Resul
 /// The members, and the client of each. The leader comes first.
 fn connect(folder: &Path, writes: u32) -> io::Result<(Vec<Member>, Vec<TcpStream>)> {
     let [[to_first, first], [to_second, second]] = [connected_pair()?, connected_pair()?];
-    let (mut members, mut clients) = (Vec::new(), Vec::new());
+    let mut members = Vec::new();
+    let mut clients = Vec::new();
     for peers in [vec![to_first, to_second], vec![first], vec![second]] {
         let [client, accepted] = connected_pair()?;
         let log = new_log(folder, writes)?;
@@ -118,7 +119,8 @@ fn send(mut leader: &TcpStream, writes: u32, duration: Duration) -> io::Result<u
 impl Member {
     /// Handles writes until their sender has finished. Returns the CPU time of this thread in seconds.
     fn serve(self) -> io::Result<f64> {
-        let (mut write, mut note) = ([0; WRITE_BYTES], [0; NOTE_BYTES]);
+        let mut write = [0; WRITE_BYTES];
+        let mut note = [0; NOTE_BYTES];
         let mut source = if self.is_leader { &self.client } else { &self.peers[0] };
         let before = thread_cpu_seconds();
         for offset in (0..).step_by(WRITE_BYTES) {
@@ -166,7 +168,8 @@ mod tests {
 
     #[test]
     fn a_run_ends_with_its_result_or_with_the_error_of_any_member() {
-        let (folder, duration) = (std::env::temp_dir(), Duration::from_millis(20));
+        let folder = std::env::temp_dir();
+        let duration = Duration::from_millis(20);
         let floor = measure(&folder, 500.0, duration).expect("an event for each write");
         assert!(floor.cpu_us.is_finite() && floor.rate > 0.0);
         for failing in 0..3 {

@@ -27,7 +27,8 @@ pub(super) fn cpu_us(tools: &Tools, load: &Load, quick: bool) -> Result<f64, Str
             tokio::spawn(serve(socket, answer.clone()));
         }
     });
-    let (size, before) = (load.size(quick), thread_cpu());
+    let size = load.size(quick);
+    let before = thread_cpu();
     let (done, report) = tokio::sync::oneshot::channel();
     let report = std::thread::scope(|scope| {
         scope.spawn(|| done.send(benchmark(tools, &endpoint, &load.args(size))));
@@ -55,14 +56,16 @@ fn answer() -> Bytes {
 
 async fn serve(mut socket: TcpStream, answer: Bytes) -> io::Result<()> {
     socket.set_nodelay(true)?;
-    let (mut engine, mut buffer) = (Server::new(&Config::default()), vec![0; 16 << 10]);
+    let mut engine = Server::new(&Config::default());
+    let mut buffer = vec![0; 16 << 10];
     let begun = Instant::now();
     loop {
         let len = socket.read(&mut buffer).await?;
         if len == 0 {
             return Ok(());
         }
-        let (mut input, now_ms) = (&buffer[..len], begun.elapsed().as_millis() as u64);
+        let mut input = &buffer[..len];
+        let now_ms = begun.elapsed().as_millis() as u64;
         while let Some(event) = engine.receive(now_ms, &mut input).map_err(io::Error::other)? {
             if let Event::Data { stream, end: true, .. } = event {
                 let content_type = Field::indexed("content-type", b"application/grpc");

@@ -67,7 +67,8 @@ fn measure_server(filled: Filled<'_>, keys: u64) -> Result<(Filled<'_>, Figures,
 fn list(filled: &Filled<'_>) -> Result<(u64, f64, f64), String> {
     let endpoint = filled.server.endpoint();
     let request = move || {
-        let (begun, body) = (Instant::now(), r#"{"key":"AA==","range_end":"AA=="}"#);
+        let begun = Instant::now();
+        let body = r#"{"key":"AA==","range_end":"AA=="}"#;
         let mut socket = TcpStream::connect(&endpoint)?;
         socket.set_read_timeout(Some(Duration::from_secs(300)))?;
         let head =
@@ -81,7 +82,8 @@ fn list(filled: &Filled<'_>) -> Result<(u64, f64, f64), String> {
         }
         Ok((machine::read_all(socket)?, begun.elapsed().as_secs_f64()))
     };
-    let (request, mut peak) = (thread::spawn(request), 0.0_f64);
+    let request = thread::spawn(request);
+    let mut peak = 0.0_f64;
     while !request.is_finished() {
         peak = peak.max(filled.memory_mb()?);
         thread::sleep(Duration::from_millis(10));

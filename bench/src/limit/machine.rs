@@ -47,7 +47,8 @@ pub(super) fn echo_ms() -> io::Result<f64> {
         let mut record = RECORD;
         while server.read_exact(&mut record).and_then(|()| server.write_all(&record)).is_ok() {}
     });
-    let (mut record, mut times) = (RECORD, Vec::new());
+    let mut record = RECORD;
+    let mut times = Vec::new();
     for _ in 0..REPEATS {
         thread::sleep(Duration::from_micros(200));
         let begun = Instant::now();
@@ -80,7 +81,8 @@ pub(super) fn read_seconds(path: &Path) -> io::Result<f64> {
 
 /// Reads to the end without keeping anything. Returns the number of bytes.
 pub(crate) fn read_all(mut source: impl io::Read) -> io::Result<u64> {
-    let (mut buffer, mut total) = (vec![0; BUFFER_BYTES], 0);
+    let mut buffer = vec![0; BUFFER_BYTES];
+    let mut total = 0;
     loop {
         match source.read(&mut buffer)? {
             0 => return Ok(total),

@@ -89,7 +89,8 @@ impl Subject<'_> {
     /// Starts the member, and calls `meanwhile` again and again until it is healthy.
     fn start(&self, flags: &[&str], meanwhile: impl Fn()) -> Result<(Server, Start)> {
         let mut server = Server::launch(self.binary, &self.member, &[&FLAGS, flags].concat())?;
-        let (pid, mut peak) = (server.pid(), 0.0_f64);
+        let pid = server.pid();
+        let mut peak = 0.0_f64;
         thread::scope(|scope| {
             let waiting = scope.spawn(|| server.wait_healthy(TIME_LIMIT));
             while !waiting.is_finished() {
@@ -99,7 +100,8 @@ impl Subject<'_> {
             }
             waiting.join().map_err(|_| "a thread has panicked".to_owned())?
         })?;
-        let (seconds, megabytes) = (server.started_in.as_secs_f64(), anonymous_memory(pid)? / 1e6);
+        let seconds = server.started_in.as_secs_f64();
+        let megabytes = anonymous_memory(pid)? / 1e6;
         Ok((server, Start { seconds, megabytes, peak_megabytes: peak / 1e6 }))
     }
 }

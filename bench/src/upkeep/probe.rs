@@ -63,7 +63,8 @@ async fn send(
         tokio::select! {
             Some(due) = requests.recv() => {
                 is_put = !is_put;
-                let (client, key) = (client.clone(), key(random.u64(..keys)));
+                let client = client.clone();
+                let key = key(random.u64(..keys));
                 calls.spawn(async move {
                     request(&client, &key, is_put).await.map(|()| (is_put, due.elapsed()))
                 });

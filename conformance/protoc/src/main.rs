@@ -13,7 +13,9 @@ fn main() -> ExitCode {
 }
 
 fn run(mut args: impl Iterator<Item = String>) -> Result<(), String> {
-    let (mut output, mut includes, mut files) = (None, Vec::new(), Vec::new());
+    let mut output = None;
+    let mut includes = Vec::new();
+    let mut files = Vec::new();
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "-o" => output = args.next(),

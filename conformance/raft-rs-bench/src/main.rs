@@ -201,7 +201,8 @@ fn three_nodes(run: &mut Run) {
     let unfinished = &AtomicU64::new(3);
     thread::scope(|scope| {
         for (node, inbox) in nodes.iter_mut().zip(inboxes) {
-            let (senders, led_tx) = (senders.clone(), led_tx.clone());
+            let senders = senders.clone();
+            let led_tx = led_tx.clone();
             scope.spawn(move || {
                 work(node, &inbox, &senders, last, Duration::ZERO, &led_tx, unfinished)
             });

@@ -22,7 +22,8 @@ async fn lease(client: &mut Client) -> Result<i64, Failure> {
 }
 
 pub(crate) async fn locks(mut client: Client) -> Result<(), Failure> {
-    let (first, second) = (lease(&mut client).await?, lease(&mut client).await?);
+    let first = lease(&mut client).await?;
+    let second = lease(&mut client).await?;
     let options = |lease| Some(LockOptions::new().with_lease(lease));
     let held = client.lock("lock", options(first)).await.map_err(fail)?;
     let mut other = client.clone();
@@ -46,7 +47,8 @@ async fn observed(stream: &mut ObserveStream, value: &str) -> Result<(), Failure
 }
 
 pub(crate) async fn elections(mut client: Client) -> Result<(), Failure> {
-    let (first, second) = (lease(&mut client).await?, lease(&mut client).await?);
+    let first = lease(&mut client).await?;
+    let second = lease(&mut client).await?;
     let elected = client.campaign("election", "first", first).await.map_err(fail)?;
     let leader = elected.leader().ok_or("no leader")?.clone();
     equal("its lease", leader.lease(), first)?;

@@ -23,7 +23,8 @@ pub(crate) async fn put_and_get(mut client: Client) -> Result<(), Failure> {
     let second = client.put("a/key", "two", Some(options)).await.map_err(fail)?;
     let previous = second.prev_key().ok_or("no previous value")?;
     equal("previous value", previous.value(), b"one")?;
-    let (before, after) = (revision(first.header())?, revision(second.header())?);
+    let before = revision(first.header())?;
+    let after = revision(second.header())?;
     equal("revision", after, before + 1)?;
     let got = client.get("a/key", None).await.map_err(fail)?;
     let kv = got.kvs().first().ok_or("no key")?;
@@ -74,7 +75,8 @@ pub(crate) async fn range_stream(client: Client) -> Result<(), Failure> {
     }
     let options = GetOptions::new().with_prefix();
     let mut stream = kv.get_stream("s/", Some(options)).await.map_err(fail)?;
-    let (mut seen, mut count) = (Vec::new(), 0);
+    let mut seen = Vec::new();
+    let mut count = 0;
     while let Some(chunk) = stream.message().await.map_err(fail)? {
         seen.extend(chunk.kvs().iter().map(|kv| kv.key().to_vec()));
         count = chunk.count();

@@ -49,7 +49,8 @@ async fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let (mut passed, mut failed) = (0, 0);
+    let mut passed = 0;
+    let mut failed = 0;
     macro_rules! case {
         ($name:literal, $case:path) => {
             case!($name, CASE_TIMEOUT, $case(client.clone()));

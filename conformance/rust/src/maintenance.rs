@@ -12,7 +12,8 @@ pub(crate) async fn status(mut client: Client) -> Result<(), Failure> {
     equal("applied", status.raft_applied_index() <= status.raft_index(), true)?;
     equal("size", status.db_size() >= status.raft_used_db_size(), true)?;
     equal("errors", status.errors().len(), 0)?;
-    let (first, second) = (client.hash_kv(0).await, client.hash_kv(0).await);
+    let first = client.hash_kv(0).await;
+    let second = client.hash_kv(0).await;
     equal("same hash", first.map_err(fail)?.hash(), second.map_err(fail)?.hash())?;
     client.hash().await.map_err(fail).map(drop)
 }
@@ -21,7 +22,8 @@ pub(crate) async fn snapshot(mut client: Client) -> Result<(), Failure> {
     const DIGEST_BYTES: u64 = 32;
     let size = client.status().await.map_err(fail)?.db_size();
     let mut stream = client.snapshot().await.map_err(fail)?;
-    let (mut bytes, mut left) = (0_u64, None);
+    let mut bytes = 0_u64;
+    let mut left = None;
     while let Some(part) = stream.message().await.map_err(fail)? {
         bytes += part.blob().len() as u64;
         left = Some(part.remaining_bytes());

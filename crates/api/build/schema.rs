@@ -36,7 +36,8 @@ pub(crate) fn generate(
                 continue;
             }
             let rpc = variant(service.name(), method.name());
-            let (input, output) = (method.input(), method.output());
+            let input = method.input();
+            let output = method.output();
             let rule = options.get_extension(&option);
             for path in paths(rule.as_message().expect("a rule")) {
                 found.routes.push(format!(

@@ -39,8 +39,9 @@ mod tests {
     #[test]
     fn secrets_are_not_shown() {
         const SECRET: &str = "swordfish";
-        let (name, password, hashed_password) =
-            ("ann".to_owned(), SECRET.to_owned(), SECRET.to_owned());
+        let name = "ann".to_owned();
+        let password = SECRET.to_owned();
+        let hashed_password = SECRET.to_owned();
         let login = pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
         let add = pb::AuthUserAddRequest {
             name: name.clone(),

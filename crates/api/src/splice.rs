@@ -130,7 +130,8 @@ mod tests {
             parts in proptest::collection::vec((0usize..5, 0usize..5, any::<bool>()), 0..6),
             front in 0usize..4,
         ) {
-            let (mut buffer, mut splices) = (vec![0; front], Splices::default());
+            let mut buffer = vec![0; front];
+            let mut splices = Splices::default();
             let mut whole = Vec::new();
             for (index, (between, run, absorbs)) in parts.into_iter().enumerate() {
                 buffer.resize(buffer.len() + between, 1 + index as u8);

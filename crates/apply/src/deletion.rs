@@ -100,7 +100,8 @@ impl Applier {
     pub(crate) fn begin_deleting(&mut self, id: u64, tombstones: mvcc::Deletion, request: Request) {
         let reply_to = self.is_local(id).then_some(id);
         // Growing would copy all that is collected in one step.
-        let (collected, later) = (Vec::with_capacity(tombstones.keys()), Vec::new());
+        let collected = Vec::with_capacity(tombstones.keys());
+        let later = Vec::new();
         let deleting = Deleting { tombstones, reply_to, request, collected, later, passed: 0 };
         self.deleting = Some(Box::new(deleting));
     }
@@ -201,7 +202,8 @@ impl Applier {
         let Deleting { tombstones, reply_to, request, collected, later, .. } = done;
         self.lessor.end_hiding();
         let batch = tombstones.finish(&mut self.store);
-        let (revision, deleted) = (batch.revision, batch.events.len() as i64);
+        let revision = batch.revision;
+        let deleted = batch.events.len() as i64;
         self.publish(batch, out);
         out.events.extend(later);
         let Some(id) = reply_to else { return };

@@ -194,7 +194,8 @@ impl Applier {
         // Drop the reader of an earlier change that was not handed out yet. Otherwise the data
         // would be copied before it is changed.
         let is_changed = out.auth.take().is_some();
-        let (tokens, notes) = (&mut out.tokens, &mut out.notes);
+        let tokens = &mut out.tokens;
+        let notes = &mut out.notes;
         let answer = self.auth.apply(op, (id, index), &mut self.backend, tokens, notes);
         if state(&self.auth) != before {
             self.note_tables_change();
@@ -203,7 +204,8 @@ impl Applier {
         if is_changed || state(&self.auth) != before {
             out.auth = Some(reader.clone());
         }
-        let (revision, auth_revision) = (self.store.revision(), reader.revision());
+        let revision = self.store.revision();
+        let auth_revision = reader.revision();
         Ok(answer?.map(|answer| Outcome::Auth { revision, auth_revision, answer }))
     }
 

@@ -17,7 +17,8 @@ pub(crate) fn put(
     if args.lease != 0 && !lessor.contains(args.lease) {
         return Err(api::Error::LeaseNotFound);
     }
-    let (mut value, mut lease) = (args.value, args.lease);
+    let mut value = args.value;
+    let mut lease = args.lease;
     let prev;
     if args.ignore_value || args.ignore_lease {
         prev = txn.get(args.key).map_err(read_error)?.ok_or(api::Error::KeyNotFound)?;

@@ -88,7 +88,8 @@ impl Applier {
     /// Refuses a request, or returns it as it is to be proposed.
     pub(crate) fn prepare(&self, draft: Draft) -> Result<Draft, api::Error> {
         let op = draft.op();
-        let (username, auth_revision) = (draft.user.name.as_bytes(), draft.user.revision);
+        let username = draft.user.name.as_bytes();
+        let auth_revision = draft.user.revision;
         let request = InternalRequestRef { id: 0, username, auth_revision, op: Some(op) };
         let txns = match op {
             OpRef::Txn(message) => decode_committed(&draft.message, message).expect(DECODED),

@@ -199,7 +199,8 @@ fn some_delete(rng: &mut Rng) -> pb::DeleteRangeRequest {
 
 fn some_txn(rng: &mut Rng) -> pb::TxnRequest {
     let (key, range_end) = some_range(rng);
-    let (result, target) = (rng.i32(0..4), rng.i32(0..5));
+    let result = rng.i32(0..4);
+    let target = rng.i32(0..5);
     let compare = vec![pb::Compare { key, range_end, result, target, target_union: None }];
     let mut branch = || {
         let ops = (0..rng.usize(1..3)).map(|_| match rng.u8(..12) {
@@ -207,7 +208,8 @@ fn some_txn(rng: &mut Rng) -> pb::TxnRequest {
             4..=6 => Request::RequestDeleteRange(some_delete(rng)),
             7 => Request::RequestTxn(some_txn(rng)),
             _ => {
-                let ((key, range_end), limit) = (some_range(rng), rng.i64(0..3));
+                let (key, range_end) = some_range(rng);
+                let limit = rng.i64(0..3);
                 Request::RequestRange(pb::RangeRequest {
                     key,
                     range_end,
@@ -242,7 +244,8 @@ fn some_request(rng: &mut Rng, revision: i64) -> (u32, Vec<u8>) {
 }
 
 fn compare_reads(rng: &mut Rng, stepping: &Member, plain: &Member) {
-    let (ours, theirs) = (stepping.applier.reader(), plain.applier.reader());
+    let ours = stepping.applier.reader();
+    let theirs = plain.applier.reader();
     let current = theirs.current_revision();
     assert_eq!((ours.current_revision(), ours.keys()), (current, theirs.keys()));
     let deletion = stepping.applier.withheld_events().map_or(current, |(revision, _)| revision);
@@ -274,9 +277,11 @@ fn compare_reads(rng: &mut Rng, stepping: &Member, plain: &Member) {
 /// Runs one history. Returns how many entries were applied in the middle of a deletion, and have left it under way.
 fn run(seed: u64) -> usize {
     let rng = &mut Rng::with_seed(seed);
-    let (mut stepping, mut plain) = (Member::new(rng.usize(1..4)), Member::new(0));
+    let mut stepping = Member::new(rng.usize(1..4));
+    let mut plain = Member::new(0);
     let mut states = vec![state(&plain.applier.reader())];
-    let (mut watched_from, mut passed) = (None, 0);
+    let mut watched_from = None;
+    let mut passed = 0;
     for _ in 0..120 {
         let (number, message) = some_request(rng, plain.applier.reader().current_revision());
         let under_way = |member: &Member| member.applier.withheld_events().map(|it| it.0);
@@ -399,7 +404,8 @@ fn a_turn_writes_no_more_rows_for_ten_times_the_keys_and_puts_are_answered_in_be
 #[test]
 fn tombstones_count_as_unwritten_when_the_file_can_take_them_and_their_client_is_charged() {
     let [(number, message), ..] = large_requests();
-    let (mut stepping, mut plain) = (filled(10, 4), filled(10, 0));
+    let mut stepping = filled(10, 4);
+    let mut plain = filled(10, 0);
     let unwritten = |member: &Member| member.applier.backend().unwritten_bytes();
     let before = unwritten(&stepping);
     stepping.apply(number, &message);

@@ -110,7 +110,8 @@ impl Member {
     }
 
     fn grant_role(&mut self, user: &str, role: &str) {
-        let (user, role) = (user.to_owned(), role.to_owned());
+        let user = user.to_owned();
+        let role = role.to_owned();
         assert_eq!(self.root(1104, &pb::AuthUserGrantRoleRequest { user, role }), Ok(()));
     }
 
@@ -122,7 +123,8 @@ impl Member {
     }
 
     fn permit(&mut self, role: &str, perm_type: i32, key: &str, end: &str) -> Result<(), Error> {
-        let (key, range_end) = (key.to_owned().into(), end.to_owned().into());
+        let key = key.to_owned().into();
+        let range_end = end.to_owned().into();
         let perm = Some(Permission { perm_type, key, range_end });
         self.root(1203, &pb::AuthRoleGrantPermissionRequest { name: role.to_owned(), perm })
     }
@@ -151,7 +153,8 @@ impl Member {
 
 fn random_range(rng: &mut fastrand::Rng) -> (Vec<u8>, Vec<u8>) {
     loop {
-        let (key, end) = (KEYS[rng.usize(..KEYS.len())], ENDS[rng.usize(..ENDS.len())]);
+        let key = KEYS[rng.usize(..KEYS.len())];
+        let end = ENDS[rng.usize(..ENDS.len())];
         if end.len() != 1 || end == "\0" || key < end {
             return (key.into(), end.into());
         }
@@ -161,12 +164,14 @@ fn random_range(rng: &mut fastrand::Rng) -> (Vec<u8>, Vec<u8>) {
 /// A random request about keys; transactions may be nested.
 fn random_request(rng: &mut fastrand::Rng, depth: usize) -> Request {
     let (key, range_end) = random_range(rng);
-    let (key, range_end) = (key.into(), range_end.into());
+    let key = key.into();
+    let range_end = range_end.into();
     match rng.u8(..if depth > 0 { 10 } else { 6 }) {
         0 | 1 => Request::RequestRange(pb::RangeRequest { key, range_end, ..Default::default() }),
         2 | 3 => {
             let lease = if rng.bool() { 0 } else { LEASES[rng.usize(..LEASES.len())] };
-            let (prev_kv, value) = (rng.u8(..3) == 0, "v".into());
+            let prev_kv = rng.u8(..3) == 0;
+            let value = "v".into();
             Request::RequestPut(pb::PutRequest { key, value, lease, prev_kv, ..Default::default() })
         }
         4 | 5 => {
@@ -194,7 +199,8 @@ fn random_txn(rng: &mut fastrand::Rng, depth: usize) -> pb::TxnRequest {
 /// with the rows that they return and the leases that they use.
 #[test]
 fn a_request_is_permitted_if_all_of_it_is() {
-    let (mut permitted, mut refused) = (0, 0);
+    let mut permitted = 0;
+    let mut refused = 0;
     for seed in 0..60 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut member = Member::enabled();
@@ -202,7 +208,8 @@ fn a_request_is_permitted_if_all_of_it_is() {
         for _ in 0..rng.usize(1..6) {
             let (key, end) = random_range(&mut rng);
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-            let (key, end) = (text(&key), text(&end));
+            let key = text(&key);
+            let end = text(&end);
             assert_eq!(member.permit("ann", rng.i32(..3).max(0), &key, &end), Ok(()));
         }
         for id in LEASES {
@@ -299,7 +306,8 @@ fn users_and_roles_survive_a_restart_and_come_with_a_snapshot() {
     late.applier.handle(Input::Installed(backend), Duration::ZERO, &mut out);
     assert!(out.auth.is_some_and(|auth| auth.is_latest()) && !before.is_latest());
     assert_eq!(out.tokens, [TokenChange::Enabled]);
-    (late.index, late.users) = (index, users);
+    late.index = index;
+    late.users = users;
     check(&mut late);
 }
 
@@ -425,7 +433,8 @@ fn tokens_are_invalidated_with_their_credentials() {
     assert_eq!((&*user, auth_revision), ("ann", revision));
     assert_eq!(token.as_str(), format!("prefix.{index}"));
     assert_eq!(member.ask("", 1012, &login("ghost")), Err(Error::AuthFailed));
-    let (name, hashed_password) = ("ann".to_owned(), "bmV3".to_owned());
+    let name = "ann".to_owned();
+    let hashed_password = "bmV3".to_owned();
     let change = pb::AuthUserChangePasswordRequest { name, hashed_password, ..Default::default() };
     assert_eq!(member.root(1103, &change), Ok(()));
     assert_eq!(member.root(1101, &pb::AuthUserDeleteRequest { name: "ann".to_owned() }), Ok(()));
@@ -438,7 +447,8 @@ fn tokens_are_invalidated_with_their_credentials() {
 #[test]
 fn a_user_whose_name_is_not_utf8_writes_with_its_own_permissions() {
     let mut member = Member::enabled();
-    let (user, role): (&[u8], &[u8]) = (b"u\xff", b"r\xff");
+    let user: &[u8] = b"u\xff";
+    let role: &[u8] = b"r\xff";
     let perm = Permission { perm_type: 1, key: "a".into(), ..Default::default() };
     member.add_user("u\u{fffd}");
     assert_eq!(member.fields(b"root", 1100, &[user]), Ok(()));

@@ -94,7 +94,8 @@ impl Member {
     fn apply(&mut self, op: OpRef<'_>) -> Result<Outcome, Error> {
         let index = self.0.applied_index() + 1;
         let user = self.user();
-        let (id, op) = (1 << 48 | index, Some(op));
+        let id = 1 << 48 | index;
+        let op = Some(op);
         let request = InternalRequestRef {
             id,
             username: user.name.as_bytes(),
@@ -148,7 +149,8 @@ fn a_transaction_has_the_same_answer_and_the_same_effect_on_old_members() {
         let message = txn.encode_to_vec();
         for (has_auth, is_full) in [(false, false), (true, false), (false, true)] {
             let new = || Member::new(has_auth, is_full.then_some(AlarmType::Nospace));
-            let (mut plain, mut member) = (new(), new());
+            let mut plain = new();
+            let mut member = new();
             let expected = plain.apply(OpRef::Txn(&message));
             // The front door may not have heard of the alarm yet.
             let proposed = match is_due_for_txn(&txn, has_auth, || OLD) {
@@ -189,7 +191,8 @@ fn what_is_committed_after_the_preparation_stops_a_transaction_on_all_members() 
 #[test]
 fn under_an_alarm_nothing_is_proposed_that_this_member_would_refuse() {
     let delete = |key| txn_text::delete(&[key]).encode_to_vec();
-    let (own, other) = (delete("own/old"), delete("other"));
+    let own = delete("own/old");
+    let other = delete("other");
     let revoke = pb::LeaseRevokeRequest { id: 7 }.encode_to_vec();
     let cases = [
         (AlarmType::Nospace, OpRef::DeleteRange(&own), Ok(own.clone())),

@@ -114,7 +114,8 @@ impl State {
         self.disk = self.disk.crashed();
         let (applier, committer) = open(&self.disk, self.quota, self.now);
         self.index = applier.applied_index();
-        (self.applier, self.committer) = (applier, committer);
+        self.applier = applier;
+        self.committer = committer;
     }
 
     fn get(&self, words: &[&str]) -> String {
@@ -194,7 +195,8 @@ fn request(command: &str, rest: &str, words: &[&str]) -> Bytes {
                 "deactivate" => 2,
                 other => number(other) as i32,
             };
-            let (member_id, alarm) = (number(words[1]) as u64, number(words[2]) as i32);
+            let member_id = number(words[1]) as u64;
+            let alarm = number(words[2]) as i32;
             let request = pb::AlarmRequest { action, member_id, alarm };
             (request.encode_to_vec(), |m| OpRef::Alarm(m))
         }
@@ -209,7 +211,8 @@ fn row(raw: &Bytes) -> String {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let mut row = format!("{}@{}", text(kv.key), kv.mod_revision);
     if kv.version > 0 {
-        let (create, version) = (kv.create_revision, kv.version);
+        let create = kv.create_revision;
+        let version = kv.version;
         let _ = write!(row, "={}(create={create} version={version}", text(kv.value));
         if kv.lease != 0 {
             let _ = write!(row, " lease={}", kv.lease);

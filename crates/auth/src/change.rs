@@ -205,7 +205,8 @@ impl Change<'_> {
         if request.role != ROOT {
             self.role(&request.role)?;
         }
-        let (name, role) = (text(&request.user), text(&request.role));
+        let name = text(&request.user);
+        let role = text(&request.role);
         match user.roles.binary_search(&request.role) {
             Ok(_) => self.notes.push(LogMessage::RoleGrantIgnored(name, role, texts(&user.roles))),
             Err(place) => {

@@ -71,7 +71,9 @@ impl Tree {
 
     fn insert(&mut self, interval: Interval, ties: Ties) {
         let new = self.nodes.len();
-        let (mut parent, mut side, mut at) = (0, LEFT, self.root);
+        let mut parent = 0;
+        let mut side = LEFT;
+        let mut at = self.root;
         while at != 0 {
             let (begin, end) = &self.nodes[at].interval;
             let order = compare(&interval.0, begin).then_with(|| match ties {
@@ -79,7 +81,8 @@ impl Tree {
                 Ties::ByEnd => compare(&interval.1, end),
             });
             side = if order.is_lt() { LEFT } else { RIGHT };
-            (parent, at) = (at, self.nodes[at].children[side]);
+            parent = at;
+            at = self.nodes[at].children[side];
         }
         self.nodes.push(Node { interval, children: [0; 2], parent, is_red: true });
         if parent == 0 {
@@ -122,7 +125,8 @@ impl Tree {
     /// Moves a node down to this side; its other child takes its place.
     fn rotate(&mut self, at: usize, side: usize) {
         let up = self.nodes[at].children[1 - side];
-        let (moved, parent) = (self.nodes[up].children[side], self.nodes[at].parent);
+        let moved = self.nodes[up].children[side];
+        let parent = self.nodes[at].parent;
         if parent == 0 {
             self.root = up;
         } else {

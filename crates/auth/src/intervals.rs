@@ -83,7 +83,8 @@ impl Intervals {
     /// Removes and returns the role's interval that contains `key`.
     pub(crate) fn take(&mut self, role: &Bytes, key: &[u8]) -> Option<(Bytes, End)> {
         let (begin, end) = self.containing(role, key)?;
-        let (begin, end) = (begin.clone(), end.clone());
+        let begin = begin.clone();
+        let end = end.clone();
         self.remove(role, &begin);
         Some((begin, end))
     }
@@ -179,7 +180,8 @@ mod tests {
     #[test]
     fn ten_times_the_roles_or_permissions_take_less_than_twice_the_steps() {
         let measure = |size: usize| {
-            let (large, shared) = (size, 3 * size);
+            let large = size;
+            let shared = 3 * size;
             let mut intervals = Intervals::default();
             for number in 0..size {
                 grant(&mut intervals, number, [2 * number, 2 * number + 1]);
@@ -201,7 +203,8 @@ mod tests {
                 steps(|| grant(&mut intervals, large, [size + 1, size + 2])),
             ]
         };
-        let (small, large) = (measure(300), measure(3000));
+        let small = measure(300);
+        let large = measure(3000);
         assert!(
             small.iter().zip(large).all(|(small, large)| large < 2 * small),
             "{small:?} {large:?}"

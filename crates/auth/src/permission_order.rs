@@ -33,7 +33,8 @@ impl Quicksort<'_> {
     }
 
     fn sort(&mut self, mut from: usize, mut to: usize) {
-        let (mut was_balanced, mut was_in_order) = (true, true);
+        let mut was_balanced = true;
+        let mut was_in_order = true;
         while to - from > INSERTION_MAX {
             if !was_balanced {
                 self.scatter(from, to - from);
@@ -55,7 +56,8 @@ impl Quicksort<'_> {
             let middle = end - 1;
             self.0.swap(middle, from);
             was_in_order = in_order;
-            let (left, right) = (middle - from, to - middle);
+            let left = middle - from;
+            let right = to - middle;
             was_balanced = left.min(right) >= (to - from) / 8;
             if left < right {
                 self.sort(from, middle);
@@ -78,7 +80,9 @@ impl Quicksort<'_> {
         is_before: impl Fn(&Self, usize) -> bool,
     ) -> (usize, bool) {
         self.0.swap(from, pivot);
-        let (mut low, mut high, mut in_order) = (from + 1, to, true);
+        let mut low = from + 1;
+        let mut high = to;
+        let mut in_order = true;
         loop {
             while low < high && is_before(self, low) {
                 low += 1;
@@ -90,7 +94,9 @@ impl Quicksort<'_> {
                 return (low, in_order);
             }
             self.0.swap(low, high - 1);
-            (low, high, in_order) = (low + 1, high - 1, false);
+            low = low + 1;
+            high = high - 1;
+            in_order = false;
         }
     }
 

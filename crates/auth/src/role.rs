@@ -57,7 +57,8 @@ impl Role {
 
     /// This role with `new` instead of the permissions at these positions.
     pub(crate) fn splice(&self, places: Range<usize>, new: &[Permission]) -> Self {
-        let (head, tail) = (self.offsets[places.start], self.offsets[places.end]);
+        let head = self.offsets[places.start];
+        let tail = self.offsets[places.end];
         let moved_tail = head + message::encoded_len_repeated(PERMISSION_FIELD, new);
         let mut row = Vec::with_capacity(moved_tail + self.row.len() - tail);
         let mut offsets = Vec::with_capacity(self.offsets.len() - places.len() + new.len());

@@ -178,7 +178,8 @@ pub(crate) mod tests {
     fn a_map_and_its_earlier_clones_answer_as_the_standard_map() {
         const KEYS: u32 = 2000;
         let mut random = fastrand::Rng::with_seed(1);
-        let (mut map, mut model) = (SharedMap::default(), BTreeMap::new());
+        let mut map = SharedMap::default();
+        let mut model = BTreeMap::new();
         let mut clones = Vec::new();
         // The map grows, shrinks, becomes empty and grows again.
         for inserts_of_ten in [10, 5, 1, 0, 9] {
@@ -202,7 +203,8 @@ pub(crate) mod tests {
         for (map, model) in &clones {
             assert!(map.iter().eq(model));
             for _ in 0..20 {
-                let (last, least) = (random.u32(..KEYS), random.u32(..KEYS));
+                let last = random.u32(..KEYS);
+                let least = random.u32(..KEYS);
                 assert_eq!(map.last(|key| *key <= last), model.range(..=last).next_back());
                 let expected = model.range(..=last).filter(|(_, value)| **value >= least);
                 assert!(map.select(|key| *key <= last, |value| *value >= least).eq(expected));

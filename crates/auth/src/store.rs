@@ -145,7 +145,8 @@ impl Store {
         notes: &mut Vec<LogMessage>,
     ) -> Result<Result<Answer, api::Error>, DecodeError> {
         let state = &mut self.reader.state;
-        let (was_enabled, revision) = (state.is_enabled, state.revision);
+        let was_enabled = state.is_enabled;
+        let revision = state.revision;
         let answer = Change { state, id, index, backend, tokens, notes }.apply(op)?;
         let state = &self.reader.state;
         if (state.is_enabled, state.revision) != (was_enabled, revision) {

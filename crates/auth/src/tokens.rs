@@ -109,7 +109,8 @@ impl Tokens {
         if now >= held.renewed_at + RESOLUTION {
             let token = self.by_use.remove(&held.renewal);
             self.renewals += 1;
-            (held.renewed_at, held.renewal) = (now, self.renewals);
+            held.renewed_at = now;
+            held.renewal = self.renewals;
             self.by_use.extend(token.map(|token| (self.renewals, token)));
         }
         Some(Arc::clone(&held.user))

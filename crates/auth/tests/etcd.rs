@@ -66,7 +66,8 @@ impl Teller {
                 let options = ["0", "1", "2"].iter().position(|it| *it == option);
                 let options =
                     options.filter(|it| *it > 0).map(|it| UserAddOptions { no_password: it == 2 });
-                let (name, hashed_password) = (text(1), text(2));
+                let name = text(1);
+                let hashed_password = text(2);
                 let password = String::new();
                 let add = pb::AuthUserAddRequest { name, password, options, hashed_password };
                 (1100, add.encode_to_vec())
@@ -75,7 +76,8 @@ impl Teller {
                 (1101, pb::AuthUserDeleteRequest { name: text(1) }.encode_to_vec())
             }
             ["user-password", ..] => {
-                let (name, hashed_password) = (text(1), text(2));
+                let name = text(1);
+                let hashed_password = text(2);
                 let password = String::new();
                 let change = pb::AuthUserChangePasswordRequest { name, password, hashed_password };
                 (1103, change.encode_to_vec())
@@ -94,13 +96,15 @@ impl Teller {
             }
             ["role-grant", _, kind, key, end] => {
                 let perm_type = kind.parse().expect("a kind");
-                let (key, range_end) = (bytes(key).into(), bytes(end).into());
+                let key = bytes(key).into();
+                let range_end = bytes(end).into();
                 let perm = Some(Permission { perm_type, key, range_end });
                 let grant = pb::AuthRoleGrantPermissionRequest { name: text(1), perm };
                 (1203, grant.encode_to_vec())
             }
             ["role-revoke", _, key, end] => {
-                let (key, range_end) = (bytes(key).into(), bytes(end).into());
+                let key = bytes(key).into();
+                let range_end = bytes(end).into();
                 let revoke = pb::AuthRoleRevokePermissionRequest { role: text(1), key, range_end };
                 (1204, revoke.encode_to_vec())
             }
@@ -134,7 +138,8 @@ impl Teller {
         self.index += 1;
         let op = OpRef::new(number, message).expect("a request");
         let at = (self.index, self.index);
-        let (tokens, notes) = (&mut Vec::new(), &mut Vec::new());
+        let tokens = &mut Vec::new();
+        let notes = &mut Vec::new();
         let applied = self.store.apply(op, at, &mut self.backend, tokens, notes);
         applied.expect("a message")
     }

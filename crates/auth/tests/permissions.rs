@@ -70,7 +70,8 @@ impl Member {
     /// Applies a request while a reader holds the state before it, as the front door does.
     fn apply(&mut self, op: OpRef<'_>) -> Result<Answer, api::Error> {
         let _reader = self.store.reader().clone();
-        let (tokens, notes) = (&mut Vec::new(), &mut Vec::new());
+        let tokens = &mut Vec::new();
+        let notes = &mut Vec::new();
         self.store.apply(op, (1, 1), &mut self.backend, tokens, notes).expect("a message")
     }
 
@@ -144,7 +145,8 @@ impl Member {
 }
 
 fn prefix(name: &str) -> Permission {
-    let (key, range_end) = (format!("{name}/").into(), format!("{name}0").into());
+    let key = format!("{name}/").into();
+    let range_end = format!("{name}0").into();
     Permission { perm_type: 2, key, range_end }
 }
 
@@ -172,7 +174,8 @@ fn a_user_takes_no_memory_for_the_permissions_of_a_shared_role() {
         let (_, added) = bytes_of(|| (0..TENANTS).for_each(|number| member.add_tenant(number)));
         [added, restored(&mut member) - alone]
     };
-    let (small, large) = (measure(200), measure(2000));
+    let small = measure(200);
+    let large = measure(2000);
     assert!(large[0] < 2 * small[0] && large[1] < 2 * small[1], "{small:?} {large:?}");
 }
 
@@ -191,7 +194,8 @@ fn a_role_keeps_none_of_its_earlier_rows() {
         });
         kept
     };
-    let (small, large) = (measure(50), measure(500));
+    let small = measure(50);
+    let large = measure(500);
     assert!(large < 12 * small, "{small} {large}");
 }
 
@@ -224,7 +228,8 @@ fn a_new_user_allocates_no_copy_of_the_others() {
         let mut member = with_tenants(0, tenants);
         bytes_of(|| (tenants..tenants + 10).for_each(|number| member.add_tenant(number))).0
     };
-    let (small, large) = (measure(100), measure(1000));
+    let small = measure(100);
+    let large = measure(1000);
     assert!(large < 2 * small, "{small} {large}");
 }
 

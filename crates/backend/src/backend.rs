@@ -275,7 +275,9 @@ impl Backend {
         let rows = Arc::new(std::mem::replace(&mut layers.open, successor));
         layers.frozen = Some(Arc::clone(&rows));
         drop(layers);
-        (self.pending, self.pending_since, self.removes_revisions) = (0, None, false);
+        self.pending = 0;
+        self.pending_since = None;
+        self.removes_revisions = false;
         self.rewritten_bytes = 0;
         self.frozen_bytes = std::mem::take(&mut self.pending_bytes);
         self.batches += 1;

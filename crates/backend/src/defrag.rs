@@ -64,7 +64,8 @@ impl<D: Disk> Defrag<D> {
         let is_complete = loop {
             let free_bytes = self.temporary.free_bytes();
             if free_bytes < self.reserve_bytes {
-                let (path, needed_bytes) = (old.path().to_owned(), old.size_in_use());
+                let path = old.path().to_owned();
+                let needed_bytes = old.size_in_use();
                 return Err(Error::NoSpace { path, needed_bytes });
             }
             let is_complete = self.copier.step(old, &mut self.db, bytes)?;

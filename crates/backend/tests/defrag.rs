@@ -98,7 +98,8 @@ fn free_pages_are_given_back_and_reads_go_on() {
     let (mut backend, mut committer) = open(disk.clone());
     fill(&mut backend, &mut committer, 2000);
     let expected: Vec<u32> = (0..2000).step_by(8).collect();
-    let (size, hash) = (backend.size(), backend::hash(&backend.reader().snapshot(), |_, _| false));
+    let size = backend.size();
+    let hash = backend::hash(&backend.reader().snapshot(), |_, _| false);
     let old = backend.reader().snapshot();
 
     // A batch is frozen while the file is rewritten: the new file does not contain the batch, but
@@ -338,7 +339,8 @@ fn a_commit_can_pause_among_many_removals_but_not_among_puts() {
     let (mut backend, mut committer) = open(MemDisk::new());
     let mut pauses = |change: fn(&mut Backend, &[u8])| {
         (0..1000_u32).for_each(|row| change(&mut backend, &row.to_be_bytes()));
-        let (batch, mut pauses) = (backend.freeze().expect("rows"), 0);
+        let batch = backend.freeze().expect("rows");
+        let mut pauses = 0;
         let count = |step| pauses += usize::from(step == CommitStep::RowsRemoved);
         backend.handle_committed(committer.commit_in_steps(batch, count).expect("commit"));
         pauses

@@ -78,8 +78,10 @@ impl Database {
 
 #[test]
 fn each_leaf_gets_its_very_bytes_from_a_database_with_other_pages_and_later_rows() {
-    let (own, donor) = (Database::new(200, 3, 1), Database::new(260, 50, 1));
-    let (sound, leaves) = (own.bytes(), own.leaves());
+    let own = Database::new(200, 3, 1);
+    let donor = Database::new(260, 50, 1);
+    let sound = own.bytes();
+    let leaves = own.leaves();
     assert!(leaves.len() > 20);
     leaves.iter().for_each(|page| own.zero(*page));
     assert_eq!(own.mend_from(&donor.backend.reader()), 0);
@@ -89,7 +91,8 @@ fn each_leaf_gets_its_very_bytes_from_a_database_with_other_pages_and_later_rows
 #[test]
 fn wrong_rows_and_broken_answers_change_nothing() {
     let own = Database::new(200, 3, 1);
-    let (right, wrong) = (Database::new(200, 3, 1), Database::new(200, 3, 2));
+    let right = Database::new(200, 3, 1);
+    let wrong = Database::new(200, 3, 2);
     let leaves = own.leaves();
     leaves.iter().for_each(|page| own.zero(*page));
     let damaged = own.bytes();

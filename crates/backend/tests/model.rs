@@ -83,7 +83,9 @@ struct Run {
 impl Run {
     fn new(disk: &MemDisk) -> Self {
         let (backend, committer) = open(disk);
-        let (model, frozen, done) = (Model::new(), None, None);
+        let model = Model::new();
+        let frozen = None;
+        let done = None;
         let lent = Vec::new();
         Self { backend, committer, model, frozen, done, appended: 400, writes: 0, lent }
     }
@@ -175,7 +177,8 @@ fn scan(
 }
 
 fn verify_scan(reader: &Reader, model: &Model, bucket: Bucket, from: u16, to: u16, limit: usize) {
-    let (from, to) = (key_bytes(from), if to == 0 { Vec::new() } else { key_bytes(to) });
+    let from = key_bytes(from);
+    let to = if to == 0 { Vec::new() } else { key_bytes(to) };
     let rows = model
         .iter()
         .filter(|((b, key), _)| *b == bucket && *key >= from && (to.is_empty() || *key < to))
@@ -234,7 +237,8 @@ proptest! {
         for (lent, was) in &run.lent {
             prop_assert_eq!(lent, was, "what is lent stays as it is");
         }
-        let (model, writes) = (run.model, run.writes);
+        let model = run.model;
+        let writes = run.writes;
         drop((run.backend, run.committer));
         let (backend, _committer) = open(&disk);
         verify(&backend, &model);

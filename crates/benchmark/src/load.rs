@@ -163,8 +163,11 @@ where
     let pace = Pace::new(amount.rate);
     let mut tasks = JoinSet::new();
     for (at, client) in clients.iter().enumerate() {
-        let (client, request, records) = (client.clone(), request.clone(), records.clone());
-        let (next, progress) = (Arc::clone(&next), progress.clone());
+        let client = client.clone();
+        let request = request.clone();
+        let records = records.clone();
+        let next = Arc::clone(&next);
+        let progress = progress.clone();
         tasks.spawn(async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);

@@ -89,7 +89,8 @@ impl Record {
 /// The CPU time that this process has used.
 pub(crate) fn cpu_time() -> Duration {
     let used = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-    let (secs, nanos) = (u64::try_from(used.tv_sec), u32::try_from(used.tv_nsec));
+    let secs = u64::try_from(used.tv_sec);
+    let nanos = u32::try_from(used.tv_nsec);
     Duration::new(secs.unwrap_or(0), nanos.unwrap_or(0))
 }
 
@@ -213,7 +214,8 @@ impl Report {
 
     fn histogram(&self, precision: Precision, text: &mut String) {
         let times = &self.record.times;
-        let (least, most) = (times.min(), times.max());
+        let least = times.min();
+        let most = times.max();
         let mut below = 0;
         let bars: Vec<(u64, u64)> = (0..=BARS)
             .map(|n| {
@@ -310,7 +312,8 @@ mod tests {
         other.add_error(&"etcdserver: too many requests");
         record.add_error(&"etcdserver: too many requests");
         record.merge(other);
-        let (total, cpu) = (Duration::from_secs(2), Duration::from_millis(1));
+        let total = Duration::from_secs(2);
+        let cpu = Duration::from_millis(1);
         Report { record, total, cpu, weight: 1.0 }
     }
 

@@ -191,7 +191,8 @@ impl Session {
 
     /// Makes `--clients` clients that share `--conns` connections.
     pub(crate) async fn clients(&self) -> Result<Vec<Client>, Failure> {
-        let (clients, conns) = (self.input.uint("clients"), self.input.uint("conns"));
+        let clients = self.input.uint("clients");
+        let conns = self.input.uint("conns");
         let connections = self.connections(conns).await?;
         let clients = (0..clients as usize).map(|at| connections[at % connections.len()].clone());
         Ok(clients.collect())

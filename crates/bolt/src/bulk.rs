@@ -59,7 +59,8 @@ impl BulkRead {
         if pages.source.map().fits_in_cache(pages.meta.size()) {
             return None;
         }
-        let (page_size, high_water) = (u64::from(pages.meta.page_size), pages.meta.high_water);
+        let page_size = u64::from(pages.meta.page_size);
+        let high_water = pages.meta.high_water;
         Some(Self {
             order,
             source: Arc::clone(&pages.source),
@@ -78,7 +79,8 @@ impl BulkRead {
     /// Prepares for reading the `index`-th child of a branch, and then those after it. `depth` pages lie above the branch.
     pub(crate) fn before_child(&mut self, branch: Page<'_>, index: usize, depth: usize) {
         self.path.resize(depth + 1, (0, 0));
-        let (order, count) = (self.order, branch.count());
+        let order = self.order;
+        let count = branch.count();
         if index >= count {
             return;
         }
@@ -100,7 +102,8 @@ impl BulkRead {
         let is_branch = self.header(first).is_some_and(|header| header.flags == FLAG_BRANCH);
         let (heads, whole) = if is_branch { (1, 1) } else { (2 * GROUP_LEAVES, GROUP_LEAVES) };
         self.fetch_all(children.clone().take(heads).map(|id| id..id + 1).collect());
-        let (mut group, mut bytes) = (Vec::new(), 0);
+        let mut group = Vec::new();
+        let mut bytes = 0;
         for id in children.take(whole) {
             let count = self.header(id).map_or(0, |header| u64::from(header.overflow)) + 1;
             group.push(id..high_water.min(id + count));

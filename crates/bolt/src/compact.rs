@@ -181,7 +181,8 @@ fn make<'tx, D: Disk>(
 ) -> Result<Option<BucketMut<'tx>>, Error> {
     let mut inner = levels.iter().skip(1);
     let Some(top) = inner.next() else { return Ok(None) };
-    let (mut bucket, mut sequence) = (tx.create_bucket_if_missing(top.name)?, top.sequence);
+    let mut bucket = tx.create_bucket_if_missing(top.name)?;
+    let mut sequence = top.sequence;
     for level in inner {
         bucket = bucket.into_bucket_or_new(level.name)?;
         sequence = level.sequence;

@@ -19,7 +19,8 @@ pub(crate) fn find_many<'a, 'k>(
     let mut sorted: Vec<_> = keys.zip(0..).collect();
     sorted.sort_unstable();
     let mut values = vec![None; sorted.len()];
-    let (mut level, mut children) = (vec![(root, &sorted[..])], Vec::new());
+    let mut level = vec![(root, &sorted[..])];
+    let mut children = Vec::new();
     for _ in 0..DEPTH_MAX {
         for (page, keys) in level.drain(..) {
             let read = match page.is_leaf() {

@@ -148,13 +148,15 @@ impl Freelist {
     }
 
     fn give(&mut self, page: Freed) {
-        let (mut id, mut length) = (page.id, page.pages);
+        let mut id = page.id;
+        let mut length = page.pages;
         let before = self.runs.range(..=id).next_back().map(|(&id, &length)| (id, length));
         if let Some((first, pages)) = before {
             assert!(first + pages <= id, "page {id} is freed twice");
             if first + pages == id {
                 self.remove_run(first, pages);
-                (id, length) = (first, pages + length);
+                id = first;
+                length = pages + length;
             }
         }
         let behind = self.runs.range(id..).next().map(|(&id, &length)| (id, length));

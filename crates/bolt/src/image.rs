@@ -52,7 +52,8 @@ impl Image {
         while done < len {
             let at = offset + done as u64;
             let rest = &mut buf[done..len];
-            let (id, within) = (at / page_size, (at % page_size) as usize);
+            let id = at / page_size;
+            let within = (at % page_size) as usize;
             if id >= 2 {
                 // Read the file and not the map: a page that is free in this state may be written
                 // at this moment, which the map's contract does not allow.

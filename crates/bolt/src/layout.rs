@@ -273,7 +273,8 @@ impl Meta {
         let seal = page.get(META_BYTES..SEALED_META_BYTES).ok_or("meta page is cut short")?;
         let mut copies = seal.chunks(SEAL_COPY_BYTES);
         let intact = copies.clone().find_map(|copy| {
-            let (root, meta) = (u32_at(copy, 0)?, u32_at(copy, 4)?);
+            let root = u32_at(copy, 0)?;
+            let meta = u32_at(copy, 4)?;
             (seal_copy(root, meta) == copy).then_some((root, meta))
         });
         let own = RawMeta::decode(page).map(|raw| raw.checksum as u32);
@@ -467,7 +468,8 @@ impl<'a> Page<'a> {
         let at = PAGE_HEADER_BYTES + index * ROW_HEADER_BYTES;
         let row = self.bytes.get(at..)?;
         let start = u32_at(row, 4)? as usize;
-        let (key_len, value_len) = (u32_at(row, 8)? as usize, u32_at(row, 12)? as usize);
+        let key_len = u32_at(row, 8)? as usize;
+        let value_len = u32_at(row, 12)? as usize;
         if key_len > KEY_BYTES_MAX || value_len > VALUE_BYTES_MAX {
             return None;
         }
@@ -480,7 +482,8 @@ impl<'a> Page<'a> {
     pub(crate) fn branch_row(&self, index: usize) -> Option<(&'a [u8], u64)> {
         let at = PAGE_HEADER_BYTES + index * ROW_HEADER_BYTES;
         let row = self.bytes.get(at..)?;
-        let (start, key_len) = (u32_at(row, 0)? as usize, u32_at(row, 4)? as usize);
+        let start = u32_at(row, 0)? as usize;
+        let key_len = u32_at(row, 4)? as usize;
         Some((row.get(start..)?.get(..key_len)?, u64_at(row, 8)?))
     }
 
@@ -512,7 +515,8 @@ impl<'a> Page<'a> {
     /// Returns the position of `key` among the rows, or as an error the position where it belongs;
     /// `None` if a row is invalid.
     pub(crate) fn search(&self, key: &[u8]) -> Option<Result<usize, usize>> {
-        let (mut low, mut high) = (0, self.count());
+        let mut low = 0;
+        let mut high = self.count();
         let word = first_word(key);
         if high <= SCAN_ROWS_MAX && self.leaf {
             while low < high && first_word(self.key(low)?) < word {
@@ -593,7 +597,8 @@ mod tests {
     fn a_seal_does_not_count_for_fields_that_a_tool_has_changed() {
         let mut sealed = META;
         sealed.root.root.checksum = Some(5);
-        let (mut page, changed) = (sealed.encode(0), Meta { high_water: 10, ..META });
+        let mut page = sealed.encode(0);
+        let changed = Meta { high_water: 10, ..META };
         page[..META_BYTES].copy_from_slice(&changed.encode(0));
         assert_eq!(changed.with_seal(&page), Ok(changed));
     }

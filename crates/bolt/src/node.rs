@@ -162,7 +162,8 @@ impl Node {
             Some(std::cmp::Ordering::Equal) => return Ok(len - 1),
             Some(std::cmp::Ordering::Greater) => {}
         }
-        let (mut low, mut high) = (0, len - 1);
+        let mut low = 0;
+        let mut high = len - 1;
         while low < high {
             let middle = low.midpoint(high);
             match self.key(middle).cmp(key) {
@@ -259,7 +260,8 @@ impl Node {
         let Ok(index) = self.search(key) else { return };
         let Rows::Leaf(rows) = &mut self.rows else { panic!("only a leaf has values") };
         let is_large = rows.remove(index).value_len >= LARGE_VALUE_BYTES;
-        (self.dirty, self.unbalanced) = (true, true);
+        self.dirty = true;
+        self.unbalanced = true;
         if is_large && self.size() < self.data.len() / 2 {
             self.shrink();
         }
@@ -321,7 +323,8 @@ impl Node {
     /// Removes the `index`-th row of a branch and returns the node under it, if it was loaded.
     pub(crate) fn remove_child(&mut self, index: usize) -> Option<Box<Self>> {
         let Rows::Branch(rows) = &mut self.rows else { panic!("only a branch has pages") };
-        (self.dirty, self.unbalanced) = (true, true);
+        self.dirty = true;
+        self.unbalanced = true;
         rows.remove(index).child
     }
 

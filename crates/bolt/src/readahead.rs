@@ -34,7 +34,8 @@ impl ReadTx {
     #[must_use]
     pub fn readahead(&self, name: &[u8]) -> Readahead<'_> {
         let root = self.bucket(name).ok().flatten().and_then(|bucket| bucket.root_page());
-        let (pages, levels) = (self.pages(), vec![Vec::from_iter(root).into_iter()]);
+        let pages = self.pages();
+        let levels = vec![Vec::from_iter(root).into_iter()];
         let mut ahead =
             Readahead { pages, levels, pages_left: pages.meta.high_water, rows_ahead: 0 };
         ahead.next_row();
@@ -60,7 +61,8 @@ impl Readahead<'_> {
         let mut level = self.levels.pop()?;
         let batch: Vec<u64> = level.by_ref().take(BATCH_PAGES).collect();
         self.push_level(level);
-        let (mut children, mut long_pages) = (Vec::new(), Vec::new());
+        let mut children = Vec::new();
+        let mut long_pages = Vec::new();
         let page_size = u64::from(self.pages.meta.page_size);
         for id in batch {
             let page = self.pages.page(Pointer::unchecked(id)).ok()?;

@@ -34,7 +34,8 @@ impl ReadTx {
     #[must_use]
     pub fn holes(&self) -> Vec<Hole> {
         const STEP_BYTES: u64 = 16 << 20;
-        let (mut scrub, mut holes) = (Scrub::new(Medium::Map), Vec::new());
+        let mut scrub = Scrub::new(Medium::Map);
+        let mut holes = Vec::new();
         // Buckets that share pages could make the pass endless.
         while !scrub.is_done() && scrub.bytes() <= 2 * self.size() {
             holes.extend(scrub.step(self, STEP_BYTES));
@@ -148,13 +149,16 @@ impl<'a> Step<'a> {
             false => self.visit_children(page, bounds, resume, depth),
         });
         visited.unwrap_or_else(|error| {
-            let (path, page) = (self.pages.path.to_path_buf(), pointer.id);
+            let path = self.pages.path.to_path_buf();
+            let page = pointer.id;
             let damage = match error {
                 Error::Damaged(damage) => *damage,
                 other => Damage { path, page, what: other.to_string() },
             };
-            let (from, to) = (bounds.from.to_vec(), bounds.to.map(<[u8]>::to_vec));
-            let (bucket, txid) = (self.bucket.clone(), self.pages.meta.txid);
+            let from = bounds.from.to_vec();
+            let to = bounds.to.map(<[u8]>::to_vec);
+            let bucket = self.bucket.clone();
+            let txid = self.pages.meta.txid;
             self.holes.push(Hole { bucket, from, to, damage, pointer, txid });
             self.bytes += u64::from(self.pages.meta.page_size);
             ControlFlow::Continue(())

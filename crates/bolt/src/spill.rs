@@ -126,7 +126,8 @@ fn merge(
         return Ok(false);
     }
     let left = node.child_mut(pages, index)?;
-    let (left_is_leaf, left_size) = (left.is_leaf(), left.size());
+    let left_is_leaf = left.is_leaf();
+    let left_size = left.size();
     let right = node.child_mut(pages, index + 1)?;
     if right.is_leaf() != left_is_leaf {
         let page = right.page.map_or(0, |(id, _)| id);
@@ -273,7 +274,8 @@ fn fill_bytes(page_size: usize, fill_percent: f64) -> usize {
 fn split_long(node: &Node, page_size: usize, threshold: usize) -> Vec<Range<usize>> {
     let pages = |rows_bytes: usize| (PAGE_HEADER_BYTES + rows_bytes).div_ceil(page_size);
     let mut parts = Vec::new();
-    let (mut start, mut size) = (0, node.row_size(0));
+    let mut start = 0;
+    let mut size = node.row_size(0);
     for at in 1..node.len() {
         let row = node.row_size(at);
         let shares = match (at - start < SPLIT_ROWS_MIN, pages(size + row)) {
@@ -283,7 +285,8 @@ fn split_long(node: &Node, page_size: usize, threshold: usize) -> Vec<Range<usiz
         };
         if !shares {
             parts.push(start..at);
-            (start, size) = (at, 0);
+            start = at;
+            size = 0;
         }
         size += row;
     }

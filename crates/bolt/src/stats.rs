@@ -89,7 +89,8 @@ impl<'a> Counter<'a> {
         if nesting > NESTING_MAX {
             return Err(self.pages.damaged(root.id, "buckets are nested too deep"));
         }
-        let (mut own, mut children) = (Stats { buckets: 1, ..Stats::default() }, Vec::new());
+        let mut own = Stats { buckets: 1, ..Stats::default() };
+        let mut children = Vec::new();
         let mut ahead = vec![(root, 1)];
         while let Some((pointer @ Pointer { id, .. }, depth)) = ahead.pop() {
             let page = self.pages.page(pointer)?;
@@ -132,7 +133,8 @@ impl<'a> Counter<'a> {
 
     fn inline(&self, leaf: u64, value: &[u8]) -> Result<BucketStats<'a>, Error> {
         let page = Page::inline(leaf, value).map_err(|what| self.pages.damaged(leaf, what))?;
-        let (rows, inline) = (page.count() as u64, self.measure(page)?);
+        let rows = page.count() as u64;
+        let inline = self.measure(page)?;
         let own = Stats { buckets: 1, rows, depth: 1, inline, ..Stats::default() };
         Ok(BucketStats { own, ..BucketStats::default() })
     }

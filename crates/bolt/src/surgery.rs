@@ -74,7 +74,8 @@ pub fn abandon_freelist(file: &RawFile) -> Result<Vec<Patch>, PageError> {
 /// Adds a list of free pages to a file that has none, as a new transaction. The list takes the first free pages that
 /// are enough for it, or new ones.
 pub fn rebuild_freelist(tx: &ReadTx) -> Result<Vec<Patch>, Error> {
-    let (old, page_size) = (tx.pages().meta, tx.page_size() as usize);
+    let old = tx.pages().meta;
+    let page_size = tx.page_size() as usize;
     let mut free = free_pages(tx)?;
     let overflow = encode_freelist(0, 0, &free).len() / page_size;
     let run = free.windows(overflow + 1).find(|run| run[overflow] - run[0] == overflow as u64);

@@ -20,7 +20,8 @@ impl PageSet {
 
     /// Adds an id; `false` if it was there already.
     pub(crate) fn insert(&mut self, id: u64) -> bool {
-        let (word, bit) = (&mut self.words[(id / 64) as usize], 1 << (id % 64));
+        let word = &mut self.words[(id / 64) as usize];
+        let bit = 1 << (id % 64);
         let new = *word & bit == 0;
         *word |= bit;
         new
@@ -43,7 +44,8 @@ pub(crate) fn walk(
     root: Pointer,
     mut visit: impl FnMut(u64, u64) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let (mut bulk, mut found) = (BulkRead::new(pages, Order::Descending), Vec::new());
+    let mut bulk = BulkRead::new(pages, Order::Descending);
+    let mut found = Vec::new();
     // Each page with its depth, and with the branch and the row that refer to it.
     let mut ahead = vec![(root, 0, None)];
     while let Some((pointer @ Pointer { id, .. }, depth, parent)) = ahead.pop() {

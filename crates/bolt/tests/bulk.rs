@@ -193,7 +193,8 @@ fn open(is_cached: impl Fn(usize) -> bool) -> (ReadTx, Cached<()>) {
 }
 
 fn read_image(tx: &ReadTx, mut before_piece: impl FnMut(u64)) {
-    let (mut image, mut piece) = (tx.image(), vec![0; 32 << 10]);
+    let mut image = tx.image();
+    let mut piece = vec![0; 32 << 10];
     for offset in (0..image.size()).step_by(piece.len()) {
         before_piece(offset);
         image.read_at(offset, &mut piece).expect("no damage");

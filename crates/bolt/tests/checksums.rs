@@ -62,7 +62,8 @@ fn fill(db: &mut Db<MemDisk>, rows: &mut Rows, round: u8, step: usize) -> Result
 
 /// A file that was sealed between its commits, as it was before the last one and after it.
 fn sample() -> (Vec<u8>, Vec<u8>, Rows) {
-    let (disk, mut rows) = (MemDisk::new(), Rows::new());
+    let disk = MemDisk::new();
+    let mut rows = Rows::new();
     let mut db = open(&disk).expect("open");
     fill(&mut db, &mut rows, 1, 1).expect("commit");
     db.seal(|_| ()).expect("seal");
@@ -75,7 +76,8 @@ fn sample() -> (Vec<u8>, Vec<u8>, Rows) {
 }
 
 fn holes(tx: &ReadTx, medium: Medium, step_bytes: u64) -> Vec<Hole> {
-    let (mut scrub, mut holes) = (Scrub::new(medium), Vec::new());
+    let mut scrub = Scrub::new(medium);
+    let mut holes = Vec::new();
     while !scrub.is_done() {
         holes.extend(scrub.step(tx, step_bytes));
     }
@@ -104,7 +106,8 @@ fn check_reads(tx: &ReadTx, rows: &Rows) -> bool {
         if let Ok(values) = bucket.get_many(deep().map(|((_, key), _)| &key[..])) {
             assert!(values.into_iter().eq(deep().map(|(_, value)| Some(&value[..]))));
         }
-        let (mut cursor, mut expected) = (bucket.cursor(), deep());
+        let mut cursor = bucket.cursor();
+        let mut expected = deep();
         while let Ok(item) = cursor.next() {
             let expected = expected.next().map(|((_, key), value)| (&key[..], &value[..]));
             assert_eq!(item.map(|item| (item.key, item.value)), expected);
@@ -153,7 +156,8 @@ fn a_lost_or_misplaced_write_is_never_served() {
     written.retain(|(id, is_used)| *is_used && page(&before, *id) != page(&after, *id));
     assert!(written.len() > 30, "{written:?}");
     for pair in written.windows(2) {
-        let (id, other) = (pair[0].0, pair[1].0);
+        let id = pair[0].0;
+        let other = pair[1].0;
         let lost = page(&before, id).unwrap_or(vec![0; PAGE]);
         let mut misplaced = page(&after, other).expect("a page");
         // With the id of its new place, only the checksum tells.
@@ -209,7 +213,8 @@ fn the_last_piece_of_a_snapshot_is_withheld_wherever_the_damage_is() {
 fn a_scrub_passes_every_row_while_commits_move_the_pages() {
     let (_, bytes, mut rows) = sample();
     let mut db = open(&disk_with(&bytes)).expect("open");
-    let (mut scrub, mut steps) = (Scrub::new(Medium::Disk), 0);
+    let mut scrub = Scrub::new(Medium::Disk);
+    let mut steps = 0;
     while !scrub.is_done() {
         assert!(scrub.step(&db.begin_read(), 10 * PAGE as u64).is_empty());
         fill(&mut db, &mut rows, steps, 50).expect("commit");
@@ -221,7 +226,8 @@ fn a_scrub_passes_every_row_while_commits_move_the_pages() {
 
 #[test]
 fn an_interrupted_sealing_leaves_the_file_sealed_or_as_it_was() {
-    let (disk, mut rows) = (MemDisk::new(), Rows::new());
+    let disk = MemDisk::new();
+    let mut rows = Rows::new();
     fill(&mut open(&disk).expect("open"), &mut rows, 1, 1).expect("commit");
     let bytes = bytes_of(&disk);
     for after in 0.. {

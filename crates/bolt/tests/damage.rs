@@ -301,7 +301,8 @@ impl ByHand {
     /// Writes a leaf page with rows of flags, key and value.
     fn leaf(&mut self, page: usize, rows: &[(u32, &[u8], &[u8])]) {
         self.header(page, 2, rows.len() as u16);
-        let (mut row, mut data) = (page * 1024 + 16, page * 1024 + 16 + rows.len() * 16);
+        let mut row = page * 1024 + 16;
+        let mut data = page * 1024 + 16 + rows.len() * 16;
         for (flags, key, value) in rows {
             let numbers = [*flags, (data - row) as u32, key.len() as u32, value.len() as u32];
             for (at, number) in numbers.iter().enumerate() {
@@ -316,7 +317,8 @@ impl ByHand {
 
     fn branch(&mut self, page: usize, rows: &[(&[u8], u64)]) {
         self.header(page, 1, rows.len() as u16);
-        let (mut row, mut data) = (page * 1024 + 16, page * 1024 + 16 + rows.len() * 16);
+        let mut row = page * 1024 + 16;
+        let mut data = page * 1024 + 16 + rows.len() * 16;
         for (key, id) in rows {
             self.put(row..row + 4, &((data - row) as u32).to_le_bytes());
             self.put(row + 4..row + 8, &(key.len() as u32).to_le_bytes());

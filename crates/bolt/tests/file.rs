@@ -37,7 +37,8 @@ impl Layer for Log {
         let line = match call {
             Call::SyncDir => Some(format!("sync folder {}", path.display())),
             Call::WriteAllAt { offset, len } => {
-                let (first, count) = (offset / PAGE, len as u64 / PAGE);
+                let first = offset / PAGE;
+                let count = len as u64 / PAGE;
                 Some(format!("write pages {first}..{}", first + count))
             }
             Call::SetLen(len) => Some(format!("grow to {} pages", len / PAGE)),

@@ -112,7 +112,8 @@ fn model_mut(model: &mut Model, bucket: usize) -> &mut Model {
 
 fn apply(tx: &mut WriteTx<'_, MemDisk>, model: &mut Model, op: &Op) {
     let put = |tx: &mut BucketMut<'_>, model: &mut Model, key: u16, len: usize| {
-        let (key, value) = (key_bytes(key), value_bytes(key, len));
+        let value = value_bytes(key, len);
+        let key = key_bytes(key);
         tx.put(&key, &value).expect("put");
         model.values.insert(key, value);
     };
@@ -128,11 +129,13 @@ fn apply(tx: &mut WriteTx<'_, MemDisk>, model: &mut Model, op: &Op) {
             delete(&mut bucket_mut(tx, bucket), model_mut(model, bucket), key);
         }
         Op::DeleteRange { bucket, from, count } => {
-            let (mut tx, model) = (bucket_mut(tx, bucket), model_mut(model, bucket));
+            let mut tx = bucket_mut(tx, bucket);
+            let model = model_mut(model, bucket);
             (from..from + count).for_each(|key| delete(&mut tx, model, key));
         }
         Op::Ascend { bucket, from, count, len } => {
-            let (mut tx, model) = (bucket_mut(tx, bucket), model_mut(model, bucket));
+            let mut tx = bucket_mut(tx, bucket);
+            let model = model_mut(model, bucket);
             tx.set_fill_percent(0.9);
             (from..from + count).for_each(|key| put(&mut tx, model, key, len));
         }
@@ -220,7 +223,8 @@ fn verify_copy(tx: &ReadTx, model: &Model) {
     use platform::{Disk, File, Open};
     let disk = MemDisk::new();
     let file = disk.open(Path::new("copy"), Open::Create(0o600)).expect("create");
-    let (mut offset, mut buf) = (0, [0; 1500]);
+    let mut offset = 0;
+    let mut buf = [0; 1500];
     let mut image = tx.image();
     loop {
         match image.read_at(offset, &mut buf).expect("read copy") {

@@ -89,7 +89,8 @@ fn run(load: &Load) -> (u64, u64) {
             tx.commit().expect("commit");
         }
         let keep: BTreeSet<u64> = writer.latest.values().copied().collect();
-        let (end, mut next) = (writer.revision, 0);
+        let end = writer.revision;
+        let mut next = 0;
         while next <= end {
             let file = db.begin_read();
             let mut cursor = file.cursor(b"key").expect("cursor").expect("bucket");
@@ -127,11 +128,13 @@ fn run(load: &Load) -> (u64, u64) {
 #[test]
 fn a_file_is_as_large_as_that_of_bbolt() {
     for (number, load) in LOADS.iter().enumerate() {
-        let ((pages, free), bbolt) = (run(load), load.bbolt);
+        let (pages, free) = run(load);
+        let bbolt = load.bbolt;
         let difference = pages.abs_diff(bbolt.0) as f64 / bbolt.0 as f64;
         assert!(difference < 0.03, "load {number}: {pages} pages; bbolt: {}", bbolt.0);
         // In small files, a difference of a page or two is a large part.
-        let (used, used_there) = (pages - free, bbolt.0 - bbolt.1);
+        let used = pages - free;
+        let used_there = bbolt.0 - bbolt.1;
         let allowed = (used_there / 20).max(8);
         assert!(
             used.abs_diff(used_there) <= allowed,

@@ -111,7 +111,8 @@ impl Client {
         name: impl Into<String>,
         password: impl Into<String>,
     ) -> Result<bool> {
-        let (caller, progress) = (self.caller(), Progress::default());
+        let caller = self.caller();
+        let progress = Progress::default();
         let login = caller.change_user(name.into(), password.into());
         caller.within(self.options(), &progress, login).await
     }

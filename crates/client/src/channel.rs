@@ -179,7 +179,8 @@ impl Channel {
         metadata: &Metadata,
         message: Q,
     ) -> Result<A, Failure> {
-        let (length, max) = (message.encoded_len(), self.options.send_bytes_max);
+        let length = message.encoded_len();
+        let max = self.options.send_bytes_max;
         if length > max {
             let status = streaming_message_larger_than_max(length as u64, max as u64);
             return Err(Failure { status, is_unsent: false });

@@ -247,7 +247,8 @@ impl Client {
             let client = Self { options: options.clone(), ..self.clone() };
             let version = client.status(&endpoint).await?.version;
             let mut numbers = version.split('.').map(|number| number.parse::<u64>().ok());
-            let (major, minor) = (numbers.next().flatten(), numbers.next().flatten());
+            let major = numbers.next().flatten();
+            let minor = numbers.next().flatten();
             if major.zip(minor).is_none_or(|version| version < OLDEST) {
                 return Err(Error::OldCluster);
             }

@@ -149,7 +149,8 @@ impl Client {
     }
 
     async fn send_txn(&self, method: Method, txn: Txn) -> Result<TxnResponse> {
-        let (prefix, mut request) = (self.prefix(), txn.request);
+        let prefix = self.prefix();
+        let mut request = txn.request;
         namespace::add_to_txn(&prefix, &mut request)?;
         let mut response: TxnResponse = self.unary(method, request).await?;
         namespace::strip_txn(&prefix, &mut response);
@@ -162,7 +163,8 @@ impl Client {
         &self,
         is_meant: impl Fn(&Bytes) -> bool,
     ) -> Result<Self> {
-        let (begun, progress) = (Instant::now(), Progress::default());
+        let begun = Instant::now();
+        let progress = Progress::default();
         let settled = async {
             self.pending_changes().wait(is_meant).await;
             Ok(())
@@ -201,10 +203,13 @@ impl Get<Client> {
     /// # Errors
     /// If the server refuses the request, or the call fails.
     pub async fn stream(self) -> Result<RangeStream> {
-        let (mut request, client): (RangeRequest, Client) = (self.request, self.client);
+        let mut request: RangeRequest = self.request;
+        let client: Client = self.client;
         let prefix = client.prefix();
         namespace::add(&prefix, &mut request.key, &mut request.range_end)?;
-        let (caller, options, progress) = (client.caller(), client.options(), Progress::default());
+        let caller = client.caller();
+        let options = client.options();
+        let progress = Progress::default();
         let opening = caller.server_streaming(options, &progress, RANGE_STREAM, request);
         let responses = caller.within(options, &progress, opening).await?;
         Ok(RangeStream { responses, prefix })

@@ -87,7 +87,8 @@ impl Leasing {
     /// Stores its leases as keys below this prefix. All programs that write the same keys must use the same prefix.
     #[must_use]
     pub fn new(client: &Client, prefix: impl Into<Vec<u8>>) -> Self {
-        let (client, prefix) = (client.clone(), prefix.into().into());
+        let client = client.clone();
+        let prefix = prefix.into().into();
         let (cache, is_abandoned) = Default::default();
         let keys = Arc::new(Keys { client, prefix, cache, is_abandoned });
         let (sender, session) = watch::channel(None);
@@ -251,7 +252,8 @@ impl Keys {
 
     /// Reads a key, and takes a lease on it if no client has one.
     async fn acquire(self: Arc<Self>, request: RangeRequest, lease: i64) -> Result<GetResponse> {
-        let (key, lease_key) = (request.key.clone(), self.lease_key(&request.key));
+        let key = request.key.clone();
+        let lease_key = self.lease_key(&request.key);
         // Always read the whole key, since the cache must be able to answer other reads, too.
         let get = || Get::new(key.clone());
         let txn = self

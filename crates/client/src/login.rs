@@ -120,7 +120,8 @@ impl Caller {
             if known.token.as_ref() != old {
                 return Ok(());
             }
-            let (name, password) = (name.clone(), password.clone());
+            let name = name.clone();
+            let password = password.clone();
             known.logins += 1;
             (known.logins, name, password)
         };
@@ -145,7 +146,8 @@ impl Caller {
 
     /// Logs in as another user, who replaces the current one if that succeeds. Returns whether authentication is on.
     pub(crate) async fn change_user(&self, name: String, password: String) -> Result<bool> {
-        let (identity, password) = (self.identity(), Secret::from(password));
+        let identity = self.identity();
+        let password = Secret::from(password);
         let mut last = identity.login.lock().await;
         let token = self.authenticate(&name, &password).await?;
         let is_on = token.is_some();
@@ -158,7 +160,8 @@ impl Caller {
 
     /// Gets a token for a name and a password. Returns `None` if authentication is off.
     async fn authenticate(&self, name: &str, password: &Secret) -> Result<Option<Secret>> {
-        let (progress, nobody) = (Progress::default(), Metadata::default());
+        let progress = Progress::default();
+        let nobody = Metadata::default();
         let mut attempt = 0;
         loop {
             let request = AuthenticateRequest {

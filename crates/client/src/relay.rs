@@ -83,7 +83,8 @@ impl Relay {
     /// if it is read slowly. It is retried until a member begins to respond.
     pub async fn download(&self, rpc: Rpc, request: Bytes) -> Result<Stream, Status> {
         let caller = self.0.caller().with_own_connections().map_err(status)?;
-        let (progress, method) = (Progress::default(), Method::read(rpc.method().path));
+        let progress = Progress::default();
+        let method = Method::read(rpc.method().path);
         let opening =
             caller.server_streaming(self.0.options(), &progress, method, Encoded(request));
         Ok(Stream { sender: None, responses: opening.await.map_err(status)? })

@@ -37,7 +37,9 @@ impl Client {
     /// # Errors
     /// If the call fails.
     pub async fn snapshot(&self) -> Result<Snapshot> {
-        let (caller, options, progress) = (self.caller(), self.options(), Progress::default());
+        let caller = self.caller();
+        let options = self.options();
+        let progress = Progress::default();
         let opening = async {
             let request = SnapshotRequest {};
             let mut responses =
@@ -201,7 +203,8 @@ impl PartFile {
         let synced = self.file.sync_all();
         synced.map_err(|error| Error::io("could not fsync snapshot", error))?;
         self.rename(target).map_err(|error| {
-            let (from, to) = (self.path.display(), target.display());
+            let from = self.path.display();
+            let to = target.display();
             Error::io(format!("could not rename {from} to {to}"), error)
         })
     }

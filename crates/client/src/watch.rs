@@ -164,7 +164,8 @@ impl Watch {
         let create = Command::Create(Arc::clone(&queue), self.request);
         commands.send(create).map_err(|_| Error::stopped())?;
         let watcher = Watcher { queue, commands, prefix };
-        let (caller, progress) = (self.client.caller(), Progress::default());
+        let caller = self.client.caller();
+        let progress = Progress::default();
         let created = poll_fn(|context| watcher.queue.poll_created(context));
         caller.within(self.client.options(), &progress, created).await?;
         Ok(watcher)

@@ -111,8 +111,8 @@ impl InitialCluster {
     ) -> Result<(), InitialError> {
         let initial: BTreeSet<_> = self.members.get(name).into_iter().flatten().collect();
         let wanted: BTreeSet<_> = advertised.iter().collect();
-        let (mut a, mut b): (Vec<_>, Vec<_>) =
-            (advertised.to_vec(), self.members.get(name).cloned().unwrap_or_default());
+        let mut a: Vec<_> = advertised.to_vec();
+        let mut b: Vec<_> = self.members.get(name).cloned().unwrap_or_default();
         a.sort_unstable();
         b.sort_unstable();
         let Err(reason) = names.compare(&a, &b) else { return Ok(()) };

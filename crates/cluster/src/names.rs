@@ -41,7 +41,8 @@ impl Names {
         let resolved = |urls: &[String]| {
             urls.iter().map(|url| self.resolve(url)).collect::<Result<Vec<_>, _>>().map(sorted)
         };
-        let (a, b) = (resolved(a)?, resolved(b)?);
+        let a = resolved(a)?;
+        let b = resolved(b)?;
         match a.iter().zip(&b).find(|(a, b)| normalized(a) != normalized(b)) {
             Some((a, b)) => Err(format!("resolved urls: {a:?} != {b:?}")),
             None => Ok(()),

@@ -168,7 +168,8 @@ impl UnsafeRelease {
 
 impl fmt::Display for UnsafeRelease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (release, safe) = (self.0, self.upgrade_to());
+        let release = self.0;
+        let safe = self.upgrade_to();
         write!(
             f,
             "etcd {release} applies some writes differently from quorate; upgrade it to {safe} or later"

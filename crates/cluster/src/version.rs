@@ -59,7 +59,8 @@ impl Version {
         if self.major != target.major {
             return Err("changing major storage version is not supported".to_owned());
         }
-        let (mut current, mut steps) = (self.cluster(), Vec::new());
+        let mut current = self.cluster();
+        let mut steps = Vec::new();
         while current.minor != target.minor {
             let minor = if current < target { current.minor + 1 } else { current.minor - 1 };
             let next = Self { minor, ..current };
@@ -94,7 +95,8 @@ impl Version {
     /// Whether a cluster of this version may go to `target`: up within the major version, or one
     /// minor version down.
     pub fn is_valid_change(self, target: Self) -> bool {
-        let (from, to) = (self.cluster(), target.cluster());
+        let from = self.cluster();
+        let to = target.cluster();
         from.is_valid_downgrade(to) || (from.major == to.major && from < to)
     }
 }

@@ -213,7 +213,8 @@ mod tests {
 
     #[test]
     fn go_numbers() {
-        let (range, parse) = (Err("value out of range".to_owned()), Err("parse error".to_owned()));
+        let range = Err("value out of range".to_owned());
+        let parse = Err("parse error".to_owned());
         for (text, expected) in [
             ("0", Ok(0)),
             ("12", Ok(12)),

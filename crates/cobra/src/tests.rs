@@ -157,10 +157,8 @@ fn help_has_groups_flags_and_a_footer() {
 
 #[test]
 fn candidates_come_with_a_directive() {
-    let (none, no_files) = (
-        "!Completion ended with directive: ShellCompDirectiveDefault|",
-        "!Completion ended with directive: ShellCompDirectiveNoFileComp|",
-    );
+    let none = "!Completion ended with directive: ShellCompDirectiveDefault|";
+    let no_files = "!Completion ended with directive: ShellCompDirectiveNoFileComp|";
     for (line, expected) in [
         ("__complete me", &format!("0 member\tMembers. Use `tool member --help`|:4|{no_files}")),
         ("__completeNoDesc member ''", &format!("0 list|remove|:4|{no_files}")),

@@ -144,7 +144,8 @@ mod tests {
             "4" => SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
             _ => SocketAddr::from((Ipv6Addr::LOCALHOST, port)),
         });
-        let (start, story) = (Instant::now(), RefCell::new(String::new()));
+        let start = Instant::now();
+        let story = RefCell::new(String::new());
         let attempt = |target: SocketAddr| {
             let word = words[usize::from(target.port())];
             *story.borrow_mut() += &format!("{word}@{} ", start.elapsed().as_millis());

@@ -33,7 +33,8 @@ fn source_for(mut to: SocketAddr) -> Option<IpAddr> {
 
 /// Rules 2, 5, 6, 8 and 9, in this order. Greater is better.
 fn merit(from: IpAddr, to: IpAddr) -> impl Ord {
-    let ((_, source_label), (precedence, label)) = (policy(from), policy(to));
+    let (_, source_label) = policy(from);
+    let (precedence, label) = policy(to);
     // Among IPv4 addresses, rule 9 would undo the rotation with which name servers spread the load.
     let common_bits = match (from, to) {
         (IpAddr::V6(from), IpAddr::V6(to)) => {

@@ -135,7 +135,8 @@ impl Resolver {
 
     /// The addresses that the C library finds, in its order.
     async fn in_library(&self, host: &str) -> Option<Vec<SocketAddr>> {
-        let (getaddrinfo, host) = (self.getaddrinfo, host.to_owned());
+        let getaddrinfo = self.getaddrinfo;
+        let host = host.to_owned();
         let turn = LIBRARY_TURNS.acquire().await;
         let found = tokio::task::spawn_blocking(move || {
             let _turn = turn;

@@ -138,7 +138,8 @@ fn tls(input: &Input, target: Target) -> Option<Options> {
     }
     let path = |text: String| (!text.is_empty()).then(|| text.into());
     let mut options = Options::default();
-    (options.cert, options.key) = (path(cert), path(key));
+    options.cert = path(cert);
+    options.key = path(key);
     options.trusted_ca = path(cacert);
     options.server_name = (!name.is_empty()).then_some(name);
     options.insecure_skip_verify = skips;
@@ -153,7 +154,8 @@ fn credentials(input: &Input, target: Target) -> Result<Credentials, Exit> {
     if !token.is_empty() {
         return Ok(Credentials::Token(token));
     }
-    let (user, password) = (target.text(input, "user"), target.text(input, "password"));
+    let user = target.text(input, "user");
+    let password = target.text(input, "password");
     if user.is_empty() {
         return Ok(Credentials::Anonymous);
     }

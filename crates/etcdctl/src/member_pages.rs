@@ -52,7 +52,8 @@ pub(crate) fn ask_each<T: DeserializeOwned>(
         let what = "only simple, table and json are supported as output formats";
         return Err(Exit::new(BAD_FEATURE, what));
     }
-    let (mut answers, mut result) = (Vec::new(), Ok(()));
+    let mut answers = Vec::new();
+    let mut result = Ok(());
     for endpoint in safe_endpoints(session).map_err(Exit::printable)? {
         let answer = match session.client_at(&endpoint) {
             Ok(client) => {

@@ -287,7 +287,8 @@ impl Session {
         let pause = self.duration("keepalive-time").max(Duration::from_secs(10));
         config = config.keep_alive(pause, self.duration("keepalive-timeout"));
         let bytes = |name| usize::try_from(self.input.int(name)).ok().filter(|&max| max > 0);
-        let (send, receive) = (bytes("max-request-bytes"), bytes("max-recv-bytes"));
+        let send = bytes("max-request-bytes");
+        let receive = bytes("max-recv-bytes");
         if let Some(receive) = receive {
             // The limit for requests must not be above the one for responses.
             let send = client::SEND_BYTES_MAX.min(receive);

@@ -165,7 +165,9 @@ impl Drop for FullScreen {
 
 /// Cuts a line to a number of columns, not counting escape sequences.
 fn cut(line: &str, columns: usize) -> String {
-    let (mut out, mut room, mut in_escape) = (String::new(), columns, false);
+    let mut out = String::new();
+    let mut room = columns;
+    let mut in_escape = false;
     for c in line.chars() {
         let is_escape = in_escape || c == '\x1b';
         in_escape = is_escape && c != 'm';

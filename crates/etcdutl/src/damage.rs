@@ -67,7 +67,8 @@ fn describe(file: &ReadTx, bucket: Bucket) -> String {
         Some((rev, _)) if bucket == Bucket::Key => format!(" ({words} revision {})", rev.main),
         _ => String::new(),
     };
-    let (until, since) = (revision("up to", &front), revision("from", &back));
+    let until = revision("up to", &front);
+    let since = revision("from", &back);
     format!("the first {} rows{until} and the last {} rows{since}", front.rows, back.rows)
 }
 

@@ -19,7 +19,8 @@ pub(crate) fn step<T>(name: &str, work: impl FnOnce() -> T) -> T {
 
 /// Runs a step that counts how many of `total` bytes it has handled.
 pub(crate) fn step_of_bytes<T>(name: &str, total: u64, work: impl FnOnce(&AtomicU64) -> T) -> T {
-    let (begun, done) = (Instant::now(), &AtomicU64::new(0));
+    let begun = Instant::now();
+    let done = &AtomicU64::new(0);
     thread::scope(|scope| {
         // The reporter ends when the sender is dropped.
         let (_running, ended) = mpsc::channel::<()>();

@@ -15,7 +15,8 @@ pub(crate) fn of(
     bucket: Bucket<'_>,
     direction: Direction,
 ) -> impl Iterator<Item = Result<Item<'_>>> {
-    let (mut cursor, mut last_key) = (bucket.cursor(), None);
+    let mut cursor = bucket.cursor();
+    let mut last_key = None;
     let mut next = move || {
         let row = match (direction, last_key) {
             (Direction::Forward, _) => cursor.next()?,

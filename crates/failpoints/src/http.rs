@@ -57,8 +57,10 @@ impl Request {
             let mut head = httparse::Request::new(&mut headers);
             match head.parse(&bytes) {
                 Ok(httparse::Status::Complete(head_len)) => {
-                    let (method, target) = (head.method.unwrap_or(""), head.path.unwrap_or(""));
-                    let (method, target) = (method.to_owned(), target.to_owned());
+                    let method = head.method.unwrap_or("");
+                    let target = head.path.unwrap_or("");
+                    let method = method.to_owned();
+                    let target = target.to_owned();
                     let Some(body_len) = body_len(head.headers) else { return Ok(None) };
                     let Some(body) = read_body(stream, bytes.split_off(head_len), body_len)? else {
                         return Ok(None);

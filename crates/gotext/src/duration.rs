@@ -58,7 +58,8 @@ fn split_digits(text: &str) -> (&str, &str) {
 
 /// The part of `scale` that the digits after a decimal point mean. Like Go, it ignores digits beyond 63 bits.
 fn fraction_of(scale: u64, digits: &str) -> u64 {
-    let (mut value, mut parts) = (0_u64, 1.0);
+    let mut value = 0_u64;
+    let mut parts = 1.0;
     for digit in digits.bytes() {
         let longer = value.checked_mul(10).and_then(|v| v.checked_add(u64::from(digit - b'0')));
         let Some(longer) = longer.filter(|value| *value <= 1 << 63) else { break };
@@ -79,7 +80,8 @@ pub fn duration(nanos: i64) -> String {
         1_000..1_000_000 => format!("{}µs", decimal(total, 3)),
         1_000_000..1_000_000_000 => format!("{}ms", decimal(total, 6)),
         _ => {
-            let (minutes, rest) = (total / 60_000_000_000, total % 60_000_000_000);
+            let minutes = total / 60_000_000_000;
+            let rest = total % 60_000_000_000;
             let seconds = decimal(rest, 9);
             match (minutes / 60, minutes % 60) {
                 (0, 0) => format!("{seconds}s"),

@@ -30,7 +30,8 @@ pub fn blocks(text: &[u8]) -> impl Iterator<Item = Block> {
         loop {
             let end = rest.windows(END.len()).position(|bytes| bytes == END)?;
             // `before` keeps the line end, so all of its lines are complete.
-            let (before, after) = (rest.get(..=end)?, rest.get(end + END.len()..)?);
+            let before = rest.get(..=end)?;
+            let after = rest.get(end + END.len()..)?;
             rest = after;
             let Some((label, body)) = last_opening(before) else { continue };
             let (closing, following) = split_line(after);
@@ -84,7 +85,8 @@ fn skip_headers(body: &[u8]) -> (bool, &[u8]) {
 /// Splits off the first line, without its line end and trailing blanks.
 fn split_line(text: &[u8]) -> (&[u8], &[u8]) {
     let mut parts = text.splitn(2, |byte| *byte == b'\n');
-    let (mut line, rest) = (parts.next().unwrap_or_default(), parts.next());
+    let mut line = parts.next().unwrap_or_default();
+    let rest = parts.next();
     if rest.is_some() {
         line = line.strip_suffix(b"\r").unwrap_or(line);
     }

@@ -28,7 +28,8 @@ impl Load {
     /// The load that a sampled request stands for.
     #[must_use]
     pub fn of_sample(bytes: u64, nanos: u64, weight: u64) -> Self {
-        let (bytes, nanos) = (bytes.saturating_mul(weight), nanos.saturating_mul(weight));
+        let bytes = bytes.saturating_mul(weight);
+        let nanos = nanos.saturating_mul(weight);
         Self { requests: weight, bytes, nanos }
     }
 

@@ -88,7 +88,8 @@ impl Sampler {
             (rate / EXACT_RATE).min(self.cost.usual_interval()).max(rate / SAMPLE_RATE_MAX);
         self.interval = (interval.round() as u64).max(1);
         self.left = self.left.min(2 * self.interval - 1);
-        (self.requests, self.period_begin) = (0, now);
+        self.requests = 0;
+        self.period_begin = now;
     }
 }
 

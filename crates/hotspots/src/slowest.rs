@@ -77,7 +77,8 @@ mod tests {
 
     #[test]
     fn slow_requests_stay_for_an_hour_and_are_followed_by_the_next_slowest() {
-        let (at, millis) = (Duration::from_secs, Duration::from_millis);
+        let at = Duration::from_secs;
+        let millis = Duration::from_millis;
         let mut slowest = Slowest::default();
         let mut first_at = |seconds: std::ops::Range<u64>| {
             for second in seconds.clone() {

@@ -69,7 +69,8 @@ impl Window {
         if slice_at(now) > self.current_number {
             self.begin_slice(now);
         }
-        let (key, client) = (cut(key), cut(client));
+        let key = cut(key);
+        let client = cut(client);
         self.batch.names.extend_from_slice(key);
         self.batch.names.extend_from_slice(client);
         self.batch.samples.push((key.len(), client.len(), load));
@@ -148,7 +149,8 @@ mod tests {
         assert!(windows[0].finished.len() < SLICES as usize);
         assert_eq!(Window::length(at(199)), at(59));
         let summary = Summary::of(&windows, at(199));
-        let (ann, bob) = (Load::of_sample(10, 1, 60), Load::of_sample(1, 1, 120));
+        let ann = Load::of_sample(10, 1, 60);
+        let bob = Load::of_sample(1, 1, 120);
         assert_eq!(summary.total.requests, 180);
         assert_eq!(summary.prefixes.ranking(Measure::Time), [(&b"/a/b/"[..], ann)]);
         assert_eq!(summary.clients.ranking(Measure::Bytes), [(&b"ann"[..], ann), (b"bob", bob)]);

@@ -28,7 +28,8 @@ impl Zipf {
 }
 
 fn ten_busiest(zipf: &Zipf, cost: Cost, rate: u32, seed: u64) -> Vec<Vec<u8>> {
-    let (mut sampler, mut window) = (Sampler::new(cost, seed), Window::default());
+    let mut sampler = Sampler::new(cost, seed);
+    let mut window = Window::default();
     let mut random = fastrand::Rng::with_seed(!seed);
     let mut now = Duration::ZERO;
     for request in 1..60 * rate {

@@ -133,7 +133,8 @@ impl Connection<ClientHalf> {
     /// Handles the header block of a response.
     fn handle_response<'i>(&mut self, id: u32, end: bool, block: &[u8]) -> FrameResult<'i> {
         let verdict = self.decode(ListKind::Answer, block)?;
-        let (status, length) = (self.inbound.head.status(), self.inbound.head.content_length());
+        let status = self.inbound.head.status();
+        let length = self.inbound.head.content_length();
         let is_interim = status < 200;
         // These have no content, even if they have a `content-length` (RFC 9113 8.1.1).
         let length = length.filter(|_| !(end && matches!(status, 204 | 304)));

@@ -173,7 +173,8 @@ impl Half for ServerHalf {
         stream.lingers = true;
         let held = std::mem::take(&mut stream.held_bytes);
         server.release_connection(held);
-        let (now, linger) = (server.now_ms, server.config.linger_ms);
+        let now = server.now_ms;
+        let linger = server.config.linger_ms;
         server.half.lingering.push_back((now.saturating_add(linger), id));
         let max = match server.half.drain {
             Drain::Final { .. } => 0,

@@ -319,7 +319,8 @@ impl Streams {
         pieces.into_iter().for_each(|piece| stream.queue.push(piece));
         stream.is_long =
             (stream.is_long && before > 0) || stream.queue.bytes > Account::SMALL_BYTES_MAX;
-        let (account, added) = (stream.account, stream.queue.bytes - before);
+        let account = stream.account;
+        let added = stream.queue.bytes - before;
         self.unsent.add(account, added);
         self.wake(slot);
     }

@@ -55,7 +55,8 @@ fn tokens_of_each_method_are_read_by_that_method_alone() {
 #[test]
 fn a_changed_token_is_refused() {
     for method in Method::ALL {
-        let (verifier, token) = (verifier(*method), token_of(*method));
+        let verifier = verifier(*method);
+        let token = token_of(*method);
         let claims = token.find('.').expect("a dot") + 1;
         let signature = token.rfind('.').expect("a dot") + 1;
         for place in [claims + 4, signature - 6, signature, signature + 9] {

@@ -168,7 +168,8 @@ fn claims_count_as_in_golang_jwt() {
         let default = |name: &str, value: &str| {
             if claim.contains(name) { String::new() } else { format!("{name}:{value},") }
         };
-        let (user, revision) = (default("\"username\"", "\"alice\""), default("\"revision\"", "7"));
+        let user = default("\"username\"", "\"alice\"");
+        let revision = default("\"revision\"", "7");
         assert_eq!(read(&format!("{{{user}{revision}{claim}}}")), expected, "{claim}");
     }
     assert_eq!(read(r#"{"revision":7}"#), Err(TokenError::Username));

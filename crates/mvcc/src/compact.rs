@@ -154,7 +154,8 @@ impl Compactor {
                 }
                 Phase::Rows(walk) => {
                     if walk.step(reader, backend, batch_limit.max(1))? {
-                        let (hash, rows) = (walk.hasher.finish(), walk.rows_removed);
+                        let hash = walk.hasher.finish();
+                        let rows = walk.rows_removed;
                         return Ok(self.finish(reader, backend, job, hash, rows));
                     }
                     None
@@ -240,7 +241,8 @@ impl RowWalk {
         backend: &mut Backend,
         batch_limit: usize,
     ) -> Result<bool, Error> {
-        let (from, end) = (self.next.to_key(), self.end.to_key());
+        let from = self.next.to_key();
+        let end = self.end.to_key();
         let limit = batch_limit.saturating_sub(self.batch_rows).clamp(1, STEP_ROWS_MAX);
         let mut rows = 0;
         let mut looked = Ok(());

@@ -84,7 +84,8 @@ impl Store {
         left: usize,
     ) -> Deletion {
         assert!(left > 0, "a revision has changes");
-        let (shared, revision) = (&self.reader.shared, self.revision() + 1);
+        let shared = &self.reader.shared;
+        let revision = self.revision() + 1;
         let earlier = shared.index.write().doomed.replace(Doomed { revision, keys, left });
         assert!(earlier.is_none(), "one deletion at a time");
         shared.set_current(revision);
@@ -126,10 +127,12 @@ impl Deletion {
         backend: &mut Backend,
         mut keys_max: usize,
     ) -> Result<DeleteRange, crate::Error> {
-        let (events, bytes_before) = (std::mem::take(&mut self.events), backend.unwritten_bytes());
+        let events = std::mem::take(&mut self.events);
+        let bytes_before = backend.unwritten_bytes();
         let mut txn =
             WriteTxn::resume(&store.reader, backend, self.want_prev, self.revision, events);
-        let (mut deleted, mut result) = (DeleteRange::default(), Ok(()));
+        let mut deleted = DeleteRange::default();
+        let mut result = Ok(());
         let mut changes = Vec::new();
         while keys_max > 0 && !self.is_done && result.is_ok() {
             let chunk = keys_max.min(WALK_KEYS);

@@ -83,7 +83,8 @@ impl RangeArgs<'_> {
     }
 
     pub(crate) fn passes(&self, found: &Found) -> bool {
-        let (modified, created) = (found.modified.main, found.created);
+        let modified = found.modified.main;
+        let created = found.created;
         (self.max_mod_revision == 0 || modified <= self.max_mod_revision)
             && (self.min_mod_revision == 0 || modified >= self.min_mod_revision)
             && (self.max_create_revision == 0 || created <= self.max_create_revision)

@@ -217,7 +217,8 @@ impl Pinned {
             pause();
             false
         };
-        let (current, compact) = (self.revision, self.compact_revision);
+        let current = self.revision;
+        let compact = self.compact_revision;
         self.reader.read(|view| {
             View { current, compact, is_over: Some(&is_over), ..view }.range(args, &mut sink)
         })

@@ -34,7 +34,8 @@ pub(crate) struct Restored {
 }
 
 pub(crate) fn restore(backend: &backend::Reader) -> Result<Restored, Error> {
-    let (mut batch, mut runs) = (Batch::default(), Vec::new());
+    let mut batch = Batch::default();
+    let mut runs = Vec::new();
     let mut revision = 1;
     scan(backend, |key, row| {
         revision = row.change.rev().main;
@@ -79,7 +80,8 @@ fn read_row<'a>(key: &[u8], value: &'a [u8]) -> Result<(&'a [u8], Row), Error> {
 
 /// Builds the index, and the list of keys with a lease.
 fn build(runs: Vec<Run>) -> (Index, Vec<(Bytes, i64)>) {
-    let (mut index, mut leases) = (Builder::default(), Vec::new());
+    let mut index = Builder::default();
+    let mut leases = Vec::new();
     let mut rows = Merge::new(runs);
     let mut key = Vec::new();
     while let Some((next_key, first)) = rows.peek() {

@@ -171,12 +171,14 @@ impl<'a> WriteTxn<'a> {
         delete: impl FnOnce(&mut Index, Rev, &mut dyn FnMut(&[u8], Found, Rev)),
     ) -> Result<(), Error> {
         self.encoded.clear();
-        let (first, encoded) = (self.next_rev(), &mut self.encoded);
+        let first = self.next_rev();
+        let encoded = &mut self.encoded;
         delete(&mut self.reader.shared.index.write(), first, &mut |key, found, rev| {
             let start = encoded.len();
             KeyValueRef::deleted(key, rev.main).encode(encoded);
             let row_end = start + KeyValueRef::tombstone(key).encoded_len();
-            let (key, kv) = (row_end - key.len()..row_end, start..encoded.len());
+            let key = row_end - key.len()..row_end;
+            let kv = start..encoded.len();
             changes.push(Tombstone { rev, found, key, kv, prev_kv: None });
         });
         self.fetch_prev(changes, prev_kv)?;

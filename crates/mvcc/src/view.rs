@@ -45,7 +45,8 @@ impl View<'_> {
         if span.single().is_some() {
             return true;
         }
-        let (mut cursor, mut keys) = (Cursor::default(), 0);
+        let mut cursor = Cursor::default();
+        let mut keys = 0;
         self.shared.index.read().walk(&span, &mut cursor, at, SHORT_KEYS_MAX, |_, _| keys += 1);
         let rows =
             if args.sort_target == SortTarget::Value { keys } else { args.limit().min(keys) };

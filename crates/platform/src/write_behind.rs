@@ -54,7 +54,8 @@ fn step(file: &File, offset: u64, keeps_cache: bool) -> io::Result<()> {
     use libc::{SYNC_FILE_RANGE_WAIT_AFTER, SYNC_FILE_RANGE_WAIT_BEFORE, SYNC_FILE_RANGE_WRITE};
 
     let write = |offset: u64, flags| {
-        let (offset, len) = (offset.cast_signed(), STEP_BYTES.cast_signed());
+        let offset = offset.cast_signed();
+        let len = STEP_BYTES.cast_signed();
         // SAFETY: the descriptor is open, and the call touches no memory.
         if unsafe { libc::sync_file_range(file.as_raw_fd(), offset, len, flags) } == 0 {
             return Ok(());

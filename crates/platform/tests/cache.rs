@@ -78,7 +78,8 @@ fn appends_leave_the_bytes_and_the_length_that_writes_leave() {
     OsDisk.remove(&path).expect("a name");
     let lens = [1, 4094, 1, 4096, 500, 65_536, 65_537, 3000, 200_000, 70_000, 0, 8, 4097];
     // The last appends go beyond the reserved space, which ends within a block.
-    let (mut expected, mut end) = (vec![0; 1_000_001], 0);
+    let mut expected = vec![0; 1_000_001];
+    let mut end = 0;
     log.preallocate(expected.len() as u64).expect("space");
     for (turn, len) in lens.into_iter().cycle().take(3 * lens.len()).enumerate() {
         let bytes: Vec<u8> = (0..len).map(|at| ((turn + at) % 251 + 1) as u8).collect();

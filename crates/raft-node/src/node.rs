@@ -49,7 +49,8 @@ impl<S: Storage> Node<S> {
     /// # Errors
     /// The errors of [`RawNode::new`].
     pub fn restart(config: Config, storage: S) -> Result<Self, ConfigError> {
-        let (log_level, is_async) = (config.log_level, config.async_storage_writes);
+        let log_level = config.log_level;
+        let is_async = config.async_storage_writes;
         let raw = RawNode::new(config, storage)?;
         Ok(Self { shared: Arc::new(Shared::new(raw, is_async, log_level)) })
     }

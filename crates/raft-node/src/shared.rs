@@ -83,11 +83,13 @@ impl<S: Storage> State<S> {
     /// Updates the state after a change of leader, like the beginning of the loop in etcd's node.go.
     fn follow_leader(&mut self) {
         let status = self.raw.basic_status();
-        let (before, lead) = (self.lead, status.soft_state.lead);
+        let before = self.lead;
+        let lead = status.soft_state.lead;
         if lead == before {
             return;
         }
-        let (id, term) = (status.id, status.hard_state.term);
+        let id = status.id;
+        let term = status.hard_state.term;
         self.lead = lead;
         self.takes_proposals = lead != NONE;
         self.log(Level::Info, || match (before, lead) {

@@ -99,7 +99,8 @@ fn store(node: &Member, ready: &Ready) {
 
 /// Handles all pending work; returns the messages and the committed payloads.
 fn handle(node: &Member) -> (Vec<Message>, Vec<Bytes>) {
-    let (mut messages, mut applied) = (Vec::new(), Vec::new());
+    let mut messages = Vec::new();
+    let mut applied = Vec::new();
     while let Ok(Some(mut ready)) = node.ready().now() {
         store(node, &ready);
         messages.append(&mut ready.messages);
@@ -198,7 +199,8 @@ fn a_proposal_gives_up_after_its_time_and_has_no_effect() {
 #[test]
 fn a_dropped_proposal_has_no_effect_and_is_not_woken() {
     let node = member(1, &[1]);
-    let (kept, dropped) = (Arc::new(Counter::default()), Arc::new(Counter::default()));
+    let kept = Arc::new(Counter::default());
+    let dropped = Arc::new(Counter::default());
     let mut staying = pin!(node.propose("stays".into()));
     assert!(poll_once(staying.as_mut(), &kept).is_pending());
     {
@@ -337,7 +339,8 @@ fn a_ready_is_out_once_until_it_is_advanced() {
 #[test]
 fn a_dropped_ready_call_leaves_the_work_to_others() {
     let node = member(1, &[1]);
-    let (first, second) = (Arc::new(Counter::default()), Arc::new(Counter::default()));
+    let first = Arc::new(Counter::default());
+    let second = Arc::new(Counter::default());
     let mut staying = pin!(node.ready());
     {
         let going = pin!(node.ready());
@@ -475,7 +478,8 @@ fn a_read_index_comes_in_a_ready() {
 #[test]
 fn stop_wakes_threads_and_tasks() {
     let node = member(1, &[1]);
-    let (counter, mut pending) = (Arc::new(Counter::default()), pin!(node.propose("x".into())));
+    let counter = Arc::new(Counter::default());
+    let mut pending = pin!(node.propose("x".into()));
     assert!(poll_once(pending.as_mut(), &counter).is_pending());
     let waiting: Vec<_> = (0..4)
         .map(|i| {
@@ -566,7 +570,9 @@ fn three_members_on_threads_agree() {
     let workers: Vec<_> = nodes
         .iter()
         .map(|node| {
-            let (node, senders, applied_tx) = (node.clone(), senders.clone(), applied_tx.clone());
+            let node = node.clone();
+            let senders = senders.clone();
+            let applied_tx = applied_tx.clone();
             thread::spawn(move || {
                 let mut applied: Vec<Bytes> = Vec::new();
                 while let Ok(mut ready) = node.ready().wait() {

@@ -126,7 +126,8 @@ impl Member {
     }
 
     fn install(&mut self, snapshot: &Snapshot, log: &mut Log) {
-        let (id, index) = (self.node.basic_status().id, snapshot.metadata.index);
+        let id = self.node.basic_status().id;
+        let index = snapshot.metadata.index;
         log.line(format!("member {id} installs a snapshot as of index {index}"));
         self.store = Store::load(&snapshot.data);
         self.conf_state = snapshot.metadata.conf_state.clone();
@@ -146,7 +147,8 @@ impl Member {
     /// Takes a snapshot of the state machine and removes the log up to there.
     fn compact(&mut self) {
         let applied = self.node.basic_status().applied;
-        let (conf_state, data) = (self.conf_state.clone(), self.store.save());
+        let conf_state = self.conf_state.clone();
+        let data = self.store.save();
         let disk = self.node.storage_mut();
         disk.create_snapshot(applied, Some(conf_state), data).expect("newer than the last");
         disk.compact(applied).expect("not compacted yet");

@@ -47,7 +47,8 @@ pub(crate) struct RaftLog<S> {
 
 impl<S: Storage> RaftLog<S> {
     pub(crate) fn new(storage: S, applying_size_max: u64) -> Self {
-        let (first, last) = (storage.first_index(), storage.last_index());
+        let first = storage.first_index();
+        let last = storage.last_index();
         assert!(
             first > 0 && first <= last + 1,
             "storage holds an impossible log [first: {first}, last: {last}]"
@@ -289,7 +290,8 @@ impl<S: Storage> RaftLog<S> {
             return Vec::new();
         }
         let size = self.applying_size_max - self.applying_size;
-        let (lo, hi) = (self.applying + 1, self.appliable_index(allow_unstable) + 1);
+        let lo = self.applying + 1;
+        let hi = self.appliable_index(allow_unstable) + 1;
         match self.slice(lo, hi, size) {
             Ok(entries) => entries,
             Err(error) => panic!("unexpected error when getting unapplied entries ({error:?})"),
@@ -298,7 +300,8 @@ impl<S: Storage> RaftLog<S> {
 
     /// Whether a committed entry that is not applied yet changes the configuration.
     pub(crate) fn has_unapplied_conf_changes(&self) -> bool {
-        let (mut lo, hi) = (self.applied + 1, self.committed + 1);
+        let mut lo = self.applied + 1;
+        let hi = self.committed + 1;
         // read in pages, so that a long backlog is never in memory as a whole
         while lo < hi {
             let entries = match self.slice(lo, hi, self.applying_size_max) {
@@ -372,7 +375,8 @@ impl<S: Storage> RaftLog<S> {
     /// Returns the entries of `[lo, hi)` that fit into `max_size` encoded bytes, but at least one.
     fn slice(&self, lo: u64, hi: u64, max_size: u64) -> Result<Vec<Entry>, OutOfLog> {
         assert!(lo <= hi, "invalid slice {lo} > {hi}");
-        let (first, last) = (self.first_index(), self.last_index());
+        let first = self.first_index();
+        let last = self.last_index();
         if lo < first {
             return Err(OutOfLog::Compacted);
         }

@@ -99,7 +99,8 @@ impl MajorityConfig {
         if self.is_empty() {
             return VoteResult::Won;
         }
-        let (mut yes, mut missing) = (0, 0);
+        let mut yes = 0;
+        let mut missing = 0;
         for &id in &self.ids {
             match vote(id) {
                 Some(true) => yes += 1,

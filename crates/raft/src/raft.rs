@@ -142,7 +142,8 @@ impl<S: Storage> Raft<S> {
             let HardState { mut term, mut vote, mut commit } = hard_state;
             let snapshot_term = self.log.term_or_zero(self.log.committed);
             if commit < self.log.committed && term < snapshot_term {
-                (term, vote) = (snapshot_term, NONE);
+                term = snapshot_term;
+                vote = NONE;
             }
             if !known_bugs::known_bug!("R27") {
                 commit = commit.max(self.log.committed);

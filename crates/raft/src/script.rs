@@ -30,8 +30,8 @@ pub struct Mismatch {
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "line {}: {}", self.line, self.command)?;
-        let (expected, actual): (Vec<_>, Vec<_>) =
-            (self.expected.lines().collect(), self.actual.lines().collect());
+        let expected: Vec<_> = self.expected.lines().collect();
+        let actual: Vec<_> = self.actual.lines().collect();
         let at = expected.iter().zip(&actual).take_while(|(e, a)| e == a).count();
         writeln!(f, "  first difference at line {} of the output", at + 1)?;
         writeln!(f, "  - {}", expected.get(at).unwrap_or(&"(end)"))?;

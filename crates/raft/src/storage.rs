@@ -179,7 +179,8 @@ impl Storage for MemoryStorage {
     }
 
     fn entries(&self, lo: u64, hi: u64, max_size: u64) -> Result<Vec<Entry>, StorageError> {
-        let (first, last) = (self.first_index(), self.last_index());
+        let first = self.first_index();
+        let last = self.last_index();
         if lo < first {
             return Err(StorageError::Compacted);
         }

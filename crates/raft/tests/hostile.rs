@@ -94,7 +94,8 @@ fn message() -> impl Strategy<Value = Message> {
         (entries(), snapshot()),
     )
         .prop_map(move |(a, b, (mut entries, snapshot))| {
-            let (log_term, index) = (a.4, b.0);
+            let log_term = a.4;
+            let index = b.0;
             if entries.0 {
                 let mut next = index;
                 for entry in &mut entries.1 {

@@ -238,7 +238,8 @@ impl Sim {
     }
 
     fn start(&mut self, id: u64) {
-        let (seed, config) = (self.seed, self.config.clone());
+        let seed = self.seed;
+        let config = self.config.clone();
         let member = self.member(id);
         member.starts += 1;
         let snapshot = member.disk.snapshot().expect("in memory");
@@ -374,7 +375,8 @@ impl Sim {
     fn installed(&mut self, id: u64, has_snapshot: bool) {
         if has_snapshot {
             self.seen.snapshots += 1;
-            let (applied, digest) = (self.member(id).applied, self.member(id).digest);
+            let applied = self.member(id).applied;
+            let digest = self.member(id).digest;
             assert_eq!(self.digests.get(&applied), Some(&digest), "{id} installs another state");
         }
     }
@@ -389,7 +391,8 @@ impl Sim {
             assert_eq!(entry.index, member.applied + 1, "{id} applies out of order");
             member.applied = entry.index;
             member.digest = digest(member.digest, entry);
-            let (ours, index) = (member.digest, entry.index);
+            let ours = member.digest;
+            let index = entry.index;
             let theirs = *self.digests.entry(index).or_insert(ours);
             assert_eq!(ours, theirs, "{id} applies another entry at {index}: state machine safety");
             let change = match entry.entry_type {
@@ -457,7 +460,8 @@ impl Sim {
         if self.one_in(20) {
             self.network.push(m.clone());
         }
-        let (from, to) = (m.from, m.to);
+        let from = m.from;
+        let to = m.to;
         let is_lost = self.one_in(20) || self.cut.contains(&(from, to));
         let status = if is_lost { SnapshotStatus::Failure } else { SnapshotStatus::Finish };
         if m.msg_type == MessageType::Snap
@@ -501,7 +505,8 @@ impl Sim {
         // Only a leader knows the progress of the members.
         let Some(progress) = status.progress else { return };
         let mut tracker = ProgressTracker::new(1, 0);
-        (tracker.config, tracker.progress) = (status.config.clone(), progress.clone());
+        tracker.config = status.config.clone();
+        tracker.progress = progress.clone();
         // Raft does not check whether a change is possible; the application must do this.
         if (Changer { tracker: &tracker, last_index: 1 }).change(&change).is_ok() {
             let _ = node.propose_conf_change_v2(&change);
@@ -534,7 +539,8 @@ impl Sim {
         let keep = u64::from(self.rng.below(5));
         let member = self.member(id);
         let Some(node) = member.node.as_mut() else { return };
-        let (index, conf_state) = (member.applied, &member.conf_state);
+        let index = member.applied;
+        let conf_state = &member.conf_state;
         // the applied entries, or a commit index that covers them, may not be on disk yet
         let (hard_state, _) = member.disk.initial_state().expect("in memory");
         if index > member.disk.last_index() || index > hard_state.commit {
@@ -591,7 +597,8 @@ impl Sim {
         let Some(node) = &self.members[id as usize - 1].node else { return };
         let status = node.basic_status();
         let (first, last) = node.log_indexes().into_inner();
-        let (term, commit) = (status.hard_state.term, status.hard_state.commit);
+        let term = status.hard_state.term;
+        let commit = status.hard_state.commit;
         let is_leader = status.soft_state.raft_state == StateType::Leader;
         if is_leader {
             let leader = *self.leaders.entry(term).or_insert_with(|| {
@@ -650,7 +657,8 @@ impl Sim {
     /// equal.
     fn check_log_matching(&self) {
         let entries = |member: &Member| {
-            let (first, last) = (member.disk.first_index(), member.disk.last_index());
+            let first = member.disk.first_index();
+            let last = member.disk.last_index();
             member.disk.entries(first, last + 1, u64::MAX).unwrap_or_default()
         };
         for a in &self.members {

@@ -39,7 +39,8 @@ fn write(node: &mut Node, ready: &Ready) {
 
 /// Handles all pending work; returns the messages and reads.
 fn settle(node: &mut Node) -> (Vec<Message>, Vec<ReadState>) {
-    let (mut messages, mut reads) = (Vec::new(), Vec::new());
+    let mut messages = Vec::new();
+    let mut reads = Vec::new();
     while node.has_ready() {
         let ready = node.ready();
         write(node, &ready);

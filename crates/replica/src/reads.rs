@@ -74,7 +74,8 @@ impl Reads {
     pub(crate) fn ask(&mut self, id: u64) {
         if self.unanswered >= self.timeout_ticks {
             // The clients of the earlier reads have given up; this read begins to wait now.
-            (self.waited, self.unanswered) = (0, 0);
+            self.waited = 0;
+            self.unanswered = 0;
         }
         self.asked.push(Read { id, since: self.ticks });
     }
@@ -87,7 +88,8 @@ impl Reads {
             self.forget_old();
         }
         if self.issued.is_empty() && self.asked.is_empty() {
-            (self.waited, self.unanswered) = (0, 0);
+            self.waited = 0;
+            self.unanswered = 0;
             return None;
         }
         self.waited += 1;
@@ -173,7 +175,8 @@ impl Reads {
             let (_, reads) = self.issued.pop_front().expect("checked above");
             self.confirmed.push((index, reads));
         }
-        (self.waited, self.unanswered) = (0, 0);
+        self.waited = 0;
+        self.unanswered = 0;
     }
 
     /// Takes the reads whose index is applied.

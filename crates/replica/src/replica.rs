@@ -147,7 +147,8 @@ impl Replica {
     /// The ids of voters and learners in raft's current configuration, each in ascending order.
     #[must_use]
     pub fn configuration(&self) -> (Vec<u64>, Vec<u64>) {
-        let (mut voters, mut learners) = (Vec::new(), Vec::new());
+        let mut voters = Vec::new();
+        let mut learners = Vec::new();
         self.node.with_progress(|id, progress| {
             if progress.is_learner { &mut learners } else { &mut voters }.push(id);
         });

@@ -19,7 +19,8 @@ fn url(id: u64) -> String {
 }
 
 fn member(id: u64) -> Member {
-    let (name, client_urls) = (format!("m{id}"), vec![format!("http://m{id}:2379")]);
+    let name = format!("m{id}");
+    let client_urls = vec![format!("http://m{id}:2379")];
     Member { id, name, client_urls, peer_urls: vec![url(id)], ..Member::default() }
 }
 
@@ -216,8 +217,11 @@ impl Running {
     }
 
     fn with_facts<T>(&mut self, call: impl FnOnce(&mut Monitor<MemDisk>, Facts<'_>) -> T) -> T {
-        let (cluster, history, reader) = (&cluster(), &History::default(), &self.reader);
-        let (uptime, time) = (Duration::ZERO, Duration::ZERO);
+        let cluster = &cluster();
+        let history = &History::default();
+        let reader = &self.reader;
+        let uptime = Duration::ZERO;
+        let time = Duration::ZERO;
         call(
             &mut self.monitor,
             Facts {
@@ -266,7 +270,8 @@ fn a_tie_is_decided_against_the_member_whose_confirmed_hash_has_changed() {
         let testimony = Testimony { is_sound: is_other_sound, ..Testimony::default() };
         let other =
             Witness { testimony: Some(testimony), ..witness(true, PeerHash::Known(hash(7))) };
-        let (hashes, witnesses) = (vec![hash(own)], [(2, other)].into());
+        let hashes = vec![hash(own)];
+        let witnesses = [(2, other)].into();
         let audit = Audit { is_current: true, hashes, witnesses, ..Audit::default() };
         running.with_facts(|monitor, facts| monitor.on_audit(facts, audit)).expect("a journal");
         assert_eq!(running.monitor.verdict(), Some(verdict));

@@ -238,7 +238,8 @@ impl World {
         let floor = self.clients.floor;
         let life = self.sites[site].life;
         let think = self.clients.rng.below(2 * self.clients.think + 1);
-        let (begin, asked) = (self.now, op.clone());
+        let begin = self.now;
+        let asked = op.clone();
         let pending = PendingCall { client, site, life, begin, floor, think, caller, op: asked };
         self.clients.made.push(turn);
         self.trace.say(self.now, || {

@@ -58,7 +58,8 @@ impl World {
         self.end_and_restart(site, false);
         for _ in 0..TRIES {
             let (path, len) = self.rng.pick(&places);
-            let (offset, bit) = (self.rng.below(*len), self.rng.below(8));
+            let offset = self.rng.below(*len);
+            let bit = self.rng.below(8);
             let place = &mut self.sites[site];
             if place.disk.flip(path, offset, 1 << bit) {
                 place.is_corrupted = true;

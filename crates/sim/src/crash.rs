@@ -350,7 +350,8 @@ pub fn repeat(id: &ImageId) -> Result<(String, Result<(), String>), String> {
             Err(why) => outcome = Err(why),
             Ok(scene) if record => {
                 let (next, life) = recovery(&reference, scene, &promise);
-                (reference, lives) = (next, vec![life]);
+                reference = next;
+                lives = vec![life];
             }
             Ok(_) => {}
         }

@@ -44,11 +44,13 @@ fn main() -> ExitCode {
 fn quiet_hour(options: &Options) -> bool {
     let mut rng = Rng::new(options.first);
     let plan = Plan::quiet(&mut rng);
-    let (begin, cpu) = (Instant::now(), cpu_time());
+    let begin = Instant::now();
+    let cpu = cpu_time();
     let report = run::run_plan(options.first, plan, rng, &options.run);
     let took = cpu_time().zip(cpu).map_or(begin.elapsed(), |(end, begin)| end - begin);
     report.violations.iter().for_each(|violation| println!("{violation}"));
-    let (hours, seconds) = (report.time as f64 / 3.6e12, took.as_secs_f64());
+    let hours = report.time as f64 / 3.6e12;
+    let seconds = took.as_secs_f64();
     println!("{hours:.2} quiet hours of three members took {seconds:.2} s of one processor");
     report.violations.is_empty()
 }
@@ -68,7 +70,8 @@ fn shrink(options: &Options) -> bool {
     };
     let report = &shrunk.report;
     report.violations.iter().for_each(|violation| println!("seed {seed}: {violation}"));
-    let (faults, calls) = (report.faults_struck.len(), report.calls_made.len());
+    let faults = report.faults_struck.len();
+    let calls = report.calls_made.len();
     println!("{faults} faults and {calls} calls are left after {} runs", shrunk.runs);
     println!("{}", repeat(options, seed, &shrunk.options));
     true
@@ -107,7 +110,9 @@ fn run_all(options: &Options) -> bool {
     let mut summary = Summary::default();
     thread::scope(|scope| {
         for _ in 0..options.threads {
-            let (send, next, is_over) = (send.clone(), &next, &is_over);
+            let send = send.clone();
+            let next = &next;
+            let is_over = &is_over;
             scope.spawn(move || {
                 while !is_over.load(Ordering::Relaxed)
                     && options.limit.is_none_or(|limit| begin.elapsed() < limit)
@@ -131,7 +136,8 @@ fn run_all(options: &Options) -> bool {
             summary.add(&report);
             if told.elapsed() > TELL_INTERVAL {
                 told = Instant::now();
-                let (passed, failed) = (summary.passed, summary.failed);
+                let passed = summary.passed;
+                let failed = summary.failed;
                 eprintln!("{passed} passed, {failed} failed, seed {}", report.seed);
             }
         }

@@ -87,7 +87,9 @@ impl Plan {
     pub fn mistakes(rng: &mut Rng) -> Self {
         let mut plan = Self::quiet(rng);
         plan.members = *rng.pick(&[3, 3, 3, 3, 3, 5]);
-        (plan.clients, plan.watchers, plan.drift) = (0, 0, 0);
+        plan.clients = 0;
+        plan.watchers = 0;
+        plan.drift = 0;
         plan.weights.interval = 3600 * SECOND;
         // A leader and a follower whose log has gone back exchange appends and refusals as fast as the network allows.
         plan.net.delay = (4 * MS, *rng.pick(&[6 * MS, 20 * MS]));
@@ -205,7 +207,8 @@ impl Trial<'_> {
             let suffers = healed.harms_beyond(twin).iter().any(|(found, _)| *found == harm);
             suffers && healed.excuse(harm, twin).is_none()
         };
-        let (mut twins, mut is_comparable) = (Vec::new(), healed.has_same_members(first));
+        let mut twins = Vec::new();
+        let mut is_comparable = healed.has_same_members(first);
         for luck in 1..=RERUNS {
             let twin = self.rerun(false, luck);
             if !is_worse(healed, &twin) {

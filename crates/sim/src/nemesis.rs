@@ -377,8 +377,8 @@ impl World {
         let fault = platform::Fault { after: self.rng.below(operations), error: ErrorKind::Other };
         let place = &mut self.sites[site];
         place.disk.set_fault(Some(fault));
-        (place.loses_power_on_disk_error, place.is_killed_on_disk_error) =
-            (with_power, !with_power);
+        place.loses_power_on_disk_error = with_power;
+        place.is_killed_on_disk_error = !with_power;
         self.schedule_end(FaultEnd::Disk(site));
     }
 
@@ -419,7 +419,8 @@ impl World {
     /// Slows down the links to a member, from it, or both.
     fn slow_ways(&mut self, site: usize) {
         let slowness = (*self.rng.pick(&[0, 1_000, 20_000, 200_000]), self.rng.below(500 * MS));
-        let (inward, outward) = (self.rng.chance(600_000), self.rng.chance(600_000));
+        let inward = self.rng.chance(600_000);
+        let outward = self.rng.chance(600_000);
         for other in (0..self.sites.len()).filter(|other| *other != site) {
             if inward {
                 self.net.slow_down(other, site, slowness);
@@ -564,7 +565,8 @@ impl World {
         place.disk.set_failing(None);
         place.disk.set_capacity(None);
         place.disk.set_short(0);
-        (place.loses_power_on_disk_error, place.is_killed_on_disk_error) = (false, false);
+        place.loses_power_on_disk_error = false;
+        place.is_killed_on_disk_error = false;
         place.slow = 1;
     }
 

@@ -117,7 +117,8 @@ impl Observer {
             let sum = checksum(entry);
             let known = *self.logged.entry((entry.term, entry.index)).or_insert(sum);
             if known != sum {
-                let (index, term) = (entry.index, entry.term);
+                let index = entry.index;
+                let term = entry.term;
                 self.violation(format!("{id:x} has a different entry at {index} of term {term}"));
             }
         }
@@ -271,8 +272,8 @@ impl Observer {
         let [entry] = entries else { return None };
         let users = self.users_at(entry.index.checked_sub(1)?)?;
         let request = InternalRequestRef::decode(&entry.data).ok()?;
-        let (caller, op) =
-            ((str::from_utf8(request.username).ok()?, request.auth_revision), request.op?);
+        let caller = (str::from_utf8(request.username).ok()?, request.auth_revision);
+        let op = request.op?;
         let permitted = users.request(caller, op, &|id| keys_of(applier, id));
         Some(permitted.and_then(|()| Users::clone(users).change(caller, op)))
     }
@@ -371,7 +372,8 @@ impl Observer {
 
     /// Checks that a member has not forgotten which members were removed.
     fn expect_removed(&mut self, applier: &Applier) {
-        let (cluster, index) = (applier.cluster(), applier.applied_index());
+        let cluster = applier.cluster();
+        let index = applier.applied_index();
         for id in cluster.removed() {
             self.removed.entry(id).or_insert(index);
         }
@@ -463,7 +465,8 @@ impl Observer {
             read.expect("a deletion holds up compactions");
             keys
         };
-        let (before, after) = (keys_at(revision - 1), keys_at(revision));
+        let before = keys_at(revision - 1);
+        let after = keys_at(revision);
         let events = before.difference(&after).map(|key| {
             let kv = api::wire::Encode::encode_to_vec(&KeyValueRef::deleted(key, revision));
             mvcc::Event { kind: EventKind::Delete, kv: kv.into(), prev_kv: None }

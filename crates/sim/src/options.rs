@@ -62,7 +62,8 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
         let mut value = || words.next().ok_or(format!("{word} needs a value"));
         match word.as_str() {
             "--seed" => {
-                (options.first, options.seeds) = (number(value()?)?, 1);
+                options.first = number(value()?)?;
+                options.seeds = 1;
                 options.traces = true;
             }
             "--seeds" => options.seeds = number(value()?)?,

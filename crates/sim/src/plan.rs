@@ -241,8 +241,10 @@ impl Plan {
         let mut plan = Self::draw(rng);
         plan.members = 3;
         plan.weights.kinds.fill(0);
-        (plan.clients, plan.watchers) = (1, 1);
-        (plan.faults_for, plan.work_for) = (SECOND, SECOND);
+        plan.clients = 1;
+        plan.watchers = 1;
+        plan.faults_for = SECOND;
+        plan.work_for = SECOND;
         plan.has_users = false;
         plan.settings.has_priorities = false;
         plan.rest_for = 3600 * SECOND;

@@ -53,7 +53,9 @@ mod tests {
 
     #[test]
     fn items_are_ordered_by_time_then_insertion() {
-        let (mut rng, mut queue, mut model) = (Rng::new(1), Queue::default(), BTreeMap::new());
+        let mut rng = Rng::new(1);
+        let mut queue = Queue::default();
+        let mut model = BTreeMap::new();
         for number in 0..10_000 {
             let at = rng.below(300);
             queue.add(at, number);

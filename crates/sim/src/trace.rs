@@ -30,7 +30,8 @@ impl Trace {
     /// Adds a line to the story, if one is kept.
     pub fn say(&mut self, at: u64, what: impl FnOnce() -> String) {
         if let Some(story) = &mut self.story {
-            let (seconds, micros) = (at / 1_000_000_000, at / 1000 % 1_000_000);
+            let seconds = at / 1_000_000_000;
+            let micros = at / 1000 % 1_000_000;
             story.push(format!("{seconds:4}.{micros:06} {}", what()));
         }
     }

@@ -48,7 +48,8 @@ pub fn identity(process: &Process, caller: &str) -> Identity {
 
 fn range(rng: &mut Rng) -> (&'static str, &'static str) {
     loop {
-        let (key, end) = (*rng.pick(&KEYS), *rng.pick(&ENDS));
+        let key = *rng.pick(&KEYS);
+        let end = *rng.pick(&ENDS);
         // The tests of `auth` cover ranges that end before they begin.
         if matches!(end, "" | "\0") || key < end {
             return (key, end);
@@ -68,8 +69,10 @@ pub fn change(users: &Users, rng: &mut Rng) -> Change {
         _ if !users.is_enabled && rng.chance(300_000) => return (1000, Vec::new()),
         _ => {}
     }
-    let (user, role) = (*rng.pick(&USERS), *rng.pick(&ROLES));
-    let (name, role_name) = (user.to_owned(), role.to_owned());
+    let user = *rng.pick(&USERS);
+    let role = *rng.pick(&ROLES);
+    let name = user.to_owned();
+    let role_name = role.to_owned();
     if !users.roles.contains_key(role) {
         return (1200, pb::AuthRoleAddRequest { name: role_name }.encode_to_vec());
     }
@@ -97,7 +100,8 @@ pub fn change(users: &Users, rng: &mut Rng) -> Change {
             let Some(old) = (!permissions.is_empty()).then(|| *rng.pick(&permissions)) else {
                 return (1012, login(user));
             };
-            let (key, range_end) = (old.key.clone(), old.range_end.clone());
+            let key = old.key.clone();
+            let range_end = old.range_end.clone();
             let revoke = pb::AuthRoleRevokePermissionRequest { role: role_name, key, range_end };
             (1204, revoke.encode_to_vec())
         }
@@ -124,7 +128,8 @@ fn add_user(name: &str) -> Change {
 
 fn login(user: &str) -> Vec<u8> {
     let simple_token = "token".to_owned();
-    let (name, password) = (user.to_owned(), String::new());
+    let name = user.to_owned();
+    let password = String::new();
     pb::InternalAuthenticateRequest { name, password, simple_token }.encode_to_vec()
 }
 
@@ -160,7 +165,8 @@ impl World {
         let writes = self.clients.rng.chance(500_000);
         let Some(process) = &self.sites[site].process else { return };
         let identity = identity(process, caller);
-        let (key, end) = (key.as_bytes(), end.as_bytes());
+        let key = key.as_bytes();
+        let end = end.as_bytes();
         let access = if writes { Access::Write } else { Access::Read };
         let found = process.auth.checks(&identity.name, identity.revision).keys(access, key, end);
         self.agree(site, users, &identity, (access, key, end), found);
@@ -177,7 +183,8 @@ impl World {
         let caller = (&*identity.name, identity.revision);
         let expected = users.keys(caller, access == Access::Write, key, end);
         if expected != found {
-            let (key, end) = (String::from_utf8_lossy(key), String::from_utf8_lossy(end));
+            let key = String::from_utf8_lossy(key);
+            let end = String::from_utf8_lossy(end);
             self.observer.violation(format!(
                 "m{site} answers {found:?} when {identity:?} asks to {access:?} {key:?}..{end:?}, where users and roles say {expected:?}: {users:?}"
             ));

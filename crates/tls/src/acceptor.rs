@@ -238,7 +238,8 @@ impl Acceptor {
         socket: S,
         deadline: Instant,
     ) -> Result<Stream<S>, Refused> {
-        let (shared, mut server_name) = (self.shared(), String::new());
+        let shared = self.shared();
+        let mut server_name = String::new();
         let handshake = Box::pin(Self::shake_hands(&shared, socket, &mut server_name));
         let result = match tokio::time::timeout_at(deadline, turns::run(handshake)).await {
             Ok(result) => result.map_err(translate),
@@ -341,8 +342,8 @@ impl Shared {
         let Self { options, protocols, identity, .. } = self;
         let verifier =
             client_verifier(options, self.authorities.as_ref().map(Bundle::get), Arc::default());
-        let (provider, verifier) =
-            (transcript::provider(options.provider()), transcript::verifier(verifier));
+        let provider = transcript::provider(options.provider());
+        let verifier = transcript::verifier(verifier);
         let mut config = base_config(options, protocols, identity, provider, verifier)?;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;

@@ -91,7 +91,8 @@ impl Connector {
             protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         // Reports unusable versions and cipher suites now, rather than with the first connection.
         client_config(options, &protocols, identity.clone(), None, None, Arc::default())?;
-        let (options, config) = (options.clone(), Mutex::new(None));
+        let options = options.clone();
+        let config = Mutex::new(None);
         let inner = Inner { options, protocols, identity, trust, config };
         Ok(Self(Arc::new(Mutex::new(Arc::new(inner)))))
     }
@@ -171,7 +172,8 @@ impl Inner {
         {
             return Ok(Arc::clone(&current.config));
         }
-        let (identity, sessions) = (self.identity.clone(), Arc::<Sessions>::default());
+        let identity = self.identity.clone();
+        let sessions = Arc::<Sessions>::default();
         let config = client_config(
             &self.options,
             &self.protocols,
@@ -186,7 +188,8 @@ impl Inner {
 
     /// A configuration for one connection, which verifies the server for `name`. It shares no sessions with others.
     fn config_for(&self, name: &str) -> Result<Arc<ClientConfig>, Error> {
-        let (identity, authorities) = (self.identity.clone(), self.trust.authorities());
+        let identity = self.identity.clone();
+        let authorities = self.trust.authorities();
         client_config(
             &self.options,
             &self.protocols,

@@ -127,7 +127,8 @@ impl<T> Reloaded<T> {
         let contents = digest(&read);
         if std::mem::replace(&mut state.contents, contents) != contents {
             let parsed = read.and_then(|read| {
-                let (value, damaged) = ((self.parse)(&slices(&read))?, count_damaged(&read));
+                let value = (self.parse)(&slices(&read))?;
+                let damaged = count_damaged(&read);
                 self.sources.check_damage(&damaged, &state.damaged)?;
                 Ok((Arc::new(value), damaged))
             });

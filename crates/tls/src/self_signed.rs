@@ -38,7 +38,8 @@ impl Options {
             ));
         }
         let folder = absolute(folder).map_err(|error| Error::Open(folder.to_owned(), error))?;
-        let (cert, key) = (folder.join("cert.pem"), folder.join("key.pem"));
+        let cert = folder.join("cert.pem");
+        let key = folder.join("key.pem");
         let years = years.min(YEARS_MAX);
         let names = hosts.iter().filter_map(|host| alternative_name(host)).collect();
         let options = Self {
@@ -95,8 +96,8 @@ fn make(
 /// key still connect. The old names stay too.
 // DIFF(etcd): etcd goes on using an expired certificate.
 fn renew_if_due(cert: &Path, key: &Path, mut names: Vec<SanType>, years: u32) -> Result<(), Error> {
-    let (cert_pem, key_pem) =
-        (read_regular(cert, PEM_BYTES_MAX)?, read_regular(key, PEM_BYTES_MAX)?);
+    let cert_pem = read_regular(cert, PEM_BYTES_MAX)?;
+    let key_pem = read_regular(key, PEM_BYTES_MAX)?;
     let current = key_pair::parse((cert, &cert_pem), (key, &key_pem))?;
     let Some(leaf) = current.cert.first() else { return Ok(()) };
     let old = Certificate::parse(leaf).map_err(|error| Error::content(cert, error.to_string()))?;

@@ -49,7 +49,9 @@ mod tests {
 
     /// Options with a root, an intermediate and a leaf, of which the one at `first` expires in the year 3000.
     fn options(folder: &std::path::Path, first: usize) -> Options {
-        let (mut issuer, mut pems, mut own_key) = (None, Vec::new(), String::new());
+        let mut issuer = None;
+        let mut pems = Vec::new();
+        let mut own_key = String::new();
         for depth in 0..3 {
             let mut params = CertificateParams::new(["localhost".to_owned()]).expect("a name");
             params.distinguished_name.push(DnType::CommonName, depth.to_string());

@@ -64,7 +64,8 @@ fn start(id: u64) -> Result<Member, Box<dyn Error>> {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let (one, two) = (start(1)?, start(2)?);
+    let one = start(1)?;
+    let two = start(2)?;
     one.transport.add_peer(2, &two.urls)?;
     two.transport.add_peer(1, &one.urls)?;
 

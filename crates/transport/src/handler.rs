@@ -82,7 +82,9 @@ async fn serve_requests(
     let mut stopped = shared.stopped.subscribe();
     let stream = Mutex::new(None);
     let service = service_fn(|request: Request<Incoming>| {
-        let (shared, caller, stream) = (Arc::clone(&shared), &caller, &stream);
+        let shared = Arc::clone(&shared);
+        let caller = &caller;
+        let stream = &stream;
         let path = request.uri().path();
         let is_snapshot = path.starts_with(snapshot::PATH) || path == PeerPage::Database.path();
         has_snapshot.send_if_modified(|value| {
@@ -128,7 +130,8 @@ async fn answer(
     stream: &Mutex<Option<Requested>>,
 ) -> Page {
     let (head, mut body) = request.into_parts();
-    let (method, path) = (&head.method, head.uri.path());
+    let method = &head.method;
+    let path = head.uri.path();
     if let Some(location) = api::path::redirect(path, head.uri.query()) {
         return redirect(method, &location);
     }

@@ -322,7 +322,8 @@ pub(crate) async fn lease_time_to_live(
         Err(page) => return *page,
     };
     let request = request.lease_time_to_live_request.unwrap_or_default();
-    let (id, keys) = (request.id, request.keys);
+    let id = request.id;
+    let keys = request.keys;
     match ask(shared, |reply| Request::LeaseTimeToLive { id, keys, reply }).await {
         Ok(Ok(found)) => {
             let answer = LeaseInternalResponse {

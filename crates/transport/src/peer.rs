@@ -97,7 +97,8 @@ impl Peer {
             .drain(..)
             .chain(self.probes.lock().drain(..))
             .for_each(|task| task.abort());
-        let (local, remote) = (hex(self.local_id()), hex(self.id));
+        let local = hex(self.local_id());
+        let remote = hex(self.id);
         for stream in [StreamType::Append, StreamType::Message] {
             if self.writer(stream).finish() {
                 info!(
@@ -160,7 +161,8 @@ impl Peer {
     /// Queues a message for a stream or for the pipeline. If the queue is full, the message is dropped and the peer is
     /// reported as unreachable. [`Peer::flush`] must follow.
     pub(crate) fn send(&self, message: Message) {
-        let (msg_type, from) = (message.msg_type, message.from);
+        let msg_type = message.msg_type;
+        let from = message.from;
         let mut name = "pipeline";
         let mut sent = Sent::NotAttached(message);
         // A snapshot would delay the messages after it in a stream.
@@ -254,7 +256,8 @@ impl Remote {
     }
 
     pub(crate) fn send(&self, shared: &Shared, message: Message) {
-        let (msg_type, from) = (message.msg_type, message.from);
+        let msg_type = message.msg_type;
+        let from = message.from;
         if self.pipeline.try_send(message).is_ok() {
             return;
         }

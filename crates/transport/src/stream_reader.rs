@@ -158,7 +158,8 @@ impl Reader {
                 Err(RefusedByPeer::Removed.into())
             }
             StatusCode::NOT_FOUND => {
-                let (peer, local) = (hex(self.peer.id), hex(config.id));
+                let peer = hex(self.peer.id);
+                let local = hex(config.id);
                 Err(DialError::NotFound { peer, local })
             }
             StatusCode::PRECONDITION_FAILED => {
@@ -254,7 +255,9 @@ impl Reader {
     }
 
     fn deliver(&self, message: Message) {
-        let (msg_type, from, to) = (message.msg_type, message.from, message.to);
+        let msg_type = message.msg_type;
+        let from = message.from;
+        let to = message.to;
         match self.peer.shared().deliver(message) {
             MessageOutcome::Delivered => {}
             MessageOutcome::Full => {

@@ -263,7 +263,8 @@ struct Task {
 impl Task {
     fn attach(requested: Requested, connection: Timed) -> Self {
         let Requested { peer, stream: kind, head, is_chunked } = requested;
-        let (local, remote) = (hex(peer.local_id()), hex(peer.id));
+        let local = hex(peer.local_id());
+        let remote = hex(peer.id);
         let sent_bytes = peer.metrics().peer_sent_bytes_total.with_label_values(&[&remote]);
         let stream = Arc::new(Stream(Mutex::new(State {
             messages: VecDeque::new(),
@@ -299,7 +300,8 @@ impl Task {
             state.is_wire_wanted = true;
             return Poll::Pending;
         };
-        let (count, ending) = (state.messages.len(), state.ending);
+        let count = state.messages.len();
+        let ending = state.ending;
         drop(state);
         let needs_heartbeat = self.poll_heartbeat(cx, heartbeat, wire.written_at());
         if wire.is_idle() {
@@ -344,7 +346,8 @@ impl Drop for Task {
     fn drop(&mut self) {
         self.peer.writer(self.kind).detach(&self.stream);
         let state = self.stream.0.lock();
-        let (is_lost, are_left) = (state.ending.is_none(), !state.messages.is_empty());
+        let is_lost = state.ending.is_none();
+        let are_left = !state.messages.is_empty();
         drop(state);
         if are_left || is_lost {
             self.peer.shared().report(Event::Unreachable(self.peer.id));

@@ -26,7 +26,8 @@ fn decode(
     mut take: impl FnMut(&[u8]) -> Result<Vec<Message>, CodecError>,
 ) -> Result<Vec<Message>, CodecError> {
     let mut messages = Vec::new();
-    let (mut rest, mut sizes) = (bytes, sizes.iter().cycle());
+    let mut rest = bytes;
+    let mut sizes = sizes.iter().cycle();
     while !rest.is_empty() {
         let (part, tail) = rest.split_at(rest.len().min(*sizes.next().unwrap_or(&1)));
         rest = tail;

@@ -76,7 +76,8 @@ impl Store {
 
     /// Whether a scan may open a stream now; if so, the stream is counted.
     fn take_stream(&self) -> bool {
-        let (now, mut paid_until) = (Instant::now(), self.streams_paid_until.lock());
+        let now = Instant::now();
+        let mut paid_until = self.streams_paid_until.lock();
         let may = self.has_range_stream.load(Ordering::Relaxed) && *paid_until < now + STREAM_BURST;
         if may {
             *paid_until = now.max(*paid_until) + STREAM_INTERVAL;

@@ -256,7 +256,8 @@ fn parse_host(host: &str, is_http: bool) -> Result<String, String> {
         }
         Some(0) => {
             let end = host.rfind(']').ok_or("missing ']' in host")?;
-            let (literal, port) = (&host[1..end], &host[end + 1..]);
+            let literal = &host[1..end];
+            let port = &host[end + 1..];
             check_port(port)?;
             let literal = match literal.find("%25") {
                 Some(zone) => {

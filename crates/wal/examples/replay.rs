@@ -11,7 +11,8 @@ use raft::{Entry, HardState};
 use wal::{Metadata, Options, SnapshotRecord, Wal};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (disk, dir) = (OsDisk, Path::new("./replay.etcd"));
+    let disk = OsDisk;
+    let dir = Path::new("./replay.etcd");
     if !wal::exists(&disk, dir)? {
         let metadata = Metadata { node_id: 1, cluster_id: 1 };
         Wal::create(disk, dir, &metadata, Options::default())?.close()?;

@@ -94,8 +94,10 @@ impl<'a, F: File> Decoder<'a, F> {
 
     /// Continues in the first segment where an earlier decoder had this [`Decoder::offset`] and [`Decoder::crc`], after an entry.
     pub(crate) fn resume(&mut self, offset: u64, crc: u32) {
-        (self.offset, self.crc) = (offset, crc);
-        (self.is_chained, self.is_head_read) = (true, true);
+        self.offset = offset;
+        self.crc = crc;
+        self.is_chained = true;
+        self.is_head_read = true;
     }
 
     /// The checksum of everything read.
@@ -359,7 +361,8 @@ fn is_torn(frame_offset: u64, declared: u64, record: &[u8], is_short: bool) -> b
 /// Whether consecutive records prove that the first of them had been synced: another record follows
 /// a save that had entries, or a snapshot.
 fn is_sync_proven(types: impl Iterator<Item = RecordType>) -> bool {
-    let (mut has_entry, mut is_synced) = (false, false);
+    let mut has_entry = false;
+    let mut is_synced = false;
     for kind in types {
         if is_synced || (has_entry && kind == RecordType::Snapshot) {
             return true;

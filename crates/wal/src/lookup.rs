@@ -126,7 +126,8 @@ impl Lookup {
             excerpt.bytes -= replaced.map(|entry| memory_of(&entry)).sum::<usize>();
             excerpt.bytes += memory_of(&entry);
             excerpt.entries.push(entry);
-            let (offset, crc) = (decoder.offset(), decoder.crc());
+            let offset = decoder.offset();
+            let crc = decoder.crc();
             excerpt.bookmark = Some(Bookmark { index, segment, offset, crc });
         }
         Ok(false)

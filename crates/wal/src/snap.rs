@@ -89,7 +89,8 @@ impl<D: Disk> Snapshotter<D> {
     /// As [`load`](Self::load).
     pub fn load_newest_available(&self, records: &[SnapshotRecord]) -> Result<Snapshot, Error> {
         self.load_matching(|snapshot| {
-            let (term, index) = (snapshot.metadata.term, snapshot.metadata.index);
+            let term = snapshot.metadata.term;
+            let index = snapshot.metadata.index;
             records.iter().rev().any(|record| record.term == term && record.index == index)
         })
     }
@@ -315,7 +316,8 @@ fn decode(bytes: &[u8]) -> Result<Snapshot, Reason> {
 }
 
 fn envelope(bytes: &[u8]) -> Result<(u32, &[u8]), Malformed> {
-    let (mut crc, mut data) = (0, &[][..]);
+    let mut crc = 0;
+    let mut data = &[][..];
     let mut fields = Fields::new(bytes);
     while let Some((number, value)) = fields.next()? {
         match (number, value) {

@@ -161,7 +161,8 @@ impl<D: Disk> Wal<D> {
             sources.map(|(s, &len)| Source { name: s.name, file: &s.file, len }).collect();
         let mut decoder = Decoder::new(dir, sources);
         let mut reading = Reading::read(&mut decoder, from)?;
-        let (offset, crc) = (decoder.offset(), decoder.crc());
+        let offset = decoder.offset();
+        let crc = decoder.crc();
 
         let tail = segments.last().expect("a log has a segment");
         let path = dir.join(tail.name.to_string());

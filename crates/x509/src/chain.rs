@@ -124,7 +124,8 @@ impl<'a> Search<'a> {
     fn extend_path(&mut self) -> Result<Validity, Miss> {
         let child = *self.path.last().expect("a path begins with the leaf");
         // Go reports the last issuer that has signed the child, or else the first that has not.
-        let (mut last_signer, mut first_other) = (None, None);
+        let mut last_signer = None;
+        let mut first_other = None;
         for (source, pool) in [(Source::Trusted, self.roots), (Source::Sent, self.sent)] {
             for issuer in candidates(pool, child) {
                 self.count_candidate()?;

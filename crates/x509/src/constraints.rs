@@ -125,8 +125,12 @@ fn judge(
 
 impl Subtrees {
     fn parse(list: &[GeneralSubtree<'_>], wildcards: Wildcards) -> Result<Self, Error> {
-        let (mut dns, mut networks, mut uris, mut mail_domains) = (vec![], vec![], vec![], vec![]);
-        let (mut mailboxes, mut has_other_kinds) = (BTreeSet::new(), false);
+        let mut dns = vec![];
+        let mut networks = vec![];
+        let mut uris = vec![];
+        let mut mail_domains = vec![];
+        let mut mailboxes = BTreeSet::new();
+        let mut has_other_kinds = false;
         for subtree in list {
             match GeneralName::parse(subtree.base)? {
                 GeneralName::Dns(text) => dns.push(domain("dnsName", text)?),

@@ -55,7 +55,8 @@ pub enum Curve {
 
 impl PublicKey {
     pub(crate) fn parse(info: &SubjectPublicKeyInfo<'_>) -> Result<Self, Error> {
-        let (parameters, bytes) = (info.algorithm.parameters, info.key.right_aligned());
+        let parameters = info.algorithm.parameters;
+        let bytes = info.key.right_aligned();
         let kind = match info.algorithm.id.dotted().as_str() {
             "1.2.840.113549.1.1.1" => parse_rsa(parameters, &bytes)?,
             "1.2.840.10045.2.1" => parse_ecdsa(parameters, bytes)?,

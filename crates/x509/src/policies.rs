@@ -67,8 +67,9 @@ fn count(number: i64) -> Option<u64> {
 pub(crate) fn are_met(path: &[&Certificate]) -> bool {
     let [leaf, intermediates @ .., _root] = path else { return true };
     // How many more certificates may follow until each restriction applies.
-    let (mut until_explicit, mut until_no_mapping, mut until_no_any) =
-        (u64::MAX, u64::MAX, u64::MAX);
+    let mut until_explicit = u64::MAX;
+    let mut until_no_mapping = u64::MAX;
+    let mut until_no_any = u64::MAX;
     // The policies that the next certificate may have; `None` below a certificate without policies.
     let mut expected = Some(BTreeSet::from([ANY]));
     for certificate in intermediates.iter().rev() {

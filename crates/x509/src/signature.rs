@@ -76,7 +76,8 @@ pub(crate) fn unimplemented() -> Error {
 // DIFF(etcd): Go does not check the lengths of the explicit tags.
 fn pss_hash(parameters: Value<'_>) -> Option<Hash> {
     let PssParameters { hash, mask, salt_length, trailer } = parameters.0.decode_as().ok()?;
-    let (hash, mask) = (hash.0, mask.0);
+    let hash = hash.0;
+    let mask = mask.0;
     let is_plain = |hash: &AlgorithmIdentifier<'_>| hash.parameters.is_none_or(|it| it.0.is_null());
     let is_usual = mask.id.dotted() == "1.2.840.113549.1.1.8"
         && mask.hash.id.0 == hash.id.0

@@ -181,7 +181,8 @@ fn generated_chains_get_gos_verdict() {
         }
         spawned => spawned.expect("go runs"),
     };
-    let (mut totals, mut failures) = (BTreeMap::<_, usize>::new(), Vec::new());
+    let mut totals = BTreeMap::<_, usize>::new();
+    let mut failures = Vec::new();
     for line in BufReader::new(go.stdout.take().expect("a pipe")).lines() {
         let case: Case = serde_json::from_str(&line.expect("a line")).expect("a case");
         match case.compare() {

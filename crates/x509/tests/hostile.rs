@@ -57,7 +57,8 @@ fn long_chains_are_refused_at_the_stated_limits() {
 
 #[test]
 fn issuers_in_a_circle_end_the_search() {
-    let (root, leaf) = (Holder::new("root", Vec::new()), Holder::new("leaf", Vec::new()));
+    let root = Holder::new("root", Vec::new());
+    let leaf = Holder::new("leaf", Vec::new());
     for (count, expected) in [(2, "signed by unknown authority"), (5, "the chain is too long")] {
         // Each has signed each other one, which gives a number of paths that grows like a factorial.
         let all: Vec<_> = (0..count).map(|at| Holder::new(&at.to_string(), Vec::new())).collect();
@@ -98,7 +99,8 @@ fn a_file_of_lists_that_is_cut_off_or_damaged_is_refused_as_a_whole() {
     leaf.params.serial_number = Some(2.into());
     let leaf = Certificate::parse(&root.sign(&leaf)).expect("a certificate");
     let [first, second] = [1, 2].map(|serial| {
-        let (serial_number, revocation_time) = (serial.into(), date_time_ymd(2020, 1, 1));
+        let serial_number = serial.into();
+        let revocation_time = date_time_ymd(2020, 1, 1);
         let revoked = RevokedCertParams {
             serial_number,
             revocation_time,

@@ -23,7 +23,8 @@ pub(super) fn packaged(release: &Release) -> Result {
     let versioned = |name: &str| format!("{}-{VERSION}", published_name(name));
     let mut manifest = consumer_manifest()?;
     for package in stage::published_crates()? {
-        let (name, versioned) = (published_name(&package.name), versioned(&package.name));
+        let name = published_name(&package.name);
+        let versioned = versioned(&package.name);
         files::extract(&release.out.join(format!("crates/{versioned}.crate")), &unpacked)?;
         set(section(&mut manifest, "dependencies"), &name, VERSION);
         let patches = section(section(&mut manifest, "patch"), "crates-io");

@@ -432,7 +432,8 @@ fn is_no_uri(ours: &FrameResult) -> bool {
 
 /// Whether the two heads differ only in what follows a `#`.
 fn is_cut_path(ours: &FrameResult, theirs: &FrameResult) -> bool {
-    let (mut ours, theirs) = (head_texts(ours), head_texts(theirs));
+    let mut ours = head_texts(ours);
+    let theirs = head_texts(theirs);
     let Some(path) = ours.get_mut(2) else { return false };
     let Some(at) = path.iter().position(|byte| *byte == b'#') else { return false };
     *path = &path[..at];

@@ -18,7 +18,8 @@ const FRAMES_MAX: usize = 12;
 pub fn generate(seed: u64, out: &mut Vec<u8>) {
     let mut rng = Rng::with_seed(seed);
     out.clear();
-    let (mode, limits) = (any_mode(&mut rng), any_limits(&mut rng));
+    let mode = any_mode(&mut rng);
+    let limits = any_limits(&mut rng);
     out.extend_from_slice(&[mode, limits]);
     let plan = Plan::new(mode, limits);
     if rng.u8(..) < 8 {
@@ -135,18 +136,23 @@ impl Writer<'_> {
             245 => self.put_headers_of(b"", CONTINUATION),
             246..250 => {
                 self.any_payload(20);
-                let (kind, flags, stream) = (self.rng.u8(10..), self.rng.u8(..), self.any_stream());
+                let kind = self.rng.u8(10..);
+                let flags = self.rng.u8(..);
+                let stream = self.any_stream();
                 self.put(kind, flags, stream);
             }
             250 => self.put_large(),
             251 => {
                 self.any_payload(30);
-                let (kind, flags, stream) = (self.rng.u8(..11), self.rng.u8(..), self.any_stream());
+                let kind = self.rng.u8(..11);
+                let flags = self.rng.u8(..);
+                let stream = self.any_stream();
                 self.put(kind, flags, stream);
             }
             // If no stream is open, the data goes to one that is not.
             _ => {
-                let (end, stream) = (self.rng.u8(..2), self.any_stream());
+                let end = self.rng.u8(..2);
+                let stream = self.any_stream();
                 self.put_data(end, stream);
             }
         }
@@ -154,7 +160,8 @@ impl Writer<'_> {
 
     /// Writes a frame with the prepared payload, sometimes with a fault.
     fn put(&mut self, kind: u8, flags: u8, stream: u32) {
-        let (mut flags, mut stream) = (flags, stream);
+        let mut flags = flags;
+        let mut stream = stream;
         match self.rng.u8(..) {
             0..3 => flags ^= 1 << self.rng.u8(..8),
             3..5 => stream = self.any_number(),
@@ -185,7 +192,8 @@ impl Writer<'_> {
             return self.put_list(true, end, stream);
         }
         if self.open.is_empty() || self.rng.u8(..16) == 0 {
-            let (is_head, stream) = (self.rng.bool(), self.any_stream());
+            let is_head = self.rng.bool();
+            let stream = self.any_stream();
             return self.put_list(is_head, end, stream);
         }
         let at = self.rng.usize(..self.open.len());

@@ -242,7 +242,8 @@ impl Judge<'_> {
         if spoke != Some(Side::Theirs) && !is_push {
             self.theirs.read(frame, &self.seen.gone, &mut self.their_result);
         }
-        let (we_err, they_err) = (self.our_result.is_error(), self.their_result.is_error());
+        let we_err = self.our_result.is_error();
+        let they_err = self.their_result.is_error();
         if we_err && they_err && spoke.is_some() {
             self.stats.connection_errors += 1;
             return Ok(Verdict::Over);

@@ -62,7 +62,8 @@ pub fn trip(seed: u64) -> Result<usize, String> {
     let mut rng = Rng::with_seed(seed);
     let most = [1, 9, 100, 5000, 100_000][rng.usize(..5)];
     let calls: Vec<Call> = (0..rng.usize(1..5)).map(|_| any_call(&mut rng, most)).collect();
-    let (config, limits) = (any_config(&mut rng), any_limits(&mut rng));
+    let config = any_config(&mut rng);
+    let limits = any_limits(&mut rng);
     let count = calls.len();
     match rng.u8(..3) {
         0 => {

@@ -142,7 +142,8 @@ struct Progress {
 impl Writer {
     pub(crate) fn start(access: &Access) -> Self {
         let progress = Arc::<Progress>::default();
-        let (config, shared) = (access.config(access.url(access.name)), Arc::clone(&progress));
+        let config = access.config(access.url(access.name));
+        let shared = Arc::clone(&progress);
         let name = access.namespace;
         let thread = thread::spawn(move || block_on(write(name, config, &shared)));
         Self { access: access.clone(), progress, thread: Some(thread) }
@@ -177,7 +178,8 @@ impl Writer {
 
 async fn write(name: &str, config: Config, progress: &Progress) -> client::Result<()> {
     let client = Client::connect(config).await?.with_timeout(WRITE_LIMIT);
-    let (mut begun, mut last_error) = (Instant::now(), String::new());
+    let mut begun = Instant::now();
+    let mut last_error = String::new();
     while !progress.stops.load(Ordering::SeqCst) {
         let result = client.put(key(progress.acknowledged.load(Ordering::SeqCst)), "v").await;
         if let Err(error) = result {

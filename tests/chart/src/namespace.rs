@@ -163,7 +163,8 @@ impl Namespace {
     /// Deletes the claims and pods of members, and waits for their new pods.
     pub(crate) fn lose_volumes(&self, pods: &[String]) -> Result {
         let claims: Vec<_> = pods.iter().map(|pod| format!("data-{pod}")).collect();
-        let (claims, pods) = (claims.join(" "), pods.join(" "));
+        let claims = claims.join(" ");
+        let pods = pods.join(" ");
         self.shell(&format!(
             "kubectl delete pvc {claims} --wait=false; kubectl delete pod {pods}"
         ))?;

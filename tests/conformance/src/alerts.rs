@@ -37,7 +37,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result {
             .map_err(|why| format!("{name}: {why}"))
     };
     let (theirs, ours) = run_both(|| tell(&tools.bin("etcd"), "etcd"), || tell(ours, "ours"));
-    let (theirs, ours) = (theirs?, ours?);
+    let theirs = theirs?;
+    let ours = ours?;
     for (server, situations) in [("etcd", &theirs), ("ours", &ours)] {
         for (number, situation) in situations.iter().enumerate() {
             let file = work.join(format!("{server}-{number}.yml"));
@@ -46,7 +47,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result {
         }
     }
     for metric in metrics {
-        let (theirs, ours) = (shape(&theirs, metric), shape(&ours, metric));
+        let theirs = shape(&theirs, metric);
+        let ours = shape(&ours, metric);
         let result = if theirs == ours && !ours.is_empty() {
             Ok(())
         } else {

@@ -95,7 +95,9 @@ impl Trial<'_> {
             workload.run(phase * 2 / 20)?;
             follower = self.start_follower()?;
         }
-        let (mut restored, mut refused, begun) = (0, 0, Instant::now());
+        let mut restored = 0;
+        let mut refused = 0;
+        let begun = Instant::now();
         self.wait_for_backup()?;
         while restored < POINTS {
             match workload.take_random_reading() {

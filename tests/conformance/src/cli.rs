@@ -56,7 +56,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     let Setup { tools, ours, work, .. } = *setup;
     // Both servers have the same identity, so that ids derived from it can be compared.
     let member = Member::new(work.join("data"));
-    let (etcd, etcdctl) = (tools.bin("etcd"), tools.bin("etcdctl"));
+    let etcd = tools.bin("etcd");
+    let etcdctl = tools.bin("etcdctl");
     let cast = Cast { tools, etcdctl: &etcdctl, server: &etcd };
     for script in SCRIPTS {
         let mut steps = read(tools, script)?;
@@ -182,9 +183,11 @@ pub(super) fn compare(want: &Answer, got: &Answer) -> Result<(), String> {
             continue;
         }
         let end = "(end)";
-        let (mut theirs, mut mine) = (want.lines(), got.lines());
+        let mut theirs = want.lines();
+        let mut mine = got.lines();
         loop {
-            let (a, b) = (theirs.next().unwrap_or(end), mine.next().unwrap_or(end));
+            let a = theirs.next().unwrap_or(end);
+            let b = mine.next().unwrap_or(end);
             if a != b || a == end {
                 return Err(format!("{stream} differs\n    etcd: {a}\n    ours: {b}"));
             }

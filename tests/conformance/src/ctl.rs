@@ -106,7 +106,8 @@ fn at_a_terminal(
     plain.args(["--endpoints", &endpoint, "endpoint", "health"]);
     let plain = process::run(&mut plain, b"", Duration::from_secs(20))?;
     let once = "top --interval 100ms --once | cat";
-    let (begin, end) = ("\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l");
+    let begin = "\x1b[?1049h\x1b[?25l";
+    let end = "\x1b[?25h\x1b[?1049l";
     let nobody = "--endpoints 127.0.0.1:1 --command-timeout 200ms get a";
     let results = [
         ("colours", check(&run("endpoint health", "", "")?, 0, &[&health], &[])),

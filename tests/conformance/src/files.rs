@@ -124,7 +124,8 @@ impl Exchange<'_> {
     fn pass_around(&mut self, scenario: &Scenario) -> Result<(), String> {
         let member = Member::new(self.work.join("data"));
         let record = self.work.join("record");
-        let (ours, real) = (self.ours.to_path_buf(), self.real.clone());
+        let ours = self.ours.to_path_buf();
+        let real = self.real.clone();
         // After a kill, a copy of the directory is opened to find out its contents, if possible not
         // by the server that opens the directory next.
         let steps = [
@@ -191,7 +192,8 @@ impl Exchange<'_> {
         thread::scope(|scope| {
             let options = [options, &["-for", "20s"]].concat();
             let endpoint = server.endpoint();
-            let (this, path) = (&*self, record);
+            let this = &*self;
+            let path = record;
             let load = scope.spawn(move || this.writer_at(&endpoint, "load", path, &options));
             let deadline = Instant::now() + Duration::from_secs(20);
             let mut compacted = false;
@@ -220,7 +222,8 @@ impl Exchange<'_> {
 
     /// Makes a snapshot of each server, restores it with etcdutl, and opens it with the other server.
     fn snapshots(&mut self) -> Result<(), String> {
-        let (ours, real) = (self.ours.to_path_buf(), self.real.clone());
+        let ours = self.ours.to_path_buf();
+        let real = self.real.clone();
         for (name, from, to) in [("ours to 3.7.5", &ours, &real), ("3.7.5 to ours", &real, &ours)] {
             let folder = self.work.join(name.replace(' ', "-"));
             let member = Member::new(folder.join("data"));

@@ -79,7 +79,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
             if want == got {
                 outcome.case(&name, Ok(()));
             } else {
-                let (want, got) = (cut(want), cut(got));
+                let want = cut(want);
+                let got = cut(got);
                 let result = Err(format!("differs\n    etcd: {want}\n    ours: {got}"));
                 outcome.case(&name, result);
             }

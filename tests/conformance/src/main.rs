@@ -166,7 +166,9 @@ fn run_parts(tools: &Tools, options: Options, outcome: &mut Outcome) -> Result<(
         let work = tools.work.join(part);
         let _ = std::fs::remove_dir_all(&work);
         std::fs::create_dir_all(&work).map_err(|e| format!("{}: {e}", work.display()))?;
-        let (passed, failed, begun) = (outcome.passed, outcome.failed, Instant::now());
+        let passed = outcome.passed;
+        let failed = outcome.failed;
+        let begun = Instant::now();
         let setup = Setup { tools, part, ours, is_given, work: &work, all, random: &random };
         if let Err(why) = run(&setup, outcome) {
             outcome.case(part, Err(why));

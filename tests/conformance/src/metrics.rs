@@ -32,7 +32,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
         story::tell(server, &work.join(name)).map_err(|why| format!("{name}: {why}"))
     };
     let (theirs, ours) = run_both(|| tell(&etcd, "etcd"), || tell(ours, "ours"));
-    let (theirs, ours) = (theirs?, ours?);
+    let theirs = theirs?;
+    let ours = ours?;
     for (name, about) in &theirs.families {
         let result = match ours.families.get(name) {
             Some(own) if own == about => Ok(()),
@@ -41,7 +42,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
         };
         outcome.case(&format!("metrics: description of {name}"), result);
     }
-    let (theirs, ours) = (changes(&theirs), changes(&ours));
+    let theirs = changes(&theirs);
+    let ours = changes(&ours);
     compare(&theirs, &ours, &exceptions, outcome);
     for line in exceptions::unused(&exceptions) {
         println!("metrics: metrics.txt:{line}: no difference needed this exception");
@@ -83,8 +85,8 @@ fn compare(
     println!("metrics: chapters in which a series changed, in etcd and in ours");
     let mut names = BTreeSet::new();
     for series in all.into_iter().filter(|series| is_compared(series)) {
-        let (expected, actual) =
-            (theirs.get(series).unwrap_or(&none), ours.get(series).unwrap_or(&none));
+        let expected = theirs.get(series).unwrap_or(&none);
+        let actual = ours.get(series).unwrap_or(&none);
         let name = series.split('{').next().unwrap_or(series);
         let has_labels = name != series || !is_etcds(series);
         if is_etcds(series) {

@@ -191,8 +191,10 @@ impl<'a> Story<'a> {
     /// Then the member comes back.
     fn hold_without(&mut self, member: usize) -> Result<(), String> {
         let primary = self.primary()?;
-        let (key, started) = (self.leader_key()?, self.nodes[primary].started()?);
-        let (before, begun) = (self.seconds_left(&key.lease)?, Instant::now());
+        let key = self.leader_key()?;
+        let started = self.nodes[primary].started()?;
+        let before = self.seconds_left(&key.lease)?;
+        let begun = Instant::now();
         self.cluster.take(member)?.kill();
         self.killed.insert(member);
         // Without renewals, the time left and the time passed would have a constant sum. The election
@@ -307,7 +309,8 @@ impl<'a> Story<'a> {
             line.map(|value| value.trim_matches('"').to_owned()).ok_or(format!("no {name}: {text}"))
         };
         let lease = field("Lease")?.parse::<i64>().map_err(|e| format!("lease: {e}"))?;
-        let (create_revision, value) = (field("CreateRevision")?, field("Value")?);
+        let create_revision = field("CreateRevision")?;
+        let value = field("Value")?;
         Ok(LeaderKey { create_revision, lease: format!("{lease:x}"), value })
     }
 

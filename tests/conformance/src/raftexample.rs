@@ -120,7 +120,8 @@ impl<'a> Cluster<'a> {
                 break;
             }
         }
-        let (key, value) = ("/last", "\"value\" <1>");
+        let key = "/last";
+        let value = "\"value\" <1>";
         members[0].put(key, value)?;
         for member in &members {
             member.wait_for(key, value)?;

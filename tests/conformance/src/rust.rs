@@ -50,7 +50,8 @@ fn own_tests(setup: &Setup<'_>, protoc: &Path, outcome: &mut Outcome) -> Result<
     };
     let theirs = run(&tools.bin("etcd"), "tests-real")?;
     let mine = run(ours, "tests-ours")?;
-    let (theirs, mine) = (verdicts(&theirs), verdicts(&mine));
+    let theirs = verdicts(&theirs);
+    let mine = verdicts(&mine);
     for (test, _) in theirs.iter().filter(|(_, passed)| **passed) {
         let result = match mine.get(test) {
             Some(true) => Ok(()),

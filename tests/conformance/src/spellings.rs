@@ -108,7 +108,8 @@ struct Entry {
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
     let decoders: Result<Vec<PathBuf>, String> =
         RELEASES.iter().map(|release| setup.tools.decoder(release)).collect();
-    let (decoders, seed) = (decoders?, setup.random.seed);
+    let decoders = decoders?;
+    let seed = setup.random.seed;
     let mut trials = generate(&mut Rng::with_seed(seed));
     exchange(setup, &mut trials)?;
     for decoder in &decoders {
@@ -287,7 +288,9 @@ fn check_method(trials: &[&Trial], proposal: Proposal) -> Result<(), String> {
         |trial: &&Trial| Some((trial.spelling.bytes.clone(), trial.check(proposal).err()?));
     let failures: Vec<(Vec<u8>, String)> = trials.iter().filter_map(failure).collect();
     if let Some((bytes, why)) = failures.iter().min_by_key(|(bytes, _)| bytes.len()) {
-        let (failed, all, bytes) = (failures.len(), trials.len(), HEXLOWER.encode(bytes));
+        let failed = failures.len();
+        let all = trials.len();
+        let bytes = HEXLOWER.encode(bytes);
         return Err(format!("{failed} of {all} fail, such as {bytes}: {why}"));
     }
     if !trials.iter().any(|trial| trial.is_undecodable_for_us()) {

@@ -42,7 +42,8 @@ const REQUESTS: [(&str, &str); 9] = [
 const PARENT: &str = "00000000000000aa";
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result {
-    let (collector, etcd) = (&setup.tools.collector()?, &setup.tools.bin("etcd"));
+    let collector = &setup.tools.collector()?;
+    let etcd = &setup.tools.bin("etcd");
     // The cases mostly wait for pauses between attempts.
     let results = run_parallel(CASES.iter().enumerate(), CASES.len(), |(number, (name, case))| {
         let folder = setup.work.join(number.to_string());
@@ -126,7 +127,8 @@ fn like_etcd(stage: &Stage<'_>) -> Result {
         };
         (1..=REQUESTS.len()).map(trace).map(describe).collect()
     };
-    let (theirs, ours) = (record(stage.etcd, "etcd")?, record(stage.ours, "ours")?);
+    let theirs = record(stage.etcd, "etcd")?;
+    let ours = record(stage.ours, "ours")?;
     let differences: Vec<String> = (theirs.iter().zip(&ours))
         .filter(|(theirs, ours)| theirs != ours)
         .map(|(theirs, ours)| format!("\netcd: {}\nours: {}", theirs.join("\n"), ours.join("\n")))

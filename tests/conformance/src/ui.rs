@@ -30,7 +30,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
             return Ok(());
         }
     };
-    let (real, etcdctl) = (tools.bin("etcd"), setup.our_tool("etcdctl")?);
+    let real = tools.bin("etcd");
+    let etcdctl = setup.our_tool("etcdctl")?;
     let script = |script: &str, server: &Path, name: &str| -> Result<Output, String> {
         let ports: Vec<String> = (0..PORTS).map(|_| free_port().to_string()).collect();
         Certificates::make(&work.join(name).join("certificates"))?;

@@ -23,7 +23,8 @@ const UTL: &str = r#"utl() { "$TOOL" "$@"; }"#;
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
     let Setup { tools, ours, work, .. } = *setup;
-    let (official, our_tool) = (tools.bin("etcdutl"), setup.our_tool("etcdutl")?);
+    let official = tools.bin("etcdutl");
+    let our_tool = setup.our_tool("etcdutl")?;
     let lines = script(setup, "utl.txt")?;
     tools.inspection_tools()?;
     let current = [("3.7.5", tools.bin("etcd")), ("ours", ours.to_owned())];
@@ -110,7 +111,8 @@ fn compare(want: &Output, got: &Output) -> Result<(), String> {
             without_additions(&output.text())
         )
     };
-    let (want, got) = (describe(want), describe(got));
+    let want = describe(want);
+    let got = describe(got);
     if want == got { Ok(()) } else { Err(format!("\n    etcd: {want}\n    ours: {got}")) }
 }
 

@@ -230,7 +230,8 @@ fn compare(
         let mut command = language.check(place, server, &folder.join(name), port);
         process::run(&mut command, b"", CHECK_LIMIT)
     };
-    let (real_ports, our_ports) = (two_free_ports(), two_free_ports());
+    let real_ports = two_free_ports();
+    let our_ports = two_free_ports();
     let title = format!("zoo, {}", language.name);
     let theirs = || check(servers[0], "real", real_ports);
     judge_both(&title, theirs, || check(servers[1], "ours", our_ports), outcome)
@@ -245,7 +246,8 @@ pub(super) fn judge_both(
     outcome: &mut Outcome,
 ) -> Result<(), String> {
     let (theirs, ours) = run_both(check_theirs, check_ours);
-    let (theirs, ours) = (theirs?, ours?);
+    let theirs = theirs?;
+    let ours = ours?;
     outcome.lines(&format!("{title}, real server"), &theirs);
     outcome.lines(&format!("{title}, ours"), &ours);
     if let Err(why) = same_cases(&theirs, &ours) {
@@ -255,8 +257,10 @@ pub(super) fn judge_both(
 }
 
 fn same_cases(theirs: &Output, mine: &Output) -> Result<(), String> {
-    let (theirs, mine) = (theirs.text(), mine.text());
-    let (theirs, mine) = (cases(&theirs), cases(&mine));
+    let theirs = theirs.text();
+    let mine = mine.text();
+    let theirs = cases(&theirs);
+    let mine = cases(&mine);
     let difference: Vec<_> = theirs.symmetric_difference(&mine).copied().collect();
     if !difference.is_empty() {
         return Err(format!("ran against one server alone: {}", difference.join(", ")));
@@ -314,7 +318,8 @@ fn python_script(place: &Place, script: &str) -> Command {
 
 fn install_node(place: &Place) -> Result<(), String> {
     for file in ["package.json", "package-lock.json"] {
-        let (from, to) = (place.source.join(file), place.cache.join(file));
+        let from = place.source.join(file);
+        let to = place.cache.join(file);
         fs::copy(&from, to).map_err(|e| format!("{}: {e}", from.display()))?;
     }
     let mut npm = Command::new("npm");
@@ -352,7 +357,8 @@ fn compile_java(place: &Place) -> Result<(), String> {
 }
 
 fn java(place: &Place, class: &str) -> Command {
-    let (classes, libraries) = (place.cache.join("classes"), place.cache.join("lib/*"));
+    let classes = place.cache.join("classes");
+    let libraries = place.cache.join("lib/*");
     let mut java = Command::new("java");
     java.arg("-cp").arg(format!("{}:{}", classes.display(), libraries.display())).arg(class);
     java

@@ -41,7 +41,8 @@ impl Limits {
     pub(crate) fn judge(&self, measured: &Self, outcome: &mut Outcome) {
         let has_same_compiler = self.compiler == measured.compiler;
         if !has_same_compiler {
-            let (recorded, used) = (&self.compiler, &measured.compiler);
+            let recorded = &self.compiler;
+            let used = &measured.compiler;
             outcome.skipped.push(format!("instructions: recorded with {recorded}, not {used}"));
         }
         for cost in &measured.costs {

@@ -68,7 +68,8 @@ fn run(task: Task) -> Result<bool, String> {
             Ok(true)
         }
         Task::Check => {
-            let (begun, mut outcome) = (Instant::now(), Outcome::default());
+            let begun = Instant::now();
+            let mut outcome = Outcome::default();
             let limits: Limits = fs::read_to_string(&path).map_err(failed)?.parse()?;
             limits.judge(&measure()?, &mut outcome);
             outcome.print_skipped();

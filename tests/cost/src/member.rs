@@ -54,7 +54,8 @@ struct Machine {
 impl Member {
     /// Starts a cluster of one member, which serves `socket`.
     pub(crate) fn start(socket: UnixStream) -> Self {
-        let (mut machine, inbox) = (Machine::new(), Arc::new(Inbox::new()));
+        let mut machine = Machine::new();
+        let inbox = Arc::new(Inbox::new());
         machine.run(&inbox, uncounted);
         let state = State::new(1, machine.id, "3.7.5");
         state.leader.store(machine.id, Ordering::Relaxed);
@@ -115,7 +116,8 @@ impl Machine {
         let initial = InitialCluster::parse("m=http://m:2380").expect("a URL");
         let founders = Cluster::bootstrap(&initial, "cost").expect("a member");
         let member = founders.members().next().expect("a member");
-        let (id, cluster_id) = (member.id, founders.id());
+        let id = member.id;
+        let cluster_id = founders.id();
         let boot = Boot::New(vec![raft::Peer { id, context: member.to_json().into() }]);
 
         let metadata = wal::Metadata { node_id: id, cluster_id };
@@ -135,7 +137,8 @@ impl Machine {
         cluster.set_ids(id, cluster_id);
         let first_request_id = RequestIds::new(0, SERVER_CORE, Duration::ZERO).next_id();
         let options = apply::Options { member_id: id, first_request_id, ..Default::default() };
-        let (voters, now) = (raft::ConfState::default(), Duration::ZERO);
+        let voters = raft::ConfState::default();
+        let now = Duration::ZERO;
         let (applier, _) =
             Applier::restore(backend, options, cluster, voters, 0, now).expect(MEMORY);
 

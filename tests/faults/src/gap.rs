@@ -35,7 +35,8 @@ impl Gaps {
             let mut times = times.to_vec();
             times.sort_by(f64::total_cmp);
             let at = |index: usize| times.get(index).copied().unwrap_or_default();
-            let (below, above) = (times.len().saturating_sub(1) / 2, times.len() / 2);
+            let below = times.len().saturating_sub(1) / 2;
+            let above = times.len() / 2;
             let median = f64::midpoint(at(below), at(above));
             let longest = at(times.len().saturating_sub(1));
             format!(
@@ -71,7 +72,8 @@ pub(super) async fn measure(
         let [etcd, ours] = &mut clusters;
         gaps.etcd.push(gap(etcd).await.map_err(|why| format!("etcd: {why}"))?);
         gaps.ours.push(gap(ours).await.map_err(|why| format!("ours: {why}"))?);
-        let (etcd, ours) = (gaps.etcd[number - 1], gaps.ours[number - 1]);
+        let etcd = gaps.etcd[number - 1];
+        let ours = gaps.ours[number - 1];
         eprintln!("faults: gap {number} of {times}: etcd {etcd:.3} s, ours {ours:.3} s");
     }
     Ok(gaps)
@@ -129,7 +131,8 @@ async fn put_on_and_on(channel: Channel, acknowledged: Arc<Mutex<Vec<Instant>>>)
     let mut puts = JoinSet::new();
     loop {
         pace.tick().await;
-        let (channel, acknowledged) = (Arc::clone(&channel), Arc::clone(&acknowledged));
+        let channel = Arc::clone(&channel);
+        let acknowledged = Arc::clone(&acknowledged);
         puts.spawn(async move {
             let request = pb::PutRequest {
                 key: "gap".into(),

@@ -53,7 +53,8 @@ impl Story {
             Loss::PageOfRead => self.overwrite_page(member).await?,
             Loss::PageOfWatch => {
                 self.overwrite_page(member).await?;
-                let (addresses, habit) = (self.cluster.addresses(), Habit::Stays(member));
+                let addresses = self.cluster.addresses();
+                let habit = Habit::Stays(member);
                 let name = format!("from-the-start-m{member}");
                 self.watchers.push(Watcher::start(name, &addresses, habit, false));
             }
@@ -94,7 +95,8 @@ impl Story {
     async fn overwrite_page(&mut self, member: usize) -> Result<(), String> {
         // This call returns when the file has all rows up to the revision in its answer.
         WAIT.until_async("a file with a full page", async || {
-            let (path, request) = ("/etcdserverpb.Maintenance/Hash", pb::HashRequest {});
+            let path = "/etcdserverpb.Maintenance/Hash";
+            let request = pb::HashRequest {};
             let answer: pb::HashResponse = self.cluster.ask(member, path, &request).await.ok()?;
             (answer.header?.revision >= PAGE_FILLED).then_some(())
         })
@@ -108,7 +110,8 @@ impl Story {
     }
 
     async fn keep_reading_first_row(&self, member: usize) {
-        let (key, range_end) = (vec![0].into(), vec![0].into());
+        let key = vec![0].into();
+        let range_end = vec![0].into();
         let request =
             pb::RangeRequest { key, range_end, revision: FIRST_REVISION, ..Default::default() };
         loop {

@@ -197,7 +197,8 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
     }
     if options.kinds.is_empty() && !options.recorded && !options.gap {
         options.kinds = KINDS.to_vec();
-        (options.recorded, options.gap) = (true, true);
+        options.recorded = true;
+        options.gap = true;
     }
     Ok(options)
 }
@@ -213,7 +214,8 @@ fn find(name: &str) -> Result<Kind, String> {
 /// The stories that can run on this machine, and the reasons why others can't.
 fn possible(kinds: &[Kind]) -> (Vec<Kind>, Vec<String>) {
     let missing = if kinds.iter().any(|kind| kind.needs_disk) { disk::missing() } else { None };
-    let (mut possible, mut skipped) = (Vec::new(), Vec::new());
+    let mut possible = Vec::new();
+    let mut skipped = Vec::new();
     let needs_etcd = kinds.iter().any(Kind::needs_etcd);
     let is_built = || tools::folders().is_ok_and(|tools| tools.bin("etcd").exists());
     let has_etcd = needs_etcd && (is_built() || tools::prepare(&mut skipped).is_ok());

@@ -191,10 +191,12 @@ impl Connection {
         let Ok(onward) = TcpStream::connect(("127.0.0.1", self.own)).await else { return };
         let mut pump =
             |from, to| Pump { from, to, resets, links: self.links.clone(), rng: self.rng.fork() };
-        let (there, back) = (pump(caller, self.member), pump(self.member, caller));
+        let there = pump(caller, self.member);
+        let back = pump(self.member, caller);
         let _ = socket.set_nodelay(true);
         let _ = onward.set_nodelay(true);
-        let (near, far) = (socket.into_split(), onward.into_split());
+        let near = socket.into_split();
+        let far = onward.into_split();
         let both = async { tokio::try_join!(there.run(near.0, far.1), back.run(far.0, near.1)) };
         tokio::select! {
             _ = both => {}
@@ -259,7 +261,9 @@ impl Pump {
 
     /// Waits until the link is not cut. If the connections are reset meanwhile, the data held back is lost.
     async fn passable(&mut self) -> io::Result<()> {
-        let (from, to, resets) = (self.from, self.to, self.resets);
+        let from = self.from;
+        let to = self.to;
+        let resets = self.resets;
         let is_over = |links: &Links| links.resets != resets || !links.links[from][to].is_cut;
         match self.links.wait_for(is_over).await {
             Ok(links) if links.resets == resets => Ok(()),

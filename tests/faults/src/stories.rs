@@ -526,7 +526,8 @@ impl Story {
                 Strike::Mute => self.network()?.cut(&[member], &others),
                 Strike::Deafen => self.network()?.cut(&others, &[member]),
                 Strike::Disturb => {
-                    let (lost, reset) = (rng.below(50), rng.below(20));
+                    let lost = rng.below(50);
+                    let reset = rng.below(20);
                     let link = Link { lost, reset, delay_ms: (0, 50), ..Link::default() };
                     self.network()?.set(&members, &[member], link);
                 }

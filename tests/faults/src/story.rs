@@ -145,7 +145,8 @@ impl Story {
         self.say("no lease is renewed any more");
         // The load goes on, because its revisions show when the leases end.
         wait_for_expiry(&self.cluster).await;
-        let (name, begun) = (self.name, self.begun);
+        let name = self.name;
+        let begun = self.begun;
         let (calls, mut wrong) = self.load.stop().await;
         let revision = settle(&self.cluster).await?;
         same_hash(&self.cluster, revision).await?;

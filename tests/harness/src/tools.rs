@@ -188,7 +188,8 @@ impl Tools {
     }
 
     fn build_release(&self, version: &str, name: &str, flags: &[&str]) -> Result<PathBuf, String> {
-        let (program, pins) = (self.bin.join(name), format!("-modfile={version}.mod"));
+        let program = self.bin.join(name);
+        let pins = format!("-modfile={version}.mod");
         go(&self.source.join("releases"), &[&["build", &pins], flags].concat(), &program, ".")?;
         Ok(program)
     }

@@ -263,7 +263,8 @@ impl<'a> Story<'a> {
             command.args(["get", key, consistency, "--print-value-only"]);
             self.ours.run_while(in_background(command, format!("get {key}")))?
         };
-        let (early, led) = (get("early7", "--consistency=s")?, get("led", "--consistency=l")?);
+        let early = get("early7", "--consistency=s")?;
+        let led = get("led", "--consistency=l")?;
         if (early.trim(), led.trim()) != ("value", "by ours") {
             return Err(format!("the new etcd reads {early:?} and {led:?}"));
         }

@@ -350,7 +350,8 @@ fn accept(
     is_stopped: &Arc<AtomicBool>,
 ) -> Result<(), String> {
     let listener = TcpListener::bind(("127.0.0.1", port)).map_err(|e| e.to_string())?;
-    let (transport, is_stopped) = (Arc::downgrade(transport), Arc::clone(is_stopped));
+    let transport = Arc::downgrade(transport);
+    let is_stopped = Arc::clone(is_stopped);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let Some(transport) = transport.upgrade() else { return };

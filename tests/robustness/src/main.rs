@@ -200,7 +200,8 @@ impl Bench {
         skip: Option<&str>,
     ) -> Result<Vec<Scenario>, String> {
         let folder = self.work.join(format!("round-{round}"));
-        let (temporary, results) = (folder.join("tmp"), folder.join("results"));
+        let temporary = folder.join("tmp");
+        let results = folder.join("results");
         for folder in [&temporary, &results] {
             fs::create_dir_all(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
         }

@@ -41,7 +41,8 @@ impl Known {
                 continue;
             }
             let mut words = line.split_whitespace();
-            let (kind, pattern) = (words.next(), words.next());
+            let kind = words.next();
+            let pattern = words.next();
             let kind = match kind {
                 Some("out") => Kind::Out,
                 Some("alone") => Kind::Alone,

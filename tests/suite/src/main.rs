@@ -98,7 +98,8 @@ fn run(options: Options) -> Result<bool, String> {
             .filter(|(key, _)| key.0 == number)
             .map(|(key, report)| (&key.1, report))
             .collect();
-        let (passed, failed) = (outcome.passed, outcome.failed);
+        let passed = outcome.passed;
+        let failed = outcome.failed;
         package.judge(&reports, options.only.is_empty(), &mut outcome);
         let count = |wanted: Verdict| {
             let leaves = reports.iter().flat_map(|(_, report)| &report.leaves);

@@ -28,7 +28,8 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn read(name: &str, text: &str, code: i32, log: PathBuf) -> Self {
-        let (mut begun, mut ended) = (BTreeSet::new(), BTreeMap::new());
+        let mut begun = BTreeSet::new();
+        let mut ended = BTreeMap::new();
         for line in text.lines() {
             let Some((_, line)) = line.split_once(MARK) else { continue };
             if let Some(test) = line.strip_prefix("=== RUN") {

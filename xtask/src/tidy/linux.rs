@@ -43,7 +43,8 @@ pub(super) fn check(path: &str, text: &str, source: &Source, findings: &mut Vec<
     let code = &source.production;
     for (name, why) in NAMES {
         for (at, _) in code.match_indices(name) {
-            let (before, after) = (&code[..at], &code[at + name.len()..]);
+            let before = &code[..at];
+            let after = &code[at + name.len()..];
             let is_in_path = before.ends_with("::") || after.starts_with("::");
             if is_in_path && !before.ends_with(is_name) && !after.starts_with(is_name) {
                 complain(at, name, why);

@@ -229,7 +229,8 @@ fn check_mentions(krate: &str, source: &Source, complain: &mut impl FnMut(usize,
         }
         let is_map = |name| matches!(name, Some("HashMap" | "HashSet"));
         let mut names = path.rsplit("::");
-        let (last, owner) = (names.next(), names.next());
+        let last = names.next();
+        let owner = names.next();
         let is_random = is_map(owner) && matches!(last, Some("new" | "with_capacity"));
         if is_random || (is_map(last) && !has_hasher) {
             complain(

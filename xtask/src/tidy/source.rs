@@ -46,7 +46,8 @@ impl Source {
 /// Returns the text with literals blanked, and the text with literals and comments blanked.
 fn mask(text: &str) -> (String, String) {
     let bytes = text.as_bytes();
-    let (mut prose, mut code) = (bytes.to_vec(), bytes.to_vec());
+    let mut prose = bytes.to_vec();
+    let mut code = bytes.to_vec();
     let mut at = 0;
     let is_special = |byte: &u8| matches!(byte, b'/' | b'"' | b'\'');
     while let Some(skipped) = bytes[at..].iter().position(is_special) {
@@ -93,7 +94,8 @@ pub(super) fn first_word(text: &str) -> &str {
 }
 
 fn block_comment(text: &[u8]) -> usize {
-    let (mut depth, mut at) = (0_usize, 0);
+    let mut depth = 0_usize;
+    let mut at = 0;
     while at < text.len() {
         match &text[at..] {
             [b'/', b'*', ..] => (depth, at) = (depth + 1, at + 2),
@@ -223,7 +225,9 @@ pub(crate) fn mentions(code: &str) -> Vec<Mention> {
 
 fn tokens(code: &str) -> Vec<(usize, Token<'_>)> {
     let bytes = code.as_bytes();
-    let (mut tokens, mut line, mut at) = (Vec::new(), 1, 0);
+    let mut tokens = Vec::new();
+    let mut line = 1;
+    let mut at = 0;
     while at < bytes.len() {
         match &bytes[at..] {
             [b'\n', ..] => (line, at) = (line + 1, at + 1),

@@ -136,7 +136,8 @@ pub fn malformed_timeout(why: &str) -> Status {
 /// A `-bin` header is not base64; HTTP status 400; `why` is the decoder's text.
 #[must_use]
 pub fn malformed_binary_metadata(value: &[u8], name: &[u8], why: &str) -> Status {
-    let (value, name) = (quote(value), quote(name));
+    let value = quote(value);
+    let name = quote(name);
     let message = format!("malformed binary metadata {value} in header {name}: {why}");
     Status::new(Code::Internal, message)
 }

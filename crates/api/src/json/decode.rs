@@ -104,7 +104,9 @@ impl Decoder<'_> {
         let is_explicit = field.is_list || field.oneof.is_some();
         if self.scalar(field, is_explicit)?.is_none() {
             self.at = start;
-            let (kind, name, raw) = (field.kind.name(), field.json_name, self.raw(start));
+            let kind = field.kind.name();
+            let name = field.json_name;
+            let raw = self.raw(start);
             let what = format!("invalid value for {kind} field {name}: {raw}");
             return Err(self.error(start, &what));
         }

@@ -221,7 +221,8 @@ fn all_paths_of_etcd_are_there() {
 fn put_request() -> impl Strategy<Value = pb::PutRequest> {
     let bytes = || prop::collection::vec(any::<u8>(), 0..40);
     (bytes(), bytes(), any::<i64>(), any::<bool>()).prop_map(|(key, value, lease, prev_kv)| {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         pb::PutRequest { key, value, lease, prev_kv, ..Default::default() }
     })
 }

@@ -41,7 +41,8 @@ fn long_rows_are_written_without_copying() {
     let range = RangeResponseRef { kvs: &kvs, more: true, count: 9, ..Default::default() };
     let events = WatchResponseRef { events: [event, event].into_iter(), ..Default::default() };
     let long = |message: &dyn Fn(&mut Vec<u8>, &mut Splices) -> Vec<u8>| {
-        let (mut buffer, mut splices) = (Vec::new(), Splices::default());
+        let mut buffer = Vec::new();
+        let mut splices = Splices::default();
         let whole = message(&mut buffer, &mut splices);
         let pieces: Vec<&[u8]> = splices.pieces(&buffer, 0).collect();
         assert!(pieces.concat() == whole, "the same bytes");
@@ -132,7 +133,8 @@ proptest! {
             let (mut outer, mut outer_ref) = flat_txn(header, &kvs, !succeeded);
             outer.responses.push(ResponseOp { response: Some(Response::ResponseTxn(theirs)) });
             outer_ref.responses.push(ResponseOpRef::Txn(ours));
-            (theirs, ours) = (outer, outer_ref);
+            theirs = outer;
+            ours = outer_ref;
         }
         same(&ours, &theirs)?;
     }

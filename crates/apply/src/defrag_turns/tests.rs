@@ -63,7 +63,8 @@ impl World {
     }
 
     fn set_need(&mut self, id: usize, need: DefragNeed) {
-        let (now, member) = (self.now(), &mut self.members[id]);
+        let now = self.now();
+        let member = &mut self.members[id];
         let was_waiting = member.turns.is_waiting();
         member.need = need;
         member.turns.update(now, state(need, 0), id == self.leader);
@@ -118,7 +119,8 @@ impl World {
     }
 
     fn decide(&mut self, id: usize) -> bool {
-        let (now, member) = (self.now(), &mut self.members[id]);
+        let now = self.now();
+        let member = &mut self.members[id];
         let answers = std::mem::take(&mut member.answers);
         member.is_running = member.turns.handle_answers(now, &answers) == TurnStep::Begin;
         member.begun_at.extend(member.is_running.then_some(self.step));
@@ -200,7 +202,8 @@ fn the_leader_passes_only_followers_that_have_had_a_turn_while_it_waited() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed);
         while world.step < STEPS {
-            let (id, wanting) = (world.any(), world.any());
+            let id = world.any();
+            let wanting = world.any();
             if world.rng.u64(..=seed % 40) == 0 {
                 world.set_need(wanting, DefragNeed::Due);
             }
@@ -224,7 +227,8 @@ fn members_that_want_one_turn_after_another_get_equal_shares() {
         let mut world = World::new(seed);
         (0..5).for_each(|_| world.run_greedily());
         let counts = world.members.iter().map(|member| member.begun_at.len());
-        let (least, most) = (counts.clone().min().expect("some"), counts.max().expect("some"));
+        let least = counts.clone().min().expect("some");
+        let most = counts.max().expect("some");
         assert!(most <= 2 * least + 1, "{least} and {most} turns with the seed {seed}");
     }
 }

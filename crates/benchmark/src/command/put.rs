@@ -15,7 +15,8 @@ const COMPACT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn put(session: &Session) -> Result<(), Failure> {
     let space = session.positive("key-space-size")?;
-    let (key_size, value) = (session.size("key-size")?, session.size("val-size")?);
+    let key_size = session.size("key-size")?;
+    let value = session.size("val-size")?;
     let value = keys::random(value);
     let is_sequential = session.input.bool("sequential-keys");
     let amount = session.amount("total", "rate")?;
@@ -88,7 +89,8 @@ async fn hash_kv(session: &Session, client: Option<&Client>) -> Result<(), Failu
 
 pub(crate) async fn txn_put(session: &Session) -> Result<(), Failure> {
     let space = session.positive("key-space-size")?;
-    let (key_size, value) = (session.size("key-size")?, session.size("val-size")?);
+    let key_size = session.size("key-size")?;
+    let value = session.size("val-size")?;
     let value = keys::random(value);
     let ops = session.number("txn-ops")?;
     if ops > space {

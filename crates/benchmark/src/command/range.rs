@@ -105,10 +105,12 @@ const WRITE: usize = 1;
 
 pub(crate) async fn txn_mixed(session: &Session) -> Result<(), Failure> {
     let space = session.positive("key-space-size")?;
-    let (key_size, value) = (session.size("key-size")?, session.size("val-size")?);
+    let key_size = session.size("key-size")?;
+    let value = session.size("val-size")?;
     let value = keys::random(value);
     let is_serializable = session.is_serializable()?;
-    let (end, limit) = (session.input.bytes("end-key").to_vec(), session.input.int("limit"));
+    let end = session.input.bytes("end-key").to_vec();
+    let limit = session.input.int("limit");
     let ratio = session.input.float("rw-ratio").max(0.0);
     let amount = session.amount("total", "rate")?;
     let clients = session.clients().await?;

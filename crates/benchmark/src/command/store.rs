@@ -67,7 +67,8 @@ pub(crate) async fn put(session: &Session) -> Result<(), Failure> {
         batch_limit: session.size("batch-limit")?,
         ..Options::default()
     };
-    let (key_size, value_size) = (session.size("key-size")?, session.size("value-size")?);
+    let key_size = session.size("key-size")?;
+    let value_size = session.size("value-size")?;
     let ops = if session.input.bool("txn") { session.positive("txn-ops")? } else { 1 };
     let total = session.number("total")?;
     let mut bench = Bench::open(options)?;

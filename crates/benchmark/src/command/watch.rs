@@ -34,14 +34,17 @@ async fn create(
     clients: &[Client],
     watched: &Arc<Vec<Vec<u8>>>,
 ) -> Result<Vec<Watching>, Failure> {
-    let (streams, each) = (session.number("streams")?, session.number("watch-per-stream")?);
+    let streams = session.number("streams")?;
+    let each = session.number("watch-per-stream")?;
     let record = Shared::new(session.samples());
     let progress = Progress::new(streams * each);
     let measured = Watch::start();
     let mut tasks = JoinSet::new();
     for stream in 0..streams as usize {
         let client = clients[stream % clients.len()].with_watch_stream();
-        let (watched, record, progress) = (Arc::clone(watched), record.clone(), progress.clone());
+        let watched = Arc::clone(watched);
+        let record = record.clone();
+        let progress = progress.clone();
         tasks.spawn(async move {
             let mut watchers = Vec::new();
             for number in 0..each as usize {
@@ -68,7 +71,8 @@ async fn events(
     watched: &Arc<Vec<Vec<u8>>>,
     watchers: Vec<Watching>,
 ) -> Result<(), Failure> {
-    let (total, rate) = (session.number("put-total")?, session.number("put-rate")?);
+    let total = session.number("put-total")?;
+    let rate = session.number("put-rate")?;
     // Watched keys may be equal, so a watcher also receives the puts to other entries with the same key.
     let puts_to = |key: usize| {
         let same = (0..watched.len()).filter(|other| watched[*other] == watched[key]);
@@ -81,7 +85,9 @@ async fn events(
     let measured = Watch::start();
     let mut hearing = JoinSet::new();
     for (number, (mut watcher, key)) in watchers.into_iter().enumerate() {
-        let (record, progress, mut left) = (record.clone(), progress.clone(), expected[key]);
+        let record = record.clone();
+        let progress = progress.clone();
+        let mut left = expected[key];
         hearing.spawn(async move {
             while left > 0 {
                 let Some(response) = watcher.next().await else { break };
@@ -97,7 +103,9 @@ async fn events(
     let next = Arc::new(AtomicU64::new(0));
     let pace = Pace::new(rate);
     for client in clients {
-        let (client, next, watched) = (client.clone(), Arc::clone(&next), Arc::clone(watched));
+        let client = client.clone();
+        let next = Arc::clone(&next);
+        let watched = Arc::clone(watched);
         hearing.spawn(async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);

@@ -29,7 +29,8 @@ pub(crate) async fn watch_get(session: &Session) -> Result<(), Failure> {
     let measured = Watch::start();
     let mut tasks = JoinSet::new();
     for number in 0..watchers as usize {
-        let (client, progress) = (streams[number % streams.len()].clone(), progress.clone());
+        let client = streams[number % streams.len()].clone();
+        let progress = progress.clone();
         tasks.spawn(async move {
             let mut watcher = client.watch(KEY).start_revision(first).await?;
             let mut heard = 0;

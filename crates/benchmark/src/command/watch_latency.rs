@@ -12,8 +12,10 @@ use crate::session::{Failure, Session};
 pub(crate) async fn watch_latency(session: &Session) -> Result<(), Failure> {
     let key = keys::random(session.size("key-size")?);
     let value = keys::random(session.size("val-size")?);
-    let (total, rate) = (session.number("put-total")?, session.number("put-rate")?);
-    let (streams, each) = (session.number("streams")?, session.number("watchers-per-stream")?);
+    let total = session.number("put-total")?;
+    let rate = session.number("put-rate")?;
+    let streams = session.number("streams")?;
+    let each = session.number("watchers-per-stream")?;
     let clients = session.clients().await?;
     let mut watchers = Vec::new();
     for stream in 0..streams as usize {
@@ -41,7 +43,8 @@ pub(crate) async fn watch_latency(session: &Session) -> Result<(), Failure> {
             Ok::<_, client::Error>(heard)
         });
     }
-    let (mut puts, mut events) = (Record::new(session.samples()), Record::new(session.samples()));
+    let mut puts = Record::new(session.samples());
+    let mut events = Record::new(session.samples());
     let measured = Watch::start();
     let work = async {
         let mut put_at = Vec::new();

@@ -142,7 +142,8 @@ impl Attempt {
     pub(super) fn new(client: &Client, keys: &Arc<SessionKeys>, ttl: Duration, key: Bytes) -> Self {
         let name = name(client, &key);
         keys.change(&name, |uses| uses.attempts += 1);
-        let (client, keys) = (client.clone(), Arc::clone(keys));
+        let client = client.clone();
+        let keys = Arc::clone(keys);
         Self { client, keys, key, name, ttl, runtime: Handle::current() }
     }
 
@@ -201,7 +202,8 @@ impl Attempt {
 
     /// Ends the attempt. If the key is then deleted, waits for that.
     pub(super) async fn leave(self) {
-        let (client, name) = (self.client.clone(), self.name.clone());
+        let client = self.client.clone();
+        let name = self.name.clone();
         drop(self);
         let gone = async {
             client.pending_changes().wait(|key| *key == name).await;
@@ -226,7 +228,8 @@ impl Attempt {
     /// Deletes the key that was created at this revision, but no later one. This is completed even if the future is
     /// dropped, and other attempts of this client with the same key wait for it.
     pub(super) async fn release(self, created: i64) -> Result<TxnResponse> {
-        let (client, name) = (self.client.clone(), self.name.clone());
+        let client = self.client.clone();
+        let name = self.name.clone();
         let mark = client.pending_changes().mark(name.clone());
         let progress = Arc::new(Progress::of_task());
         let told = Arc::clone(&progress);
@@ -252,7 +255,9 @@ impl Drop for Attempt {
             }
         });
         let Some((mark, created)) = left else { return };
-        let (client, key, ttl) = (self.client.clone(), self.key.clone(), self.ttl);
+        let client = self.client.clone();
+        let key = self.key.clone();
+        let ttl = self.ttl;
         self.runtime.spawn(async move {
             if let Err(error) = remove(&client, &key, created, ttl, &Progress::default()).await {
                 debug!(%error, "failed to delete the key of an attempt; it remains until its lease ends");

@@ -68,7 +68,8 @@ impl Drop for Waiting {
         if self.lease == 0 {
             return;
         }
-        let (client, key) = (self.client.clone(), self.key.clone());
+        let client = self.client.clone();
+        let key = self.key.clone();
         let mark = client.pending_changes().mark(key.clone());
         self.runtime.spawn(async move {
             // If this fails, the key is deleted when the lease ends.

@@ -65,7 +65,8 @@ impl Mutex {
             header = answer.header.unwrap_or_default();
         }
         attempt.hold(created);
-        (self.revision, self.header) = (created, header);
+        self.revision = created;
+        self.header = header;
         Ok(())
     }
 
@@ -83,7 +84,8 @@ impl Mutex {
             return Err(Error::Locked);
         }
         attempt.hold(created);
-        (self.revision, self.header) = (created, header);
+        self.revision = created;
+        self.header = header;
         Ok(())
     }
 

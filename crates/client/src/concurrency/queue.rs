@@ -173,7 +173,8 @@ impl Drop for TakenItem {
         let Some(kv) = self.kv.take() else { return };
         let mut state = self.returned.state();
         if state.waiting_calls > 0 {
-            let (client, returned) = (self.client.clone(), Arc::clone(&self.returned));
+            let client = self.client.clone();
+            let returned = Arc::clone(&self.returned);
             let runtime = self.runtime.clone();
             state.items.push_back(Self { client, kv: Some(kv), returned, runtime });
             return;

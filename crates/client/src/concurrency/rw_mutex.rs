@@ -66,7 +66,8 @@ impl RwMutex {
         let (kind, others) = if may_write { ("write", "") } else { ("read", "write") };
         let own = format!("{}{kind}", self.prefix);
         let (attempt, created) = self.session.enter_alone(&own).await?;
-        let (client, others) = (self.session.client(), format!("{}{others}", self.prefix));
+        let client = self.session.client();
+        let others = format!("{}{others}", self.prefix);
         let turn = async {
             loop {
                 let last = || {

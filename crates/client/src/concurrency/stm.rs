@@ -87,7 +87,8 @@ impl Stm {
         let mut known = BTreeMap::new();
         loop {
             let state = Mutex::new(State { known, ..State::default() });
-            let (client, isolation) = (self.client.clone(), self.isolation);
+            let client = self.client.clone();
+            let isolation = self.isolation;
             let txn = StmTxn(Arc::new(Shared { client, isolation, state }));
             txn.fetch(&self.prefetch).await?;
             program(txn.clone()).await?;

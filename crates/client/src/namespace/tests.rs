@@ -13,7 +13,8 @@ fn ranges_stay_within_the_prefix() {
         [b"", b"abc", b"\0", b"abc", b"\0"],
     ];
     for [prefix, key, end, new_key, new_end] in table {
-        let (mut key, mut end) = (Bytes::from_static(key), Bytes::from_static(end));
+        let mut key = Bytes::from_static(key);
+        let mut end = Bytes::from_static(end);
         add(&Bytes::from_static(prefix), &mut key, &mut end).expect("a key");
         assert_eq!((&*key, &*end), (new_key, new_end));
     }

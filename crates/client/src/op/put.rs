@@ -24,7 +24,8 @@ impl<C> Put<C> {
         value: impl Into<Vec<u8>>,
         client: C,
     ) -> Self {
-        let (key, value) = (key.into().into(), value.into().into());
+        let key = key.into().into();
+        let value = value.into().into();
         Self { request: PutRequest { key, value, ..PutRequest::default() }, client }
     }
 

@@ -30,7 +30,8 @@ fn known_ids() {
 
 #[test]
 fn ids_do_not_depend_on_order() {
-    let (a, b) = (urls(&["http://a:1", "http://b:1"]), urls(&["http://b:1", "http://a:1"]));
+    let a = urls(&["http://a:1", "http://b:1"]);
+    let b = urls(&["http://b:1", "http://a:1"]);
     assert_eq!(member_id(&a, "token"), member_id(&b, "token"));
     assert_ne!(member_id(&a, "token"), member_id(&a, "other"));
     assert_eq!(cluster_id([1, 2, 3]), cluster_id([3, 1, 2]));

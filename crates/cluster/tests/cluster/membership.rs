@@ -266,7 +266,8 @@ fn random_change() -> impl Strategy<Value = ConfChange> {
 #[test]
 fn a_change_that_endangers_the_quorum_is_not_proposed() {
     use ReconfigurationError::{NotEnoughStarted, Unhealthy};
-    let (new, removed) = (ConfChangeType::AddNode, ConfChangeType::RemoveNode);
+    let new = ConfChangeType::AddNode;
+    let removed = ConfChangeType::RemoveNode;
     let new_learner = ConfChangeType::AddLearnerNode;
     // The number of voters, how many of them have started, the members that are connected to member
     // 1, the change, the member that it is about, and the result.

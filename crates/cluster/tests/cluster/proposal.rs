@@ -63,7 +63,8 @@ fn a_second_learner_is_proposed_only_if_all_members_have_room() {
     ];
     let change = add(&learner(4));
     for minor in VERSIONS {
-        let (without, with_one) = (cluster(minor, 2, &[]), cluster(minor, 2, &[3]));
+        let without = cluster(minor, 2, &[]);
+        let with_one = cluster(minor, 2, &[3]);
         for (releases, in_doubt) in cases {
             let releases = releases.iter().copied().collect();
             assert_eq!(without.check_proposal(&change, &releases), Ok(()));

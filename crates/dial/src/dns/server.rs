@@ -129,7 +129,8 @@ impl Server {
 
     async fn over_tcp(&self, request: DnsRequest) -> Result<DnsResponse, NetError> {
         // The task that drives the connection ends when `sockets` is dropped.
-        let (sockets, limit) = (Sockets::default(), self.lookup.settings.timeout);
+        let sockets = Sockets::default();
+        let limit = self.lookup.settings.timeout;
         let client = TcpClientStream::exchange(self.address, None, limit, None, sockets.clone());
         client.await?.send(request).first_answer().await
     }

@@ -88,7 +88,8 @@ fn reply(manner: Manner, query: &Message, is_udp: bool) -> Vec<Vec<u8>> {
         Truncates | TruncatesWithoutTcp if is_udp => answer = answer.truncate(),
         Noisy => {
             let denial = mock::answer(query, &[]);
-            let (mut other_id, mut other_name) = (denial.clone(), denial.clone());
+            let mut other_id = denial.clone();
+            let mut other_name = denial.clone();
             other_id.metadata.id = !query.id;
             other_name.queries[0].name = name("other.test");
             let [denial, other_id, other_name] =

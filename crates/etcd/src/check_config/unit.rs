@@ -168,7 +168,8 @@ fn replace_variables(command: &[String], variables: &Variables) -> Result<Vec<St
             replaced.extend(words(value(name)?)?);
             continue;
         }
-        let (mut text, mut rest) = (String::new(), word.as_str());
+        let mut text = String::new();
+        let mut rest = word.as_str();
         while let Some((before, after)) = rest.split_once('$') {
             let (part, left) = match after.strip_prefix('{') {
                 Some(inner) => {

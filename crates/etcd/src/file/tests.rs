@@ -235,7 +235,8 @@ ListenClientUrls: [{Scheme: https, Host: '127.0.0.1:1'}]
 advertise-client-urls: https://127.0.0.1:1",
     )
     .expect("valid");
-    let (clients, peers) = (config.client_tls, config.peer_security);
+    let clients = config.client_tls;
+    let peers = config.peer_security;
     assert_eq!((clients.crl, peers.crl), (Some("one".into()), Some("two".into())));
     assert_eq!(clients.allowed_common_names, ["Example, Inc."]);
     assert_eq!(peers.allowed_host_names, ["peer.test"]);

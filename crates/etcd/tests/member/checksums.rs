@@ -43,7 +43,8 @@ fn flip(scratch: &Scratch) {
 /// Flips a bit in the value of a key, also in its outdated copies in free pages.
 pub(crate) fn flip_value(data: &Path, number: usize) {
     let path = data.join("member/snap/db");
-    let (bytes, value) = (fs::read(&path).expect("read"), value(number));
+    let bytes = fs::read(&path).expect("read");
+    let value = value(number);
     let file = fs::File::options().write(true).open(&path).expect("open");
     let places = (0..).zip(bytes[..1 << 20].windows(value.len())).filter(|(_, it)| *it == value);
     for (at, _) in places {
@@ -70,7 +71,8 @@ fn compare(client: &Client, otherwise: Request) -> Result<pb::TxnResponse, Failu
 
 /// The first response after `created`, of a watcher of all keys.
 fn watch(client: &Client, start_revision: i64) -> Result<pb::WatchResponse, Failure> {
-    let (key, range_end) = ("0".into(), "9".into());
+    let key = "0".into();
+    let range_end = "9".into();
     let create = pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
     let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let mut stream = client.stream("Watch/Watch", &request);

@@ -26,7 +26,8 @@ fn filled(name: &str, flags: &[&'static str]) -> (Cluster, [u64; 3]) {
 /// Stops the leader last. Its hand-over would add entries, and a member that has missed them may need a snapshot, which it does
 /// not get during a tie.
 fn stop_all(cluster: &mut Cluster) {
-    let (leader, mut numbers) = (cluster.leader(), cluster.running());
+    let leader = cluster.leader();
+    let mut numbers = cluster.running();
     numbers.sort_by_key(|number| *number == leader);
     numbers.into_iter().for_each(|number| cluster.stop(number));
 }
@@ -160,7 +161,8 @@ fn in_an_open_tie_no_member_takes_the_data_of_either_side() {
     alter(&cluster.data(1));
     // Without its journal, the member has no confirmed hash.
     fs::remove_file(cluster.data(1).join("member/self-heal")).expect("removed");
-    let (database, moved) = (cluster.data(2).join("member/snap/db"), cluster.data(2).join("db"));
+    let database = cluster.data(2).join("member/snap/db");
+    let moved = cluster.data(2).join("db");
     fs::rename(&database, &moved).expect("moved");
     start_all(&mut cluster, &[0, 1]);
     (0..2)

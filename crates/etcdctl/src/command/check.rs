@@ -112,7 +112,8 @@ fn check_empty(session: &Session, client: &Client, hint: &str) -> Result<(), Exi
     if answer.kvs.is_empty() {
         return Ok(());
     }
-    let (quoted, prefix) = (gotext::quote(prefix), String::from_utf8_lossy(prefix));
+    let quoted = gotext::quote(prefix);
+    let prefix = String::from_utf8_lossy(prefix);
     let hint = hint.replace('*', &prefix);
     Err(Exit::new(INVALID_INPUT, format!("prefix {quoted} has keys. Delete with {hint} first")))
 }
@@ -201,9 +202,12 @@ async fn put_all(
     let next = Rc::new(RefCell::new(0_u64));
     let tasks = LocalSet::new();
     for client in clients {
-        let (client, prefix, is_due, done) =
-            (client.clone(), prefix.clone(), is_due.clone(), done.clone());
-        let (report, next) = (Rc::clone(&report), Rc::clone(&next));
+        let client = client.clone();
+        let prefix = prefix.clone();
+        let is_due = is_due.clone();
+        let done = done.clone();
+        let report = Rc::clone(&report);
+        let next = Rc::clone(&next);
         tasks.spawn_local(async move {
             loop {
                 let number = next.replace_with(|number| *number + 1);
@@ -282,7 +286,8 @@ pub(crate) fn datascale(session: &mut Session) -> Result<(), Exit> {
     ));
     let bar = terminal::bar("check datascale", Unit::Count);
     bar.set_length(load.limit);
-    let (is_due, done) = (async move |number: u64| number < load.limit, bar.clone());
+    let is_due = async move |number: u64| number < load.limit;
+    let done = bar.clone();
     let puts = put_all(session, &clients, DATASCALE_SIZES, is_due, move || done.inc(1));
     let report = session.wait(puts);
     bar.finish_and_clear();

@@ -60,7 +60,8 @@ pub(crate) fn lock(session: &mut Session) -> Result<(), Exit> {
         ));
     }
     let client = session.client()?;
-    let (name, ttl) = (session.arg(0), session.input.int("ttl"));
+    let name = session.arg(0);
+    let ttl = session.input.int("ttl");
     let command = session.args()[1..].to_vec();
     session.wait(async {
         let mut stop = Stop::new()?;

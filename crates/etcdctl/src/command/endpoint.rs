@@ -134,7 +134,8 @@ fn ask_each<T>(
     what: &str,
     call: impl AsyncFn(&Client, &str) -> client::Result<T>,
 ) -> Result<(Answers<T>, Option<client::Error>), Exit> {
-    let (mut answers, mut failure) = (Vec::new(), None);
+    let mut answers = Vec::new();
+    let mut failure = None;
     for endpoint in endpoints(session)? {
         let client = session.client_at(&endpoint)?;
         let answer = session.ask_at(CLIENT_LOG, &endpoint, method, call(&client, &endpoint));

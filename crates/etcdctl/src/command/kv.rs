@@ -90,7 +90,8 @@ pub(crate) fn range<C>(input: &Input, get: impl FnOnce(Vec<u8>) -> Get<C>) -> Re
             "get command needs one argument as key and an optional argument as range_end",
         ));
     };
-    let (prefix, from_key) = (input.bool("prefix"), input.bool("from-key"));
+    let prefix = input.bool("prefix");
+    let from_key = input.bool("from-key");
     refuse_both(prefix, from_key)?;
     if input.bool("keys-only") && input.bool("count-only") {
         return Err(Exit::arguments(
@@ -128,7 +129,8 @@ pub(crate) fn range<C>(input: &Input, get: impl FnOnce(Vec<u8>) -> Get<C>) -> Re
 
 fn bounds<C>(input: &Input, mut get: Get<C>) -> Result<Get<C>, Exit> {
     let limits = |min: &str, max: &str, names: [&str; 2]| {
-        let (min, max) = (input.int(min), input.int(max));
+        let min = input.int(min);
+        let max = input.int(max);
         if max > 0 && min > max {
             let [low, high] = names;
             let message = format!("{low}(={min}) > {high}(={max})");
@@ -274,7 +276,8 @@ pub(crate) fn removal(input: &Input) -> Result<Delete, Exit> {
             ));
         }
     };
-    let (prefix, from_key) = (input.bool("prefix"), input.bool("from-key"));
+    let prefix = input.bool("prefix");
+    let from_key = input.bool("from-key");
     refuse_both(prefix, from_key)?;
     let mut delete = Delete::new(key.clone());
     if let Some(end) = end {

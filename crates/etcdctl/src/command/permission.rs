@@ -80,7 +80,8 @@ pub(crate) fn revoke(session: &mut Session) -> Result<(), Exit> {
     let call = client.role_revoke_permission(&role, KeyRange::range(key, end.clone()));
     let answer = session.ask("Auth/RoleRevokePermission", call)?;
     let kind = if end.is_empty() { "key " } else { "range " };
-    let (range, suffix) = (range_text(&shown, &end), format!(" is revoked from role {role}"));
+    let range = range_text(&shown, &end);
+    let suffix = format!(" is revoked from role {role}");
     let line = [&b"Permission of "[..], kind.as_bytes(), &range, suffix.as_bytes()].concat();
     session.print_done(line, answer.header)
 }
@@ -88,7 +89,8 @@ pub(crate) fn revoke(session: &mut Session) -> Result<(), Exit> {
 /// Returns the key and the end of the range that the arguments and flags specify.
 fn keys(session: &Session, args: &[Vec<u8>]) -> Result<(Vec<u8>, Vec<u8>), Exit> {
     let exclusive = || Exit::arguments("--from-key and --prefix flags are mutually exclusive");
-    let (prefix, from_key) = (session.input.bool("prefix"), session.input.bool("from-key"));
+    let prefix = session.input.bool("prefix");
+    let from_key = session.input.bool("from-key");
     let open = || b"\0".to_vec();
     match (args, prefix, from_key) {
         ([key, ..], true, true) if key.is_empty() => Err(exclusive()),

@@ -71,7 +71,8 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     let endpoints = safe_endpoints(session).map_err(Exit::printable)?;
     let members = endpoints.into_iter().map(|at| Member::connect(session, at)).collect();
     let top = Top { members, pause: Duration::from_nanos(pause), zone: TimeZone::system() };
-    let (once, is_json) = (session.input.bool("once"), format == Format::Json);
+    let once = session.input.bool("once");
+    let is_json = format == Format::Json;
     session.wait(async {
         let mut stop = Stop::new()?;
         let work = async {
@@ -134,13 +135,17 @@ impl Top {
         let mut resized = Resizes::new().map_err(|error| Exit::new(ERROR, error))?;
         // The overview is always sampled, since its rates need two samples. Hot spots are read only while they are
         // shown, since a member counts its watchers and leases for each request.
-        let (mut overview, mut busy) = (Feed::overview(&self.members, self.pause), Feed::idle());
-        let (mut picture, mut report) = (None, None);
-        let (mut has_shown, mut quits) = (false, false);
+        let mut overview = Feed::overview(&self.members, self.pause);
+        let mut busy = Feed::idle();
+        let mut picture = None;
+        let mut report = None;
+        let mut has_shown = false;
+        let mut quits = false;
         loop {
             let is_overview = choice.screen == Screen::Overview;
             if is_overview {
-                (busy, report) = (Feed::idle(), None);
+                busy = Feed::idle();
+                report = None;
             } else if busy.is_idle() {
                 busy = Feed::busy(&self.members, self.pause);
             }

@@ -29,7 +29,8 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "ui command accepts no arguments")?;
     let port = u16::try_from(session.input.int("port"))
         .map_err(|_| Exit::arguments("--port must be between 0 and 65535"))?;
-    let (write, manage_users) = (session.input.bool("write"), session.input.bool("manage-users"));
+    let write = session.input.bool("write");
+    let manage_users = session.input.bool("manage-users");
     if manage_users && !write {
         return Err(Exit::arguments("--manage-users needs --write"));
     }

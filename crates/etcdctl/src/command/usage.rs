@@ -117,7 +117,8 @@ fn file_lines(file: &File) -> String {
     let quota = file
         .quota
         .map(|quota| format!(", {} of the quota of {}", percent(file.size, quota), size(quota)));
-    let (endpoint, quota) = (escape(&file.endpoint), quota.unwrap_or_default());
+    let endpoint = escape(&file.endpoint);
+    let quota = quota.unwrap_or_default();
     let mut out = format!("The file at {endpoint} has {}{quota}:\n", size(file.size));
     let in_use = file.size - file.free;
     let mut parts = match file.history_and_overhead {

@@ -105,7 +105,8 @@ pub(crate) fn passwd(session: &mut Session) -> Result<(), Exit> {
 pub(crate) fn grant_role(session: &mut Session) -> Result<(), Exit> {
     let sentence = "user grant command requires user name and role name as its argument";
     session.expect_args(2, sentence)?;
-    let (user, role) = (session.arg(0), session.arg(1));
+    let user = session.arg(0);
+    let role = session.arg(1);
     let client = session.client()?;
     let answer = session.ask("Auth/UserGrantRole", client.user_grant_role(&user, &role))?;
     session.print_done(format!("Role {role} is granted to user {user}"), answer.header)
@@ -114,7 +115,8 @@ pub(crate) fn grant_role(session: &mut Session) -> Result<(), Exit> {
 pub(crate) fn revoke_role(session: &mut Session) -> Result<(), Exit> {
     let sentence = "user revoke-role requires user name and role name as its argument";
     session.expect_args(2, sentence)?;
-    let (user, role) = (session.arg(0), session.arg(1));
+    let user = session.arg(0);
+    let role = session.arg(1);
     let client = session.client()?;
     let answer = session.ask("Auth/UserRevokeRole", client.user_revoke_role(&user, &role))?;
     session.print_done(format!("Role {role} is revoked from user {user}"), answer.header)

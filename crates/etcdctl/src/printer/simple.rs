@@ -178,7 +178,9 @@ fn txn(printer: Printer, out: &mut Vec<u8>, answer: &pb::TxnResponse) {
 }
 
 fn time_to_live(out: &mut Vec<u8>, answer: &pb::LeaseTimeToLiveResponse, keys: bool) {
-    let (id, ttl, granted) = (id16(answer.id), answer.ttl, answer.granted_ttl);
+    let id = id16(answer.id);
+    let ttl = answer.ttl;
+    let granted = answer.granted_ttl;
     if granted == 0 && ttl == -1 {
         return line!(out, "lease {id} already expired");
     }
@@ -235,7 +237,8 @@ pub(crate) fn range_text(key: &[u8], end: &[u8]) -> Vec<u8> {
 }
 
 fn permission(out: &mut Vec<u8>, permission: &Permission) {
-    let (key, end) = (&permission.key[..], &permission.range_end[..]);
+    let key = &permission.key[..];
+    let end = &permission.range_end[..];
     join(out, &[b"\t", &range_text(key, end)]);
     if !key.is_empty() && !end.is_empty() && client::prefix_end(key) == end {
         join(out, &[b" (prefix ", key, b")"]);

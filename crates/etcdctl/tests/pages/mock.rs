@@ -49,7 +49,9 @@ impl Mock {
 
 /// Returns `None` for the connections that the client opens for gRPC.
 fn read_request(stream: &TcpStream) -> io::Result<Option<String>> {
-    let (mut reader, mut first, mut length) = (BufReader::new(stream), String::new(), 0);
+    let mut reader = BufReader::new(stream);
+    let mut first = String::new();
+    let mut length = 0;
     reader.read_line(&mut first)?;
     let Some(request) = first.strip_suffix(" HTTP/1.1\r\n") else { return Ok(None) };
     for line in reader.by_ref().lines() {

@@ -54,8 +54,8 @@ fn each_format_shows_the_last_audit_and_the_replacements() {
 #[test]
 fn an_alarm_is_shown_in_full_and_fails_the_command() {
     let alarm = "restore this member from a backup; ".repeat(20);
-    let (sound, alarmed) =
-        (Mock::new(200, replaced("", None)), Mock::new(200, replaced("", Some(&alarm))));
+    let sound = Mock::new(200, replaced("", None));
+    let alarmed = Mock::new(200, replaced("", Some(&alarm)));
     for format in ["simple", "table", "json"] {
         let line = format!("endpoint self-heal -w {format}");
         let run = at(&[&alarmed.endpoint, &sound.endpoint], &line);
@@ -72,7 +72,8 @@ fn members_without_audits_say_why_and_do_not_hide_the_others() {
     assert!(run.stdout.contains("b2, self-heal off (see --self-heal "), "{run:?}");
     assert!(run.stdout.ends_with("self-heal dry-run, no audit yet, replacements: 0\n"), "{run:?}");
 
-    let (etcd, other) = (Mock::new(404, "404 page not found"), Mock::new(200, "{}"));
+    let etcd = Mock::new(404, "404 page not found");
+    let other = Mock::new(200, "{}");
     for (endpoint, why) in [
         (&etcd.endpoint, "like Go's etcd: such a member reports no audits"),
         (&other.endpoint, "/debug/self-heal is not valid"),

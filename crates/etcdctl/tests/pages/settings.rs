@@ -22,8 +22,10 @@ fn parse(text: &str) -> Value {
 
 #[test]
 fn list_shows_each_member_in_each_format() {
-    let (one, two) = (listing("info"), listing("warn"));
-    let (a, b) = (&one.endpoint, &two.endpoint);
+    let one = listing("info");
+    let two = listing("warn");
+    let a = &one.endpoint;
+    let b = &two.endpoint;
     let run = at(&[a, b], "settings list");
     assert_eq!((run.code, run.stdout), (0, format!("{a}: log-level=info\n{b}: log-level=warn\n")));
     assert_eq!(one.requests(), ["GET /debug/settings"]);

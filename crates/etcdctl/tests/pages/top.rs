@@ -23,7 +23,8 @@ fn member(id: &str, name: &str) -> Mock {
 
 #[test]
 fn flags_choose_the_screen_and_members_are_added_up() {
-    let (one, two) = (member("1", "/a"), member("2", "/a"));
+    let one = member("1", "/a");
+    let two = member("2", "/a");
     let both = [&one.endpoint, &two.endpoint];
     let run = at(&both, "top --once --screen prefixes --sort bytes");
     let expected = "\
@@ -68,7 +69,8 @@ fn a_member_without_figures_gets_one_line_with_advice() {
 
 #[test]
 fn hostile_names_and_errors_are_escaped_in_every_format() {
-    let (one, refusing) = (member("1", HOSTILE), Mock::new(403, HOSTILE));
+    let one = member("1", HOSTILE);
+    let refusing = Mock::new(403, HOSTILE);
     for screen in ["keys", "prefixes", "clients", "slowest", "watchers", "leases"] {
         for format in ["simple", "json"] {
             let line = format!("top --once --screen {screen} -w {format}");

@@ -26,7 +26,8 @@ use crate::log::{self, BackupEvents};
 use crate::printer::Format;
 
 pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
-    let (restore, at) = (Restore::of(input)?, point(input, "at")?);
+    let restore = Restore::of(input)?;
+    let at = point(input, "at")?;
     let session = Session::open(input)?;
     let catalog = session.catalog()?;
     let mut target = session.resolve(&catalog, at)?;
@@ -48,7 +49,8 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
         refuse_newer_release(&Reader::of_file(database))?;
         Ok(backup::format_time(base_time))
     })?;
-    let (timeline, revision) = (target.timeline.id.number, target.revision);
+    let timeline = target.timeline.id.number;
+    let revision = target.revision;
     if session.is_json {
         let result = json!({ "timeline": timeline, "revision": revision, "base": base });
         return Ok(writeln!(out, "{result}")?);
@@ -134,7 +136,8 @@ impl<'a> Session<'a> {
 
 fn warn_of_abandoned(catalog: &Catalog) {
     for timeline in catalog.abandoned().filter(|it| !it.bases.is_empty()) {
-        let (number, revision) = (timeline.id.number, timeline.end().revision);
+        let number = timeline.id.number;
+        let revision = timeline.end().revision;
         let message = format!(
             "the newest timeline does not continue timeline {number}, which ends at revision {revision}. If the cluster has \
              lost its data, pass --timeline {number}"
@@ -155,7 +158,8 @@ fn age(input: &Input, flag: &str) -> Result<Duration> {
 /// Reads `--keep` and `--keep-daily`. The latter is refused if it has no effect, unless it is at least `tolerated`.
 fn retention(input: &Input, tolerated: Duration) -> Result<Retention> {
     const HOUR: Duration = Duration::from_secs(3600);
-    let (everything, daily) = (age(input, "keep")?, age(input, "keep-daily")?);
+    let everything = age(input, "keep")?;
+    let daily = age(input, "keep-daily")?;
     if !daily.is_zero() && daily < everything.max(HOUR) {
         let problem = "it is shorter than --keep or an hour, so it keeps no daily bases. The unit m means minutes; \
                        write six months as 183d";

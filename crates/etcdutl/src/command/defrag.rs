@@ -38,7 +38,8 @@ fn defragment(path: &Path, timeout: LockTimeout) -> Result {
             ("current-db-size", gotext::size(size).into()),
         ]
     };
-    let (begun, size_before) = (Instant::now(), database.backend.size());
+    let begun = Instant::now();
+    let size_before = database.backend.size();
     log::info("defragmenting", &describe(size_before));
     let rewrite = if platform::is_unix() { replace_while_open } else { replace_after_closing };
     let (size, _lock) = progress::step("rewriting the database", || rewrite(database))?;

@@ -27,7 +27,8 @@ pub(crate) fn list_bucket(input: &Input, out: Out<'_>) -> Result {
 }
 
 pub(crate) fn iterate_bucket(input: &Input, out: Out<'_>) -> Result {
-    let (file, name) = (open(input)?, &input.args[1]);
+    let file = open(input)?;
+    let name = &input.args[1];
     let bucket = file.bucket(name).map_err(damage::explain)?.ok_or_else(|| {
         Failure::new(format!("got nil bucket for {}", name.escape_ascii()))
             .with_advice("`etcdutl dump-db list-bucket` prints the names of the buckets.")

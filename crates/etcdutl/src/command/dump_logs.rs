@@ -138,7 +138,8 @@ fn write_summary(replay: &Replay, out: Out<'_>) -> Result {
 }
 
 fn write_entries(input: &Input, entries: &[Entry], out: Out<'_>) -> Result {
-    let (types, decoder) = (input.text("entry-type"), input.text("stream-decoder"));
+    let types = input.text("entry-type");
+    let decoder = input.text("stream-decoder");
     let filter = Filter::parse(&types);
     let selected: Vec<&Entry> = progress::step("selecting the entries", || {
         entries.iter().filter(|entry| filter.accepts(entry)).collect()

@@ -34,7 +34,8 @@ pub(crate) fn status(input: &Input) -> Result {
 /// The revision of the last row, and the number of keys that are not deleted.
 fn last_revision_and_keys(file: &bolt::ReadTx) -> Result<(i64, usize)> {
     let Some(mut rows) = file.cursor(Bucket::Key.name())? else { return Ok((0, 0)) };
-    let (mut revision, mut keys) = (0, HashSet::new());
+    let mut revision = 0;
+    let mut keys = HashSet::new();
     while let Some(row) = rows.next()? {
         let damaged = |what: &str| {
             let key = gotext::quote(row.key);

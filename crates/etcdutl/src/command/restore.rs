@@ -63,7 +63,8 @@ impl Restore {
         if (bump > 0) != input.bool("mark-compacted") {
             return Err(Failure::arguments("--mark-compacted required if --revision-bump > 0"));
         }
-        let (cluster, destination) = (new_cluster(input)?, Destination::of(input)?);
+        let cluster = new_cluster(input)?;
+        let destination = Destination::of(input)?;
         Ok(Self { cluster, destination, bump, timeout: LockTimeout::of(input) })
     }
 
@@ -91,7 +92,8 @@ impl Restore {
 
 /// The cluster that the flags describe, with the id of the member that is restored.
 fn new_cluster(input: &Input) -> Result<Cluster> {
-    let (name, urls) = (input.text("name"), input.text("initial-advertise-peer-urls"));
+    let name = input.text("name");
+    let urls = input.text("initial-advertise-peer-urls");
     let advertised = cluster::parse_urls(&urls.split(',').collect::<Vec<_>>())?;
     let initial = InitialCluster::parse(&input.text("initial-cluster"))?;
     let start = Instant::now();
@@ -150,7 +152,8 @@ fn last_index(cluster: &Cluster) -> u64 {
 }
 
 fn write_log(cluster: &Cluster, destination: &Destination) -> Result {
-    let (index, term) = (last_index(cluster), TERM);
+    let index = last_index(cluster);
+    let term = TERM;
     let conf_state = ConfState { auto_leave: None, ..cluster.conf_state() };
     let metadata = SnapshotMetadata { conf_state: conf_state.clone(), index, term };
     let snapshotter = Snapshotter::new(OsDisk, &database::snap_dir(&destination.data_dir));

@@ -21,7 +21,8 @@ const ADVICE: &str = "The file was not changed, and no member serves it. If it i
 const MISSING: &str = "Name the folder that holds `member`, or a database file. If the database is gone, see \"Repair\" in docs/tasks/checksums.md.";
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
-    let (path, timeout) = (db_path(input), LockTimeout::of(input));
+    let path = db_path(input);
+    let timeout = LockTimeout::of(input);
     let file = database::open_unchecked(&path, timeout).map_err(|failure| match path.exists() {
         true => failure,
         false => failure.with_advice(MISSING),
@@ -39,7 +40,8 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let holes = progress::step("finding the rows of the damaged pages", || file.holes());
     let raw = database::open_raw(&path, timeout)?;
     for hole in &holes {
-        let (page, what) = (hole.damage.page, &hole.damage.what);
+        let page = hole.damage.page;
+        let what = &hole.damage.what;
         writeln!(out, "page {page}: {what}. It holds {}.", mvcc::describe_hole(hole))?;
         for (revision, key) in likely_keys(&raw, hole) {
             writeln!(out, "  revision {revision}: {}", gotext::quote(key))?;

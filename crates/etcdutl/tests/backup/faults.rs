@@ -157,7 +157,8 @@ fn corrupting_proxy(endpoint: String) -> String {
     };
     thread::spawn(move || -> io::Result<()> {
         loop {
-            let (client, member) = (listener.accept()?.0, TcpStream::connect(&endpoint)?);
+            let client = listener.accept()?.0;
+            let member = TcpStream::connect(&endpoint)?;
             for (from, to) in [(client.try_clone()?, member.try_clone()?), (member, client)] {
                 thread::spawn(move || forward(from, to));
             }

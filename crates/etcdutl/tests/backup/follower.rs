@@ -24,7 +24,8 @@ pub(crate) fn page(address: &str, path: &str) -> String {
 }
 
 fn metric(address: &str, name: &str) -> f64 {
-    let (text, prefix) = (page(address, "/metrics"), format!("etcd_backup_{name} "));
+    let text = page(address, "/metrics");
+    let prefix = format!("etcd_backup_{name} ");
     text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok()).expect(name)
 }
 
@@ -41,7 +42,8 @@ fn replace_cluster(setup: &mut Setup) {
 
 #[test]
 fn a_follower_that_cannot_do_the_job_leaves_the_store_alone() {
-    let (setup, mut other) = (Setup::new(), Setup::new());
+    let setup = Setup::new();
+    let mut other = Setup::new();
     setup.call(async |client| {
         client.user_add("root", "secret").await?;
         client.user_grant_role("root", "root").await?;
@@ -55,7 +57,8 @@ fn a_follower_that_cannot_do_the_job_leaves_the_store_alone() {
     let first = setup.follow(&format!("--user root:secret {listen}"), "stored a base");
     setup.record(2..=2);
     let owner = || fs::read(setup.dir.join("store/owner")).expect("an owner");
-    let (expected, elsewhere) = (owner(), format!("--endpoints {}", other.endpoint));
+    let expected = owner();
+    let elsewhere = format!("--endpoints {}", other.endpoint);
     let nowhere = setup.host.address(12484);
     let check = |flags: &str, message| {
         setup.follow(flags, message);
@@ -116,7 +119,8 @@ fn retention_prunes_and_merges_but_spares_the_timeline_before_an_emptied_cluster
 #[test]
 fn health_follows_the_store_and_failed_retention_does_not_stop_the_backup() {
     let mut setup = Setup::new();
-    let (s3, (listen, address)) = (MockS3::attach(&mut setup), pages(&setup));
+    let s3 = MockS3::attach(&mut setup);
+    let (listen, address) = pages(&setup);
     s3.state().fault = Fault::DeletesLeft(0);
     let follower =
         setup.follow(&format!("--keep 0s --base-interval 50ms {listen}"), "stored a base");
@@ -141,7 +145,8 @@ fn health_follows_the_store_and_failed_retention_does_not_stop_the_backup() {
 #[test]
 fn a_refusal_of_the_store_is_shown_without_the_token_that_it_repeats() {
     let mut setup = Setup::new();
-    let (s3, (listen, address)) = (MockS3::attach(&mut setup), pages(&setup));
+    let s3 = MockS3::attach(&mut setup);
+    let (listen, address) = pages(&setup);
     s3.state().names_false_versions = true;
     let follower = setup.follow(&listen, "stored a base");
     s3.state().fault = Fault::Expired;
@@ -159,7 +164,8 @@ fn an_idle_follower_writes_little_and_readers_still_tell_whether_it_runs() {
     let flags = format!("--flush-interval 2ms --base-interval 10ms {listen}");
     setup.put("k", "2");
     let follower = setup.follow(&flags, "stored a base");
-    let (written, begun) = (metric(&address, "written_objects_total"), backup::now());
+    let written = metric(&address, "written_objects_total");
+    let begun = backup::now();
     // The newest recorded time, and the time that `--at` can name.
     let recorded = || {
         let list: serde_json::Value =

@@ -148,7 +148,8 @@ fn pod(random: &mut fastrand::Rng) -> String {
     for _ in 0..60 {
         let name = String::from_iter((0..12).map(|_| random.lowercase()));
         let token = String::from_iter((0..38).map(|_| random.alphanumeric()));
-        let (uid, port) = (random.u128(..), random.u16(..));
+        let uid = random.u128(..);
+        let port = random.u16(..);
         write!(
             text,
             r#""k:{{\"name\":\"{name}\"}}":{{".":{{}},"f:name":{{}},"f:valueFrom":{{"f:secretKeyRef":{{}}}}}} {name} {token} uid={uid:032x} containerPort={port} TCP"#

@@ -37,10 +37,11 @@ fn damage(cluster: &mut Cluster) {
     });
     cluster.stop(0);
     let raw = bolt::raw::RawFile::open(&platform::OsDisk, &path).expect("a database");
-    let (patches, page_size) = (bolt::surgery::unseal(&raw).expect("meta pages"), raw.page_size());
+    let patches = bolt::surgery::unseal(&raw).expect("meta pages");
+    let page_size = raw.page_size();
     drop(raw);
-    let (bytes, file) =
-        (fs::read(&path).expect("read"), fs::File::options().write(true).open(&path));
+    let bytes = fs::read(&path).expect("read");
+    let file = fs::File::options().write(true).open(&path);
     let file = file.expect("open");
     for (at, _) in (0..).zip(bytes.windows(10)).filter(|(_, text)| *text == b"GOOD-VALUE") {
         file.write_all_at(b"EVIL", at).expect("write");
@@ -55,10 +56,12 @@ fn damage(cluster: &mut Cluster) {
 /// A connection that carries the word `SILENCE` drops everything from then on.
 fn balancer(endpoints: &[String]) -> (String, Arc<AtomicBool>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let (endpoints, switch) = (endpoints.to_vec(), Arc::new(AtomicBool::new(false)));
+    let endpoints = endpoints.to_vec();
+    let switch = Arc::new(AtomicBool::new(false));
     let result = (listener.local_addr().expect("an address").to_string(), Arc::clone(&switch));
     let forward = |mut from: TcpStream, mut to: TcpStream, is_frozen: Arc<AtomicBool>| {
-        let (mut buffer, mut is_silent) = ([0; 4096], false);
+        let mut buffer = [0; 4096];
+        let mut is_silent = false;
         while let Ok(length @ 1..) = from.read(&mut buffer) {
             is_silent |= buffer[..length].windows(7).any(|text| text == b"SILENCE");
             if !is_silent && !is_frozen.load(Ordering::Relaxed) {
@@ -69,7 +72,8 @@ fn balancer(endpoints: &[String]) -> (String, Arc<AtomicBool>) {
     };
     thread::spawn(move || -> io::Result<()> {
         for endpoint in endpoints.iter().cycle() {
-            let (client, member) = (listener.accept()?.0, TcpStream::connect(endpoint)?);
+            let client = listener.accept()?.0;
+            let member = TcpStream::connect(endpoint)?;
             for (from, to) in [(client.try_clone()?, member.try_clone()?), (member, client)] {
                 let switch = Arc::clone(&switch);
                 to.set_nodelay(true)?;
@@ -113,7 +117,8 @@ fn the_follower_leaves_a_member_that_answers_probes_but_sends_no_revisions() {
 fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     let mut setup = Setup::new();
     let mut cluster = start_cluster(&mut setup);
-    let (all, good) = (flag(&cluster, 3), "\"k\" \"GOOD-VALUE\"\n");
+    let all = flag(&cluster, 3);
+    let good = "\"k\" \"GOOD-VALUE\"\n";
     setup.store = "backlog";
     setup.follow(&all, "stored a base").stop();
     setup.store = "spared";

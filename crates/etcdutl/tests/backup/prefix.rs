@@ -101,12 +101,14 @@ type Gate = Mutex<Option<(Sender<()>, Receiver<bool>)>>;
 
 fn relay(mut client: TcpStream, mut server: TcpStream, gate: &Gate) -> io::Result<()> {
     const MARK: &[u8] = b"value-200.";
-    let (mut answers, mut to_client) = (server.try_clone()?, client.try_clone()?);
+    let mut answers = server.try_clone()?;
+    let mut to_client = client.try_clone()?;
     thread::spawn(move || {
         let _ = io::copy(&mut answers, &mut to_client);
         io::copy(&mut answers, &mut io::sink())
     });
-    let (mut buffer, mut seen) = (vec![0; 1 << 16], Vec::new());
+    let mut buffer = vec![0; 1 << 16];
+    let mut seen = Vec::new();
     while let size @ 1.. = client.read(&mut buffer)? {
         seen.extend_from_slice(&buffer[..size]);
         let has_mark = seen.windows(MARK.len()).any(|bytes| bytes == MARK);
@@ -126,12 +128,15 @@ fn relay(mut client: TcpStream, mut server: TcpStream, gate: &Gate) -> io::Resul
 /// that returns true, the server's answer is lost with the connection.
 fn intercepted(setup: &Setup, command: &str, meanwhile: impl FnOnce() -> bool) -> (bool, String) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let (address, endpoint) = (listener.local_addr().expect("an address"), setup.endpoint.clone());
-    let ((reached, is_reached), (decide, decision)) = (mpsc::channel(), mpsc::channel());
+    let address = listener.local_addr().expect("an address");
+    let endpoint = setup.endpoint.clone();
+    let (reached, is_reached) = mpsc::channel();
+    let (decide, decision) = mpsc::channel();
     let gate = Arc::new(Mutex::new(Some((reached, decision))));
     thread::spawn(move || -> io::Result<()> {
         loop {
-            let (client, server) = (listener.accept()?.0, TcpStream::connect(&endpoint)?);
+            let client = listener.accept()?.0;
+            let server = TcpStream::connect(&endpoint)?;
             let gate = gate.clone();
             thread::spawn(move || relay(client, server, &gate));
         }

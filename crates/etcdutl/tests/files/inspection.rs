@@ -76,7 +76,8 @@ fn no_damage_makes_a_command_crash_or_change_its_input() {
     for round in 0..30 {
         let mut bytes = intact.clone();
         let page = random.usize(..intact.len() / PAGE_BYTES);
-        let (start, branch) = (page * PAGE_BYTES, branch_page(&intact));
+        let start = page * PAGE_BYTES;
+        let branch = branch_page(&intact);
         match round % 6 {
             0 => bytes.truncate(start + random.usize(..PAGE_BYTES)),
             1 => random.fill(&mut bytes[start + 10..start + PAGE_BYTES]),

@@ -148,9 +148,11 @@ fn the_code_for_windows_restores_and_defragments_the_same_data() {
         (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
     };
     assert!(run("snapshot restore backup.db --data-dir new").0);
-    let (file, snap) = ("new/member/snap/db", folder.0.join("new/member/snap"));
+    let file = "new/member/snap/db";
+    let snap = folder.0.join("new/member/snap");
     let inode = || fs::metadata(folder.0.join(file)).expect("the database").ino();
-    let (old, member) = (inode(), folder.open(file));
+    let old = inode();
+    let member = folder.open(file);
     assert!(!run("defrag --data-dir new --timeout 1ms").0);
     drop(member);
     folder.write("new/member/snap/db.tmp.0", b"left by a crash");
@@ -218,8 +220,10 @@ fn the_rows_on_both_sides_of_a_damaged_page_are_counted() {
     let lost: Vec<usize> = (0..100).filter(|number| page_of(*number) == page).collect();
     bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
     folder.write(DB, &bytes);
-    let (before, after) = (lost[0], 100 - lost[0] - lost.len());
-    let (until, since) = (1 + before, 102 - after);
+    let before = lost[0];
+    let after = 100 - lost[0] - lost.len();
+    let until = 1 + before;
+    let since = 102 - after;
     let keys = format!(
         "key: the first {before} rows (up to revision {until}) and the last {after} rows (from revision {since})"
     );

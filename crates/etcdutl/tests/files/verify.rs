@@ -35,7 +35,8 @@ fn a_flipped_bit_is_found_with_its_revisions_and_keys() {
     let (first, rest) = text.split_once('\n').expect("lines");
     let revisions: Vec<_> =
         rest.lines().filter_map(|line| line.strip_prefix("  revision ")?.split_once(':')).collect();
-    let (from, to) = (revisions[0].0, revisions[revisions.len() - 1].0);
+    let from = revisions[0].0;
+    let to = revisions[revisions.len() - 1].0;
     let expected =
         format!("page {page}: its checksum is wrong. It holds the revisions {from} to {to}.");
     assert_eq!(first, expected);

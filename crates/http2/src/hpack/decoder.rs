@@ -202,8 +202,8 @@ mod tests {
     fn decode(decoder: &mut Decoder, block: &[u8]) -> Result<String, DecodeError> {
         let mut out = String::new();
         decoder.decode(block, |field| {
-            let (name, value) =
-                (String::from_utf8_lossy(field.text), String::from_utf8_lossy(field.value));
+            let name = String::from_utf8_lossy(field.text);
+            let value = String::from_utf8_lossy(field.value);
             out.push_str(&format!("{name}: {value}\n"));
         })?;
         let entries: Vec<String> = (0..)

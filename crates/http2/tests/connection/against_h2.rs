@@ -154,7 +154,9 @@ impl Application {
         let mut parts = path.trim_start_matches('/').split('/');
         let mut number =
             || parts.next().and_then(|part| part.parse::<usize>().ok()).expect("a number");
-        let (answer, length, hold) = (number() as u8, number(), number() == 1);
+        let answer = number() as u8;
+        let length = number();
+        let hold = number() == 1;
         assert_eq!(head.find("x-length"), Some(length.to_string().as_bytes()));
         let served =
             Served { answer, length, hold, received: Vec::new(), rest: Bytes::from(body(length)) };

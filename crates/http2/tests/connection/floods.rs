@@ -64,7 +64,8 @@ fn resets_at_the_allowed_rate_go_on_for_ever() {
 fn answered_streams_give_the_allowance_back() {
     let mut peer = Peer::new(&config(), &[]);
     for turn in 0..5000 {
-        let (answered, cancelled) = (turn * 4 + 1, turn * 4 + 3);
+        let answered = turn * 4 + 1;
+        let cancelled = turn * 4 + 3;
         let input = [call(answered, END_STREAM), call(cancelled, END_STREAM)].concat();
         assert!(!peer.feed(&input).contains('!'));
         peer.server.send_headers(StreamId(answered), 200, &[], true);

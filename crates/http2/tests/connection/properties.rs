@@ -98,7 +98,8 @@ fn act(server: &mut Server, heads: &mut Vec<u32>, act: &Act) {
             server.send_data(StreamId(id), &vec![b'd'; length], end);
         }
         Act::Bytes(id, length, end) if heads.contains(&id) => {
-            let (small, large) = (Bytes::from(vec![1; length / 100]), Bytes::from(vec![2; length]));
+            let small = Bytes::from(vec![1; length / 100]);
+            let large = Bytes::from(vec![2; length]);
             server.send_bytes(StreamId(id), [small, large], end);
         }
         Act::Trailers(id) if heads.contains(&id) => server.send_trailers(StreamId(id), &fields),

@@ -146,7 +146,8 @@ pub(crate) fn render_event(event: &Event<'_, '_>) -> String {
             let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
             let fields: String =
                 head.fields().map(|(_, name, value)| format!(" {name}={}", text(value))).collect();
-            let (method, path) = (text(head.method()), text(head.path()));
+            let method = text(head.method());
+            let path = text(head.path());
             format!("> headers {} {method} {path}{fields}{}", stream.0, ended(end))
         }
         Event::Data { stream, data, end } => {

@@ -25,7 +25,8 @@ fn bytes_of_etcd() {
     lessor.grant(&mut backend, 0x32695, 60).expect("granted");
     lessor.grant(&mut backend, -1, 2).expect("granted");
     lessor.apply_checkpoint(&mut backend, -1, 1, true);
-    let (key, negative_key) = (vec![0, 0, 0, 0, 0, 3, 0x26, 0x95], vec![255; 8]);
+    let key = vec![0, 0, 0, 0, 0, 3, 0x26, 0x95];
+    let negative_key = vec![255; 8];
     let row = vec![0x08, 0x95, 0xcd, 0x0c, 0x10, 0x3c];
     let negative = vec![0x08, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1, 0x10, 2, 0x18, 1];
     assert_eq!(rows(&backend), [(key, row), (negative_key, negative)]);

@@ -68,7 +68,8 @@ impl Leaf {
         let Some(suffix) = key.strip_prefix(self.prefix()) else {
             return Err(if key < self.prefix() { 0 } else { self.len() });
         };
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low.midpoint(high);
             match self.record(middle).0.cmp(suffix) {
@@ -95,7 +96,8 @@ impl Leaf {
         if !key.starts_with(self.prefix()) {
             *self = self.copy(0..self.len(), &key[..shared_len(self.prefix(), key)]);
         }
-        let (start, suffix) = (self.start(at), &key[self.start(0)..]);
+        let start = self.start(at);
+        let suffix = &key[self.start(0)..];
         let record = self.resize(start..start, 1 + history.len() + suffix.len(), at);
         record[0] = length_byte(history);
         record[1..=history.len()].copy_from_slice(history);
@@ -116,7 +118,8 @@ impl Leaf {
     /// Replaces the records from position `at` on by those of `records`, which has the same keys without this leaf's prefix.
     /// Unlike [`Leaf::set_history`] for each of them, this moves the later records only once.
     pub(super) fn replace(&mut self, at: usize, records: &Self) {
-        let (start, end) = (self.start(at), at + records.len());
+        let start = self.start(at);
+        let end = at + records.len();
         self.resize(start..self.start(end), records.bytes.len(), end)
             .copy_from_slice(&records.bytes);
         for (old, new) in self.starts[at..end].iter_mut().zip(&records.starts) {
@@ -201,7 +204,8 @@ impl Leaf {
     /// Makes `place` `len` bytes long and returns it. This moves the records from position `moved` on.
     fn resize(&mut self, place: Range<usize>, len: usize, moved: usize) -> &mut [u8] {
         if len != place.len() {
-            let (before, after) = (self.bytes.len(), self.bytes.len() - place.len() + len);
+            let before = self.bytes.len();
+            let after = self.bytes.len() - place.len() + len;
             if after > self.bytes.capacity() {
                 self.bytes.reserve_exact(after.next_multiple_of(GROWTH_BYTES) - before);
             }
@@ -222,7 +226,8 @@ impl Leaf {
 /// The number of leading bytes in which two keys agree.
 #[inline]
 pub(crate) fn shared_len(a: &[u8], b: &[u8]) -> usize {
-    let (mut len, end) = (0, a.len().min(b.len()));
+    let mut len = 0;
+    let end = a.len().min(b.len());
     while let (Some(a), Some(b)) = (a[len..].first_chunk(), b[len..].first_chunk()) {
         let difference = u64::from_le_bytes(*a) ^ u64::from_le_bytes(*b);
         if difference != 0 {

@@ -67,7 +67,8 @@ impl Both {
         let mut expected = self.expected(span, at);
         assert!(expected.iter().all(|(key, found)| self.index.get(key, at) == Some(*found)));
         for start in [Cursor::default(), Cursor::backward()] {
-            let (mut cursor, mut seen) = (start.clone(), Vec::new());
+            let mut cursor = start.clone();
+            let mut seen = Vec::new();
             while !cursor.is_done() {
                 let before = seen.len();
                 self.index
@@ -98,7 +99,9 @@ impl Both {
     }
 
     fn compact(&mut self, at: i64) {
-        let (mut cursor, mut removed, mut expected) = (Cursor::default(), Vec::new(), Vec::new());
+        let mut cursor = Cursor::default();
+        let mut removed = Vec::new();
+        let mut expected = Vec::new();
         while !cursor.is_done() {
             self.index.compact(&mut cursor, at, 90, |rev| removed.push(rev));
         }
@@ -124,7 +127,8 @@ fn the_index_agrees_with_a_plain_map() {
     let mut both = Both::default();
     for main in 1..40_000 {
         let seed = scramble(main as u64);
-        let (key, end) = (some_key(scramble(seed)), some_key(scramble(seed + 1)));
+        let key = some_key(scramble(seed));
+        let end = some_key(scramble(seed + 1));
         let rev = Rev { main, sub: i64::from(seed as u32) };
         let span = Span::new(&key, &end).unwrap_or(ALL);
         match seed % 4000 {
@@ -176,7 +180,8 @@ fn a_walk_skips_deleted_keys_only_at_revisions_after_their_deletion() {
 /// The plain map shares [`History`] with the index, so this test has expectations of its own.
 #[test]
 fn a_long_history_knows_the_generation_of_each_put() {
-    let (mut history, mut expected) = (History::default(), Vec::new());
+    let mut history = History::default();
+    let mut expected = Vec::new();
     let mut state = None;
     for main in 0..300 {
         let is_deleted = state.is_some() && scramble(main as u64).is_multiple_of(5);

@@ -13,7 +13,8 @@ pub(crate) fn put(out: &mut Vec<u8>, mut number: u64) {
 /// Takes the number that [`put`] has written from the front of `bytes`.
 #[inline]
 pub(crate) fn take(bytes: &mut &[u8]) -> u64 {
-    let (mut number, mut shift) = (0, 0_u32);
+    let mut number = 0;
+    let mut shift = 0_u32;
     while let Some(&byte) = bytes.split_off_first() {
         number |= u64::from(byte & 0x7f).wrapping_shl(shift);
         if byte < 0x80 {

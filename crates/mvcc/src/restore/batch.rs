@@ -42,7 +42,8 @@ impl Batch {
     pub(super) fn take_sorted(&mut self) -> Run {
         self.sort();
         let run = Run::new(self.places.drain(..).map(|place| {
-            let (start, len) = (place.start as usize, place.len as usize);
+            let start = place.start as usize;
+            let len = place.len as usize;
             (&self.records[start..start + len + usize::from(self.records[start - 1])], len)
         }));
         self.records.clear();
@@ -86,7 +87,8 @@ impl Place {
 /// first `from`. `None` if all keys are equal.
 fn agreed(records: &[u8], range: &[Place], from: usize) -> Option<usize> {
     let first = &range.first()?.key(records)[from..];
-    let (mut agreed, mut same) = (first.len(), true);
+    let mut agreed = first.len();
+    let mut same = true;
     for place in range {
         let key = &place.key(records)[from..];
         agreed = shared_len(&first[..agreed], key);

@@ -75,7 +75,8 @@ impl Merge {
         if let Some(run) = node.checked_sub(self.runs.len()) {
             return self.advance(run);
         }
-        let (left, right) = (self.play_below(2 * node), self.play_below(2 * node + 1));
+        let left = self.play_below(2 * node);
+        let right = self.play_below(2 * node + 1);
         let (winner, loser) = self.play(left, right);
         self.losers[node] = loser;
         winner
@@ -138,7 +139,9 @@ mod tests {
             batches in vec(vec(vec(prop_oneof![5 => Just(0_u8), 1 => Just(255)], 0..14), 0..20), 1..9),
         ) {
             let mut expected = BTreeMap::<_, Vec<Row>>::new();
-            let (mut batch, mut runs, mut main) = (Batch::default(), Vec::new(), 0);
+            let mut batch = Batch::default();
+            let mut runs = Vec::new();
+            let mut main = 0;
             for keys in batches {
                 for key in keys {
                     main += 1;

@@ -27,7 +27,8 @@ impl Row {
 
     #[inline]
     fn unpack(bytes: &mut &[u8]) -> Self {
-        let (change, origin) = (Change::unpack(0, bytes), Origin::unpack(bytes));
+        let change = Change::unpack(0, bytes);
+        let origin = Origin::unpack(bytes);
         Self { change, origin, lease: varint::take(bytes).cast_signed() }
     }
 }
@@ -46,7 +47,8 @@ pub(super) struct Run {
 impl Run {
     /// Each item is a key followed by its packed row, and the length of the key.
     pub(super) fn new<'a>(sorted: impl Iterator<Item = (&'a [u8], usize)>) -> Self {
-        let (mut blocks, mut block) = (Vec::new(), Vec::new());
+        let mut blocks = Vec::new();
+        let mut block = Vec::new();
         let mut previous: &[u8] = b"";
         for (record, key_len) in sorted {
             let key = &record[..key_len];
@@ -71,7 +73,8 @@ impl Run {
     pub(super) fn advance(&mut self) -> Option<usize> {
         self.row = None;
         while self.read == self.block.len() {
-            (self.block, self.read) = (self.later_blocks.next()?, 0);
+            self.block = self.later_blocks.next()?;
+            self.read = 0;
         }
         let mut bytes = &self.block[self.read..];
         let shared = varint::take(&mut bytes) as usize;

@@ -105,8 +105,10 @@ impl Hub {
     ) {
         let watcher = &mut self.watchers[key];
         watcher.has_had_events = true;
-        let (prev_kv, fragment) = (watcher.prev_kv, watcher.fragment);
-        let (stream, watch_id) = (watcher.stream, watcher.watch_id);
+        let prev_kv = watcher.prev_kv;
+        let fragment = watcher.fragment;
+        let stream = watcher.stream;
+        let watch_id = watcher.watch_id;
         let kind = Kind::Events { events, prev_kv, fragment };
         self.respond(stream, watch_id, revision, kind, out);
     }

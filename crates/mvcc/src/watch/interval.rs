@@ -80,7 +80,8 @@ impl<T: Default> IntervalMap<T> {
         if let Some(at) = self.find(start, end) {
             self.root = self.delete(self.root, at);
             let node = &mut self.nodes[at];
-            (node.start, node.value) = (Box::default(), T::default());
+            node.start = Box::default();
+            node.value = T::default();
             node.end = End::Unbounded;
             self.free.push(at);
         }
@@ -139,7 +140,8 @@ impl<T: Default> IntervalMap<T> {
     }
 
     fn order(&self, a: usize, b: usize) -> Ordering {
-        let (a, b) = (&self.nodes[a], &self.nodes[b]);
+        let a = &self.nodes[a];
+        let b = &self.nodes[b];
         (&a.start, &a.end).cmp(&(&b.start, &b.end))
     }
 
@@ -163,7 +165,8 @@ impl<T: Default> IntervalMap<T> {
             Ordering::Less => self.nodes[top].left = self.delete(self.nodes[top].left, node),
             Ordering::Greater => self.nodes[top].right = self.delete(self.nodes[top].right, node),
             Ordering::Equal => {
-                let (left, right) = (self.nodes[top].left, self.nodes[top].right);
+                let left = self.nodes[top].left;
+                let right = self.nodes[top].right;
                 let (Some(_), Some(right)) = (left, right) else {
                     return left.or(right);
                 };
@@ -208,7 +211,8 @@ impl<T: Default> IntervalMap<T> {
     /// Restores the balance at `top`, whose subtrees differ in height by no more than two. Returns
     /// the new root of the subtree.
     fn balance(&mut self, top: usize) -> usize {
-        let (left, right) = (self.height(self.nodes[top].left), self.height(self.nodes[top].right));
+        let left = self.height(self.nodes[top].left);
+        let right = self.height(self.nodes[top].right);
         let (heavy, light) = match (left, right) {
             _ if left > right + 1 => (Side::Left, Side::Right),
             _ if right > left + 1 => (Side::Right, Side::Left),
@@ -236,7 +240,8 @@ impl<T: Default> IntervalMap<T> {
     }
 
     fn update(&mut self, at: usize) {
-        let (left, right) = (self.nodes[at].left, self.nodes[at].right);
+        let left = self.nodes[at].left;
+        let right = self.nodes[at].right;
         let mut greatest = at;
         for child in [left, right].into_iter().flatten() {
             let candidate = self.nodes[child].greatest;

@@ -97,7 +97,8 @@ impl<'a> Pass<'a> {
     pub(super) fn walk(mut self, first: i64) -> Result<Findings, Error> {
         // A scan begins by copying all uncommitted rows of its range, so the range is no longer than a pass can read.
         let mut end = (self.hub.revision + 1).min(first.saturating_add(ROWS_MAX as i64));
-        let (from, to) = (Rev::first_of(first).to_key(), Rev::first_of(end).to_key());
+        let from = Rev::first_of(first).to_key();
+        let to = Rev::first_of(end).to_key();
         let mut looked = Ok(());
         self.view.backend.scan(Bucket::Key, &from, &to, 0, |key, value| {
             match self.look(key, value) {

@@ -152,7 +152,8 @@ impl Hub {
     ) {
         let watcher = &mut self.watchers[key];
         watcher.state = SyncState::Compacted;
-        let (stream, watch_id) = (watcher.stream, watcher.watch_id);
+        let stream = watcher.stream;
+        let watch_id = watcher.watch_id;
         self.streams[stream].compacted += 1;
         self.end_notices(key);
         self.respond(stream, watch_id, 0, Kind::Compacted { compact_revision }, out);

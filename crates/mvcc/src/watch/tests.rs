@@ -150,7 +150,8 @@ fn key(number: usize) -> String {
 /// Asserts that ten times the size takes at most twelve times the steps.
 #[track_caller]
 fn assert_linear(size: usize, steps: impl Fn(usize) -> usize) {
-    let (small, large) = (steps(size), steps(10 * size));
+    let small = steps(size);
+    let large = steps(10 * size);
     assert!(small > 0 && large <= 12 * small, "{small} steps, and then {large}");
 }
 

@@ -25,7 +25,8 @@ fn readers_see_whole_transactions() {
     let reads = thread::scope(|scope| {
         let readers: Vec<_> = (0..READERS)
             .map(|number| {
-                let (reader, done) = (member.store.reader(), &done);
+                let reader = member.store.reader();
+                let done = &done;
                 scope.spawn(move || read(&reader, done, number))
             })
             .collect();

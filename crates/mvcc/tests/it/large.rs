@@ -11,9 +11,11 @@ use crate::harness::Member;
 /// Makes the pages of a mapped row unreadable, except for those at its ends. Reading one then kills the test.
 #[expect(unsafe_code, reason = "only the processor can tell which pages of a map are read")]
 fn forbid_inside(row: &[u8]) {
-    let (page, inside) = (rustix::param::page_size(), &row[64..row.len() - 16]);
+    let page = rustix::param::page_size();
+    let inside = &row[64..row.len() - 16];
     let inside = &inside[inside.as_ptr().align_offset(page)..];
-    let (start, len) = (inside.as_ptr().cast_mut().cast(), inside.len() / page * page);
+    let start = inside.as_ptr().cast_mut().cast();
+    let len = inside.len() / page * page;
     assert!(len > 0);
     // SAFETY: the pages belong to the map of this test's own file.
     unsafe { mprotect(start, len, MprotectFlags::empty()) }.expect("whole pages");
@@ -72,7 +74,8 @@ fn a_large_index_is_freed_before_its_successor_is_built_and_gives_no_wrong_answe
     assert_eq!(small.range(&all).expect("a small store goes on").0.count, 10);
 
     let mut large = member_with(2100);
-    let (reader, (_, before)) = (large.store.reader(), large.range(&all).expect("rows"));
+    let reader = large.store.reader();
+    let (_, before) = large.range(&all).expect("rows");
     let interrupted = reader.range(&all, |_| large.store.retire());
     assert!(matches!(interrupted, Err(Error::Retired)));
     assert!(matches!(reader.get(b"1"), Err(Error::Retired)));

@@ -97,7 +97,8 @@ impl Model {
         let living = living.values().filter(|row| contains(key, range_end, &row.key));
         let gone: Vec<Row> = living.copied().cloned().collect();
         for row in &gone {
-            let (value, lease) = (Vec::new(), 0);
+            let value = Vec::new();
+            let lease = 0;
             self.rows.push(Row { rev, tombstone: true, value, lease, ..row.clone() });
             rev.sub += 1;
         }

@@ -132,7 +132,8 @@ impl World {
             }
             "revision" => {
                 let store = &self.member.store;
-                let (current, compact) = (store.revision(), store.compact_revision());
+                let current = store.revision();
+                let compact = store.compact_revision();
                 let _ = writeln!(said, "current {current} compact {compact}");
             }
             _ => self.watch(&words, said),
@@ -157,7 +158,8 @@ impl World {
     }
 
     fn range(&mut self, words: &Words<'_>, said: &mut String) {
-        let (key, end) = (words.key(1), words.key(2));
+        let key = words.key(1);
+        let end = words.key(2);
         let mut rows = String::new();
         let result = self.member.store.reader().range(&range_args(words, &key, &end), |row| {
             let _ = writeln!(rows, "  {}", show_row(&row));
@@ -166,7 +168,8 @@ impl World {
     }
 
     fn chunks(&mut self, words: &Words<'_>, said: &mut String) {
-        let (mut key, end) = (words.key(1), words.key(2));
+        let mut key = words.key(1);
+        let end = words.key(2);
         let reader = self.member.store.reader();
         let mut args = range_args(words, b"", &end);
         loop {
@@ -301,7 +304,8 @@ impl World {
 }
 
 fn operation(txn: &mut WriteTxn<'_>, words: &Words<'_>, said: &mut String) {
-    let (first, second) = (words.key(1), words.key(2));
+    let first = words.key(1);
+    let second = words.key(2);
     match words.plain[0] {
         "put" => {
             let put = txn.put(&first, &second, words.number("lease"), words.flag("prev"));

@@ -41,7 +41,8 @@ fn write(member: &mut Member, model: &mut Model, change: impl FnOnce(&mut WriteT
 
 #[test]
 fn long_ranges_match_the_model_in_all_orders() {
-    let (mut member, mut model) = (Member::open(MemDisk::new()), Model::new());
+    let mut member = Member::open(MemDisk::new());
+    let mut model = Model::new();
     for round in 0..16 {
         write(&mut member, &mut model, |txn| {
             for seed in round * 100..(round + 1) * 100 {
@@ -90,7 +91,8 @@ fn long_ranges_match_the_model_in_all_orders() {
 
 #[test]
 fn a_chunk_is_sorted_within_itself() {
-    let (mut member, mut model) = (Member::open(MemDisk::new()), Model::new());
+    let mut member = Member::open(MemDisk::new());
+    let mut model = Model::new();
     write(&mut member, &mut model, |txn| {
         for number in 0..400 {
             txn.put(&key(number), &value(number), 0, false).expect("a put");

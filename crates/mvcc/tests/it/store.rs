@@ -152,7 +152,8 @@ impl Pair {
     }
 
     fn txn(&mut self, ops: &[Op]) {
-        let (store, model) = (&mut self.member.store, &mut self.model);
+        let store = &mut self.member.store;
+        let model = &mut self.model;
         let mut txn = store.begin(&mut self.member.backend, true);
         let main = model.current + 1;
         let before = model.rows.len();

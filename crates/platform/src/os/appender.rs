@@ -34,7 +34,8 @@ impl std::fmt::Debug for Appender {
 impl Appender {
     /// Prepares to append at `offset`.
     pub(super) fn new(file: &File, offset: u64) -> io::Result<Self> {
-        let (file_len, len) = (file.metadata()?.len(), (offset % ALIGNMENT as u64) as usize);
+        let file_len = file.metadata()?.len();
+        let len = (offset % ALIGNMENT as u64) as usize;
         let direct = (offset < file_len && is_suitable(file)).then(|| reopen(file, true)).flatten();
         let start = offset - len as u64;
         let mut this = Self { direct, file_len, start, len, is_due: false, memory: Vec::new() };
@@ -60,7 +61,8 @@ impl Appender {
         }
         if self.direct.is_none() {
             file.write_all_at(bytes, self.end())?;
-            (self.start, self.len) = (end, 0);
+            self.start = end;
+            self.len = 0;
         } else if bytes.len() <= DIRECT_BYTES_MAX {
             self.push(bytes);
             self.is_due = true;
@@ -103,11 +105,13 @@ impl Appender {
 
     /// Forgets the blocks that are full.
     fn advance(&mut self) {
-        let (blocks, rest) = (blocks(&mut self.memory), self.len % ALIGNMENT);
+        let blocks = blocks(&mut self.memory);
+        let rest = self.len % ALIGNMENT;
         if self.len > rest {
             blocks.copy_within(self.len - rest..self.len, 0);
             blocks[rest..self.len].fill(0);
-            (self.start, self.len) = (self.end() - rest as u64, rest);
+            self.start = self.end() - rest as u64;
+            self.len = rest;
         }
     }
 }

@@ -40,7 +40,8 @@ fn available_bytes(text: &str) -> Option<u64> {
 /// See [`Map::uncached`](crate::Map::uncached). The range must lie inside the map. If the call is refused, or the process may
 /// not write the file, everything counts as cached.
 pub(super) fn uncached(map: &MmapRaw, range: Range<usize>) -> Vec<Range<u64>> {
-    let (page, mut ranges) = (page_size(), Vec::<Range<u64>>::new());
+    let page = page_size();
+    let mut ranges = Vec::<Range<u64>>::new();
     let start = range.start - range.start % page;
     let mut states = vec![0_u8; (range.end - start).div_ceil(page)];
     let address = map.as_mut_ptr().wrapping_add(start).cast();
@@ -49,7 +50,8 @@ pub(super) fn uncached(map: &MmapRaw, range: Range<usize>) -> Vec<Range<u64>> {
         return ranges;
     }
     for (at, _) in (start..).step_by(page).zip(states).filter(|(_, state)| state & 1 == 0) {
-        let (from, to) = (at.max(range.start) as u64, (at + page).min(range.end) as u64);
+        let from = at.max(range.start) as u64;
+        let to = (at + page).min(range.end) as u64;
         match ranges.last_mut() {
             Some(last) if last.end == from => last.end = to,
             _ => ranges.push(from..to),

@@ -108,7 +108,8 @@ fn errors_locks_and_snapshots_pass_through() {
         assert!(garbage.is_err_and(|status| status.code == Code::Internal));
         let lock = client.lock("name", client.lease_grant(600).await?.id).await?;
         client.unlock(lock.key).await?;
-        let (mut snapshot, mut bytes) = (client.snapshot().await?, 0);
+        let mut snapshot = client.snapshot().await?;
+        let mut bytes = 0;
         while let Some(chunk) = snapshot.next().await? {
             bytes += chunk.len();
         }

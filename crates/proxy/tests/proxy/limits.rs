@@ -24,7 +24,8 @@ fn a_transaction_is_measured_before_it_is_decoded() {
     run(async |setup| {
         let reads = |count| b"\x12\x05\x0a\x03\x0a\x01k".repeat(count);
         let nest = |depth, txn| (0..depth).fold(txn, |txn: Vec<u8>, _| around(&txn));
-        let (wide, deep) = (around(&reads(30_000)).repeat(3), nest(200, reads(10_000)));
+        let wide = around(&reads(30_000)).repeat(3);
+        let deep = nest(200, reads(10_000));
         let too_many = Err(EtcdError::TooManyOps.into());
         for flag in ["--namespace=n/", "--experimental-serializable-ordering"] {
             let (_, client) = proxy(&setup.member, &[flag]).await?;

@@ -30,8 +30,8 @@ fn what_one_user_has_read_is_not_shown_to_another() {
             anonymous.put("secret", "v").await?;
             anonymous.get("secret").await?;
             let [root, alice, bob] = add_users(&anonymous).await?;
-            let (alice, bob) =
-                (with_token(&address, &alice).await?, with_token(&address, &bob).await?);
+            let alice = with_token(&address, &alice).await?;
+            let bob = with_token(&address, &bob).await?;
             let read = |client: &Client| client.get("secret").serializable();
             assert_eq!(read(&alice).await?.count, 1);
             assert!(read(&bob).await.is_err_and(|it| it.is(EtcdError::PermissionDenied)));
@@ -50,8 +50,8 @@ fn a_watch_is_shared_only_by_users_who_may_read_it() {
         let (address, client) = proxy(&link.address, &[]).await?;
         let [root, alice, bob] = add_users(&client).await?;
         let open = |token| Watches::open(&client, token, watch_of("secret", 0));
-        let ((mut roots, _), (mut alices, _)) =
-            (open(Some(&root)).await?, open(Some(&alice)).await?);
+        let (mut roots, _) = open(Some(&root)).await?;
+        let (mut alices, _) = open(Some(&alice)).await?;
         for (token, reason) in [
             (Some(&*bob), "permission denied"),
             (None, "name is empty"),

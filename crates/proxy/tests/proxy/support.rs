@@ -90,7 +90,8 @@ pub(crate) async fn eventually(mut holds: impl AsyncFnMut() -> Result<bool>) -> 
 
 /// The whole HTTP response.
 pub(crate) async fn page(address: &str, path: &str) -> Result<String> {
-    let (mut socket, mut text) = (TcpStream::connect(address).await?, String::new());
+    let mut socket = TcpStream::connect(address).await?;
+    let mut text = String::new();
     socket.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).await?;
     socket.read_to_string(&mut text).await?;
     Ok(text)
@@ -108,7 +109,8 @@ pub(crate) async fn method_count(
     name: &str,
     method: &str,
 ) -> Result<u64> {
-    let (text, label) = (page(address, path).await?, format!("grpc_method=\"{method}\""));
+    let text = page(address, path).await?;
+    let label = format!("grpc_method=\"{method}\"");
     let line = text.lines().find(|it| it.starts_with(name) && it.contains(&label));
     Ok(line.and_then(|line| line.rsplit(' ').next()).map_or(Ok(0), str::parse)?)
 }
@@ -134,8 +136,10 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) async fn new(member: &str, is_up: bool) -> Result<Self> {
-        let (listener, member) = (TcpListener::bind("127.0.0.1:0").await?, member.to_owned());
-        let (address, (is_up, state)) = (listener.local_addr()?.to_string(), watch::channel(is_up));
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let member = member.to_owned();
+        let address = listener.local_addr()?.to_string();
+        let (is_up, state) = watch::channel(is_up);
         tokio::task::spawn_local(async move {
             while let Ok((mut near, _)) = listener.accept().await {
                 let mut far = TcpStream::connect(&member).await.expect("the member runs");
@@ -184,7 +188,8 @@ impl Watches {
 
     /// Asserts that the next events have exactly these revisions.
     pub(crate) async fn expect(&mut self, expected: impl IntoIterator<Item = i64>) -> Result {
-        let (expected, mut seen) = (Vec::from_iter(expected), Vec::new());
+        let expected = Vec::from_iter(expected);
+        let mut seen = Vec::new();
         while seen.len() < expected.len() {
             let response = self.next().await?;
             assert!(!response.canceled, "{response:?}");

@@ -44,8 +44,8 @@ impl Connection {
     }
 
     async fn call(&mut self, rpc: Rpc, request: &impl prost::Message) -> Result<StreamId> {
-        let (path, fields) =
-            (rpc.method().path, [Field::indexed("content-type", b"application/grpc")]);
+        let path = rpc.method().path;
+        let fields = [Field::indexed("content-type", b"application/grpc")];
         let head = http2::Request {
             method: "POST",
             scheme: "http",
@@ -89,7 +89,8 @@ impl Connection {
         streams: &[StreamId],
         is_done: impl Fn(&Self, &StreamId) -> bool,
     ) -> Result<usize> {
-        let (mut buffer, mut total) = (vec![0; 16 << 10], 0);
+        let mut buffer = vec![0; 16 << 10];
+        let mut total = 0;
         while !streams.iter().all(|stream| is_done(self, stream)) {
             let count = self.socket.read(&mut buffer).await?;
             assert!(count > 0, "the connection has ended");
@@ -129,7 +130,8 @@ async fn fill(setup: &Setup, name: &str, keys: usize, value_bytes: usize) -> Res
 }
 
 fn list(name: &str) -> RangeRequest {
-    let (key, range_end) = (format!("{name}/").into(), format!("{name}0").into());
+    let key = format!("{name}/").into();
+    let range_end = format!("{name}0").into();
     RangeRequest { key, range_end, ..Default::default() }
 }
 

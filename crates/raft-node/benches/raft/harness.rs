@@ -77,8 +77,8 @@ impl Run {
 
     /// Starts or resumes the measurement.
     pub(crate) fn start(&mut self) {
-        let (allocations, bytes) =
-            (ALLOCATIONS.load(Ordering::Relaxed), BYTES.load(Ordering::Relaxed));
+        let allocations = ALLOCATIONS.load(Ordering::Relaxed);
+        let bytes = BYTES.load(Ordering::Relaxed);
         self.begun = Some((Instant::now(), cpu_time(), allocations, bytes));
     }
 

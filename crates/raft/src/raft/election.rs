@@ -43,7 +43,8 @@ impl<S: Storage> Raft<S> {
 
     /// Starts an election, unless this member must not campaign.
     pub(crate) fn hup(&mut self, campaign: Campaign) {
-        let (id, term) = (self.config.id, self.term);
+        let id = self.config.id;
+        let term = self.term;
         if self.state == StateType::Leader {
             log_line!(self.logger, Debug, "{id:x} ignoring MsgHup because already leader");
             return;

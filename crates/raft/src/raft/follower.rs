@@ -13,7 +13,8 @@ use super::election::Campaign;
 
 impl<S: Storage> Raft<S> {
     pub(super) fn step_follower(&mut self, m: Message) -> Result<(), Error> {
-        let (id, term) = (self.config.id, self.term);
+        let id = self.config.id;
+        let term = self.term;
         match m.msg_type {
             MessageType::Prop => return self.forward_proposal(m),
             MessageType::App => {
@@ -85,7 +86,8 @@ impl<S: Storage> Raft<S> {
     }
 
     fn forward_proposal(&mut self, mut m: Message) -> Result<(), Error> {
-        let (id, term) = (self.config.id, self.term);
+        let id = self.config.id;
+        let term = self.term;
         if self.lead == NONE {
             log_line!(self.logger, Info, "{id:x} no leader at term {term}; dropping proposal");
             return Err(Error::ProposalDropped);
@@ -161,9 +163,11 @@ impl<S: Storage> Raft<S> {
     }
 
     fn handle_snapshot(&mut self, m: Message) -> Result<(), Error> {
-        let (from, msg_type) = (m.from, m.msg_type);
+        let from = m.from;
+        let msg_type = m.msg_type;
         let snapshot = m.snapshot.map(|snapshot| *snapshot).unwrap_or_default();
-        let (index, term) = (snapshot.metadata.index, snapshot.metadata.term);
+        let index = snapshot.metadata.index;
+        let term = snapshot.metadata.term;
         let restored = self.restore(snapshot).map_err(|reason| Error::InvalidMessage {
             msg_type,
             from,
@@ -191,7 +195,8 @@ impl<S: Storage> Raft<S> {
     /// its configuration is invalid.
     fn restore(&mut self, snapshot: Snapshot) -> Result<bool, &'static str> {
         let id = self.config.id;
-        let (index, term) = (snapshot.metadata.index, snapshot.metadata.term);
+        let index = snapshot.metadata.index;
+        let term = snapshot.metadata.term;
         if index <= self.log.committed {
             return Ok(false);
         }

@@ -290,7 +290,8 @@ impl<S: Storage> Raft<S> {
             Err(error) => panic!("storage failed to return a snapshot: {error}"),
         };
         assert!(!snapshot.is_empty(), "need non-empty snapshot");
-        let (index, term) = (snapshot.metadata.index, snapshot.metadata.term);
+        let index = snapshot.metadata.index;
+        let term = snapshot.metadata.term;
         log_line!(
             self.logger,
             Debug,
@@ -351,7 +352,8 @@ impl<S: Storage> Raft<S> {
     }
 
     fn handle_append_rejection(&mut self, m: &Message) {
-        let (id, from) = (self.config.id, m.from);
+        let id = self.config.id;
+        let from = m.from;
         log_line!(
             self.logger,
             Debug,

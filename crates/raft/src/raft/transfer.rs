@@ -8,7 +8,8 @@ use crate::storage::Storage;
 
 impl<S: Storage> Raft<S> {
     pub(super) fn handle_transfer_leader(&mut self, to: u64) {
-        let (id, term) = (self.config.id, self.term);
+        let id = self.config.id;
+        let term = self.term;
         let Some(progress) = self.trk.progress.get(to) else { return };
         if progress.is_learner && !known_bugs::known_bug!("R26-learner") {
             log_line!(self.logger, Debug, "{id:x} is learner. Ignored transferring leadership");

@@ -72,7 +72,8 @@ fn validate_append(m: &Message) -> Result<(), &'static str> {
     if m.index.checked_add(m.entries.len() as u64).is_none_or(|last| last == u64::MAX) {
         return Err("index out of range");
     }
-    let (mut index, mut term) = (m.index, m.log_term);
+    let mut index = m.index;
+    let mut term = m.log_term;
     for entry in &m.entries {
         if entry.index != index + 1 && !known_bugs::known_bug!("R5") {
             return Err("gap in entries");
@@ -80,7 +81,8 @@ fn validate_append(m: &Message) -> Result<(), &'static str> {
         if entry.term < term || entry.term == 0 {
             return Err("terms of entries decrease");
         }
-        (index, term) = (entry.index, entry.term);
+        index = entry.index;
+        term = entry.term;
     }
     if term > m.term {
         return Err("entry of a later term");

@@ -223,7 +223,8 @@ impl Cluster {
             };
             let mut node = node.map_err(|error| Failure::fatal(error.to_string()))?;
             node.win_by_any_quorum();
-            let (append_work, apply_work) = (VecDeque::new(), VecDeque::new());
+            let append_work = VecDeque::new();
+            let apply_work = VecDeque::new();
             self.members.push(Member { node, config, append_work, apply_work });
             self.with_node(id, |_| ())?;
         }
@@ -238,7 +239,8 @@ impl Cluster {
 
     pub(super) fn raft_log(&mut self, id: u64) -> Result<(), Failure> {
         let log = &self.member(id)?.node.storage().log;
-        let (first, last) = (log.first_index(), log.last_index());
+        let first = log.first_index();
+        let last = log.last_index();
         let text = if last < first {
             format!("log is empty: first index={first}, last index={last}")
         } else {

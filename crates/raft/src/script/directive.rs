@@ -173,7 +173,8 @@ fn split_before<'a>(text: &'a str, stops: &[char]) -> (&'a str, &'a str) {
 /// Parses values up to the closing parenthesis, separated by commas outside of inner parentheses. Returns the text
 /// after it.
 fn parse_list<'a>(list: &'a str, values: &mut Vec<String>) -> Option<&'a str> {
-    let (mut start, mut depth) = (0, 0);
+    let mut start = 0;
+    let mut depth = 0;
     for (at, c) in list.char_indices() {
         match c {
             '(' => depth += 1,

@@ -205,7 +205,8 @@ fn stabilize(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
 }
 
 fn transfer_leadership(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
-    let (from, to) = (parse_number(d.value("from")?)?, parse_number(d.value("to")?)?);
+    let from = parse_number(d.value("from")?)?;
+    let to = parse_number(d.value("to")?)?;
     for id in [from, to] {
         if id == 0 || id > env.len() as u64 {
             return Err(Failure::fatal("expected valid arguments"));

@@ -159,7 +159,8 @@ impl<T: Copy + Ord + Add<Duration, Output = T>> Window<T> {
     /// Notes how long a write with a range took to apply. One quick write does not make up for slow ones.
     pub(super) fn on_range_applied(&mut self, connection: Flow, took: Duration, now: T) {
         let (time, at) = self.apply_times.entry(connection).or_insert((took, now));
-        (*time, *at) = ((*time * 3 + took) / 4, now);
+        *time = (*time * 3 + took) / 4;
+        *at = now;
     }
 
     /// Forgets the connections that have sent no range for a while.

@@ -341,7 +341,8 @@ mod tests {
             // Nothing has been compared with the source's data.
             (witness(true, Some(7)), witness(false, None), Verdict::Unknown),
         ] {
-            let (hashes, witnesses) = (vec![hash(7)], [(1, source), (2, other)].into());
+            let hashes = vec![hash(7)];
+            let witnesses = [(1, source), (2, other)].into();
             let audit = Audit { is_current: true, hashes, witnesses, ..Audit::default() };
             assert_eq!(audit.verdict(&cluster), verdict);
         }

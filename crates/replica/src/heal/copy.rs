@@ -56,7 +56,8 @@ impl DatabaseCopy {
     /// Puts the copy in the place of the database, which is kept aside. A start after a crash finds one of the two, and a log
     /// that fits it.
     pub(super) fn install<D: Disk>(&self, files: &Files<D>, log: &IntactLog) -> io::Result<()> {
-        let (disk, folder) = (&files.disk, files.snap_dir());
+        let disk = &files.disk;
+        let folder = files.snap_dir();
         let waiting = folder.join(db_name(self.applied.index));
         disk.rename(&files.copy_path(), &waiting)?;
         disk.sync_dir(&folder)?;

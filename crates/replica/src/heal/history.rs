@@ -450,7 +450,8 @@ mod tests {
         #[test]
         fn a_snapshot_brings_the_history_of_its_sender(terms in terms(2..6), back in 0..3_usize) {
             let [own, other] = [0, 1].map(|origin| log(&[], origin, &terms));
-            let (sender, other) = (history(&own, 1), history(&other, 1));
+            let sender = history(&own, 1);
+            let other = history(&other, 1);
             let mut receiver = History::default();
             receiver.expect_snapshot(&sender.introduction());
             receiver.install(own[own.len() - 1 - back.min(terms[terms.len() - 1])].id());
@@ -519,7 +520,8 @@ mod tests {
     #[test]
     fn a_snapshot_ends_the_claim_to_earlier_terms() {
         let entries = log(&log(&[], 0, &[3]), 1, &[4]);
-        let (before, mut after) = (history(&entries, 2), history(&entries, 2));
+        let before = history(&entries, 2);
+        let mut after = history(&entries, 2);
         after.replace_by(EntryId { term: 9, index: 100 });
         assert!(!after.shares_a_term_with(&before));
         assert_eq!((after.last_term(), after.last_index()), (9, 100));

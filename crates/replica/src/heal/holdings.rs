@@ -148,7 +148,8 @@ mod tests {
     #[test]
     fn entries_count_only_if_they_lead_to_the_last_snapshot() {
         for (index, term, expected) in [(2, 2, 2), (2, 3, 1), (5, 3, 1)] {
-            let (member_dir, wal_dir) = ("/member".into(), "/member/wal".into());
+            let member_dir = "/member".into();
+            let wal_dir = "/member/wal".into();
             let files = Files { disk: MemDisk::new(), member_dir, wal_dir };
             files.disk.create_dir_all(&files.member_dir, 0o700).expect("a folder");
             let options = wal::Options { segment_bytes: 4096, ..wal::Options::default() };

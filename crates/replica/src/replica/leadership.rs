@@ -75,7 +75,8 @@ impl Replica {
         if status.soft_state.lead != id || id == status.id || !self.options.pre_vote {
             return;
         }
-        let (mut is_voter, mut before) = (false, 0);
+        let mut is_voter = false;
+        let mut before = 0;
         self.node.with_progress(|other, progress| {
             if progress.is_learner || other == id {
                 return;
@@ -164,7 +165,8 @@ impl Replica {
     /// Takes over the term and the leader from raft, and reports a change.
     pub(super) fn update_leadership(&mut self, out: &mut Vec<Effect>) {
         let status = self.node.basic_status();
-        let (term, leader) = (status.hard_state.term, status.soft_state.lead);
+        let term = status.hard_state.term;
+        let leader = status.soft_state.lead;
         let leadership = Leadership { term, leader: Some(leader).filter(|&id| id != raft::NONE) };
         if leadership == self.leadership {
             return;

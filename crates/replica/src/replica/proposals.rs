@@ -80,7 +80,8 @@ impl Replica {
         if status.soft_state.lead != status.id {
             return Some(api::Error::NotLeader);
         }
-        let (mut own, mut found) = (0, None);
+        let mut own = 0;
+        let mut found = None;
         self.node.with_progress(|id, progress| {
             if id == status.id {
                 own = progress.match_index;

@@ -126,7 +126,8 @@ impl Replica {
     /// If the options or the state to start with are contradictory.
     pub fn new(options: Options, boot: Boot) -> Result<Self, BootError> {
         let mut storage = LogCache::new(options.cache_bytes);
-        let (mut applied, mut last_change) = (0, 0);
+        let mut applied = 0;
+        let mut last_change = 0;
         let mut founders = None;
         let mut backlog = options.log_bytes.map(|bytes| Backlog::new(bytes, 0));
         match boot {

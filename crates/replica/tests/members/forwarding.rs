@@ -122,7 +122,8 @@ fn a_proposal_with_a_term_enters_the_log_in_that_term_or_not_at_all() {
 /// Handles an event with its writes. Returns the ids that are reported as in doubt, and the request for a read index, if any.
 fn doubts_after(replica: &mut Replica, event: Event) -> (Vec<u64>, Option<Message>) {
     let effects = step(replica, event);
-    let (mut doubted, mut probe) = (Vec::new(), None);
+    let mut doubted = Vec::new();
+    let mut probe = None;
     for effect in settle(replica, effects) {
         match effect {
             Effect::InDoubt(ids) => doubted.extend(ids),

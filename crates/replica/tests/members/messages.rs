@@ -34,7 +34,8 @@ fn leader_of(voters: &[u64]) -> Replica {
 #[test]
 fn a_read_needs_no_heartbeats_only_if_its_sender_and_the_leader_are_a_quorum_in_one_term() {
     use MessageType::{Heartbeat, ReadIndexResp};
-    let (three, four) = ([1, 2, 3], [1, 2, 3, 4]);
+    let three = [1, 2, 3];
+    let four = [1, 2, 3, 4];
     assert_eq!(answer_to_read(leader_of(&three), 2, 2), [ReadIndexResp]);
     assert_eq!(answer_to_read(leader_of(&three), 2, 0), [Heartbeat; 3], "etcd's request");
     assert_eq!(answer_to_read(leader_of(&three), 2, 1), [], "an earlier term");

@@ -71,7 +71,8 @@ impl Pending {
         if self.proposals.has_waiting() {
             self.proposals.admit_waiting(link, now, observer, &mut self.failures);
         }
-        let (proposals, reads) = (self.proposals.batch_len(), self.reads.batch_len());
+        let proposals = self.proposals.batch_len();
+        let reads = self.reads.batch_len();
         if proposals + reads > 0 {
             let is_short = proposals + reads <= VISIT_REQUESTS_MAX;
             let _visit = is_short.then(|| link.consensus_task.visit());

@@ -279,7 +279,8 @@ mod tests {
     #[test]
     fn a_proposed_hash_means_the_same_to_every_member() {
         for given in ["", "YQ==", "YR==", "YQ==\n", "\n", "YQ", "YQ=", "-_-_", "+/+/"] {
-            let (proposed, mut hash) = (unambiguous(given), Vec::new());
+            let proposed = unambiguous(given);
+            let mut hash = Vec::new();
             let lenient = api::json::decode_base64(&proposed, &mut hash).map(|()| hash);
             let expected = auth::decode_hash(given.as_bytes());
             assert_eq!(auth::decode_hash(proposed.as_bytes()), expected, "{given:?}");

@@ -76,7 +76,8 @@ fn read_status(error: Error) -> api::Status {
 /// Runs a long transaction that only reads on another thread. Its outcome does not count as the memory of ranges.
 #[cold]
 fn serve_on_worker(core: &CoreState, call: &CallInfo, request: &pb::TxnRequest) -> Next {
-    let (reader, txn) = (core.link.reader.clone(), request.clone());
+    let reader = core.link.reader.clone();
+    let txn = request.clone();
     let to_core = core.tasks.to_core.clone();
     let (flag, job) =
         Job::new(to_core, *call, request.encode_to_vec().into(), None, move |frame, _| {

@@ -64,15 +64,16 @@ async fn revisions(calls: Vec<Call>) -> Vec<i64> {
 #[tokio::test]
 async fn a_small_write_overtakes_the_large_ones_of_another_connection() {
     let member = Member::with_limits(patient());
-    let (heavy, modest) =
-        (Client::connect(member.address).await, Client::connect(member.address).await);
+    let heavy = Client::connect(member.address).await;
+    let modest = Client::connect(member.address).await;
     member.machine.pause();
     let large = send(&member, &heavy, PUT, &put(MEGABYTE), 10).await;
     assert_eq!(in_flight(&member), 2);
     let small = send(&member, &modest, PUT, &put(1), 1).await;
     assert_eq!(in_flight(&member), 3);
     member.machine.resume();
-    let (small, mut large) = (revisions(small).await[0], revisions(large).await);
+    let small = revisions(small).await[0];
+    let mut large = revisions(large).await;
     large.sort_unstable();
     assert!(large[1] < small && small < large[2], "{small} {large:?}");
 }
@@ -80,8 +81,8 @@ async fn a_small_write_overtakes_the_large_ones_of_another_connection() {
 #[tokio::test]
 async fn large_writes_wait_for_the_file_and_small_ones_do_not() {
     let member = Member::with_limits(patient());
-    let (heavy, modest) =
-        (Client::connect(member.address).await, Client::connect(member.address).await);
+    let heavy = Client::connect(member.address).await;
+    let modest = Client::connect(member.address).await;
     member.state.set_unwritten_bytes(100 * MEGABYTE);
     let large = send(&member, &heavy, PUT, &put(MEGABYTE), 1).await;
     assert_eq!(modest.call(PUT, &put(10_000)).await.code, 0);
@@ -165,8 +166,8 @@ async fn a_write_whose_client_gives_up_leaves_the_queue() {
 #[tokio::test]
 async fn one_connection_cannot_take_all_the_memory_for_waiting_writes() {
     let member = Member::with_limits(Limits { proposal_bytes_max: 9 * MEGABYTE, ..patient() });
-    let (heavy, other) =
-        (Client::connect(member.address).await, Client::connect(member.address).await);
+    let heavy = Client::connect(member.address).await;
+    let other = Client::connect(member.address).await;
     member.machine.pause();
     let flood = send(&member, &heavy, PUT, &put(MEGABYTE), 12).await;
     let single = send(&member, &other, PUT, &put(MEGABYTE), 1).await;

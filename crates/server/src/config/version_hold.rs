@@ -23,7 +23,8 @@ impl VersionHold {
         if text.is_empty() {
             return Ok(Self(None));
         }
-        let (oldest, newest) = (Version::STORAGE_MIN, VERSION.cluster());
+        let oldest = Version::STORAGE_MIN;
+        let newest = VERSION.cluster();
         match Version::parse_downgrade_target(&text) {
             Some(version) if (oldest..=newest).contains(&version) => Ok(Self(Some(version))),
             _ => Err(format!(

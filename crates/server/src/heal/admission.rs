@@ -80,7 +80,8 @@ pub(super) fn admit(
     let donor = admission.rows().map(|rows| Arc::new(Data { cluster_id, rows }) as Arc<dyn Donor>);
     let acceptor = port.accept(limit, &stopper, move |socket, permit, is_secure| {
         let tls = is_secure.then(|| port_tls.clone());
-        let (called, donor) = (called.clone(), donor.clone());
+        let called = called.clone();
+        let donor = donor.clone();
         handle.spawn(async move {
             let request = transport::decline_or_donate(socket, tls.as_ref(), text, donor).await;
             if let Declined { ids: Some((from, to)), peer_urls, .. } = request {
@@ -185,7 +186,8 @@ impl Rounds<'_> {
         mut self,
         mut calls: mpsc::Receiver<(u64, u64, Vec<String>)>,
     ) -> Result<Start, LaunchError> {
-        let (files, report) = (self.files, self.report);
+        let files = self.files;
+        let report = self.report;
         let failed = |err| disk_error(files, err);
         let database_bytes = std::fs::metadata(files.database_path()).map_or(0, |file| file.len());
         let mut last_line = LastLine::default();
@@ -257,7 +259,8 @@ impl Rounds<'_> {
         self.report.working("self-heal: copying the database of another member");
         let fetching = async {
             let download = self.survey.database(url, self.admission.cluster_id()).await?;
-            let (revision, bytes) = (download.revision, download.bytes);
+            let revision = download.revision;
+            let bytes = download.bytes;
             let file = self.files.receive_copy(bytes)?;
             info!(from = url, bytes, "self-heal: copying the database of another member");
             let mut logged = Instant::now();

@@ -48,7 +48,8 @@ impl Auditor {
                 async move { Some((id, hear(&survey, &urls, &question, is_current).await?)) },
             );
         }
-        let (auditor, runtime) = (self.clone(), Handle::current());
+        let auditor = self.clone();
+        let runtime = Handle::current();
         let checked = spawn_blocking(move || auditor.check_and_mend(&revisions, &runtime)).await;
         match checked.unwrap_or_else(|panic| Err(panic.to_string())) {
             Ok(hashes) => audit.hashes = hashes,
@@ -78,7 +79,8 @@ impl Auditor {
         let others = cluster.members().filter(|member| member.id != cluster.local_id());
         for url in others.flat_map(|member| &member.peer_urls) {
             let ask = |question| {
-                let (survey, url) = (self.survey.clone(), url.clone());
+                let survey = self.survey.clone();
+                let url = url.clone();
                 let cluster_id = cluster.id();
                 // As a task, the request ends with the runtime when the member stops.
                 let asking = async move { survey.rows(&url, cluster_id, question).await };

@@ -18,7 +18,8 @@ pub(crate) fn seal<D: Disk>(
     if file.is_sealed() {
         return Ok(());
     }
-    let (path, size) = (file.path().display(), file.size());
+    let path = file.path().display();
+    let size = file.size();
     let begun = Instant::now();
     let mut due = PROGRESS_INTERVAL;
     committer.seal(backend, |bytes| {

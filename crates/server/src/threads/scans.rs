@@ -19,7 +19,8 @@ pub(crate) fn start(
     shared: &Shared<'_>,
 ) -> Result<(SyncSender<UnfinishedReply>, JoinHandle<()>), LaunchError> {
     let (queue, inputs) = mpsc::sync_channel(SCANS_MAX);
-    let (clock, inboxes) = (shared.clock, Arc::clone(&shared.inboxes));
+    let clock = shared.clock;
+    let inboxes = Arc::clone(&shared.inboxes);
     let thread = start_thread("scans", move || {
         for unfinished in inputs {
             let reply = finish(unfinished, &clock);
@@ -31,7 +32,8 @@ pub(crate) fn start(
 
 /// Reads the ranges of a reply. Its client is charged for the time.
 pub(super) fn finish(unfinished: UnfinishedReply, clock: &impl Clock) -> Reply {
-    let (begin, yielder) = (clock.monotonic(), Yielder::default());
+    let begin = clock.monotonic();
+    let yielder = Yielder::default();
     let mut reply = unfinished.finish(&|| yielder.yield_if_due());
     reply.took = clock.monotonic() - begin;
     reply

@@ -78,11 +78,13 @@ impl ScrubThread {
         if !std::mem::replace(&mut self.has_met_damage, has_met_damage) && has_met_damage {
             scrubber.hurry();
         }
-        let (bytes, passes, damaged) =
-            (scrubber.bytes(), scrubber.passes(), scrubber.damaged_pages());
+        let bytes = scrubber.bytes();
+        let passes = scrubber.passes();
+        let damaged = scrubber.damaged_pages();
         let file = store.backend().snapshot();
         let advice = if healing.is_some() { HEALING_ADVICE } else { ADVICE };
-        let (mut found, mut mended) = (0, 0);
+        let mut found = 0;
+        let mut mended = 0;
         scrubber.step(&file, clock.monotonic(), |hole| {
             found += 1;
             if found <= LOGGED_MAX {

@@ -255,7 +255,8 @@ mod tests {
                 "d" => Did::Differs(value(rest)),
                 _ => {
                     let at = rest.find(['>', '!', '?']).expect("a swap says how it went");
-                    let (old, new) = (value(&rest[..at]), value(&rest[at + 1..]));
+                    let old = value(&rest[..at]);
+                    let new = value(&rest[at + 1..]);
                     match &rest[at..=at] {
                         ">" => Did::Swap(old, new, Some(Ok(()))),
                         "!" => Did::Swap(old, None, Some(Err(new))),

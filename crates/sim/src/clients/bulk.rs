@@ -120,7 +120,8 @@ impl World {
                 break;
             }
             if self.now >= end {
-                let (unserved, state) = (&self.clients.unserved, self.describe());
+                let unserved = &self.clients.unserved;
+                let state = self.describe();
                 let what = format!(
                     "m{site} has a healthy quorum, but does not serve a client: {unserved:?}; {state}"
                 );

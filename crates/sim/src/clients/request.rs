@@ -139,7 +139,8 @@ impl World {
             ..pb::PutRequest::default()
         };
         let encoded = |op: OpRef<'_>| {
-            let (username, auth_revision) = (identity.name.as_bytes(), identity.revision);
+            let username = identity.name.as_bytes();
+            let auth_revision = identity.revision;
             let request = InternalRequestRef { id, username, auth_revision, op: Some(op) };
             Some(Bytes::from(request.encode_to_vec()))
         };
@@ -164,7 +165,8 @@ impl World {
                 encoded(OpRef::DeleteRange(&Message::encode_to_vec(&request)))
             }
             Op::DeleteRange(from, to) => {
-                let (key, range_end) = (key_of(*from).into(), key_of(*to).into());
+                let key = key_of(*from).into();
+                let range_end = key_of(*to).into();
                 let request = pb::DeleteRangeRequest { key, range_end, prev_kv: true };
                 encoded(OpRef::DeleteRange(&Message::encode_to_vec(&request)))
             }

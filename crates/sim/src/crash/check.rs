@@ -104,7 +104,8 @@ impl Reference {
             Target::Follower | Target::Learner => u64::MAX,
         };
         let observer = self.observer.as_of(known);
-        let (identity, settings) = (self.identity.clone(), self.settings.clone());
+        let identity = self.identity.clone();
+        let settings = self.settings.clone();
         if record {
             disk.record();
         }
@@ -159,7 +160,8 @@ impl Reference {
         };
         for _ in 0..APPENDS_MAX {
             let Some(process) = scene.seats[TARGET].process.as_deref() else { break };
-            let (id, applied) = (process.id, process.applier.applied_index());
+            let id = process.id;
+            let applied = process.applier.applied_index();
             if applied >= log.last() {
                 break;
             }

@@ -382,7 +382,8 @@ impl Scene {
         let id = self.request_id();
         let process = self.seats[self.server()].process.as_deref();
         let identity = process.map(|process| users::identity(process, "root")).unwrap_or_default();
-        let (username, auth_revision) = (identity.name.as_bytes(), identity.revision);
+        let username = identity.name.as_bytes();
+        let auth_revision = identity.revision;
         let request = InternalRequestRef { id, username, auth_revision, op: Some(op) };
         let data = Bytes::from(request.encode_to_vec());
         self.send(Event::Propose(vec![Proposal { id, data }]));

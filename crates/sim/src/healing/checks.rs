@@ -187,7 +187,8 @@ impl World {
             }
         }
         // No start that is still scheduled may come before the removal.
-        (self.sites[site].healer.is_removed, self.sites[site].is_gone) = (true, true);
+        self.sites[site].healer.is_removed = true;
+        self.sites[site].is_gone = true;
         self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new());
         self.step_until(self.now + HEAL_WITHIN, "remove", |it| it.knows_as_removed(leader, site));
         self.sites[site].is_gone = false;

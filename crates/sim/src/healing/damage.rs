@@ -39,7 +39,8 @@ fn add_stray_row(disk: &MemDisk, path: &Path) -> Result<(), Box<dyn Error>> {
 }
 
 fn with_stray_row(database: &[u8]) -> Result<Bytes, Box<dyn Error>> {
-    let (disk, path) = (MemDisk::new(), Path::new("/copy/db"));
+    let disk = MemDisk::new();
+    let path = Path::new("/copy/db");
     disk.create_dir_all(Path::new("/copy"), 0o700)?;
     let file = disk.open(path, Open::Create(0o600))?;
     file.write_all_at(database, 0)?;
@@ -53,7 +54,8 @@ fn with_stray_row(database: &[u8]) -> Result<Bytes, Box<dyn Error>> {
 fn overwrite_page(disk: &MemDisk, choice: u64) -> Result<(), Box<dyn Error>> {
     let path = Path::new(DATABASE);
     let tx = bolt::open_read_only(disk, path)?;
-    let (free, size) = (bolt::free_pages(&tx)?, u64::from(tx.page_size()));
+    let free = bolt::free_pages(&tx)?;
+    let size = u64::from(tx.page_size());
     let file = disk.open(path, Open::ReadWrite)?;
     // The continuation of a long page has no header, which would begin with the page's id.
     let has_header = |page: &u64| {
@@ -121,7 +123,8 @@ impl World {
             let healer = &self.sites[*other].healer;
             *other != site && (healer.is_hit || !healer.is_established)
         };
-        let (place, founders) = (&self.sites[site], self.plan.members);
+        let place = &self.sites[site];
+        let founders = self.plan.members;
         site < founders
             && place.process.is_some()
             && place.healer.is_established

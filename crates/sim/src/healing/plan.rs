@@ -12,11 +12,14 @@ impl Plan {
         let mut plan = Self::draw(rng);
         plan.heals = true;
         plan.members = *rng.pick(&[3, 3, 3, 5]);
-        (plan.clients, plan.watchers) = (plan.clients.min(3), plan.watchers.min(1));
+        plan.clients = plan.clients.min(3);
+        plan.watchers = plan.watchers.min(1);
         plan.think = *rng.pick(&[50 * MS, 150 * MS]);
-        (plan.faults_for, plan.work_for) = (rng.between(8, 18) * SECOND, SECOND);
+        plan.faults_for = rng.between(8, 18) * SECOND;
+        plan.work_for = SECOND;
         plan.rest_for = 0;
-        (plan.value_bytes, plan.large_values) = (plan.value_bytes.min(200), 0);
+        plan.value_bytes = plan.value_bytes.min(200);
+        plan.large_values = 0;
         plan.settings.quota = None;
         plan.settings.log_bytes = None;
         plan.weights.interval = *rng.pick(&[500 * MS, SECOND]);

@@ -133,7 +133,8 @@ impl World {
             return answers;
         };
         answers.elapsed = Duration::from_nanos(self.now - since);
-        let (asked, current) = (admission.urls(), self.still_current(round));
+        let asked = admission.urls();
+        let current = self.still_current(round);
         for other in self.reachable(site).into_iter().filter(|it| asked.contains(&url(*it))) {
             answers.answers.extend(self.answer(other, round).map(|answer| (url(other), answer)));
             let is_current = current.contains(&other);

@@ -84,11 +84,13 @@ impl World {
         let (Some(process), None) = (&self.sites[site].process, self.sites[site].copy_of) else {
             return;
         };
-        let (cluster, present) = (process.applier.cluster(), self.present_beside(site));
+        let cluster = process.applier.cluster();
+        let present = self.present_beside(site);
         let votes = |other: &&usize| {
             super::operator::member_at(cluster, **other).is_some_and(|it| !it.is_learner)
         };
-        let (others, voters) = (present.iter().filter(votes).count(), cluster.voters().count());
+        let others = present.iter().filter(votes).count();
+        let voters = cluster.voters().count();
         // A member of another history is in no quorum with them.
         if loss == Loss::Damage
             && self.is_voter(site)

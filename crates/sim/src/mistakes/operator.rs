@@ -206,7 +206,8 @@ impl World {
     pub(super) fn stop(&mut self, site: usize) {
         self.kill(site);
         let place = &mut self.sites[site];
-        (place.machine.struck_at, place.machine.restarts_itself) = (self.now, false);
+        place.machine.struck_at = self.now;
+        place.machine.restarts_itself = false;
         place.is_gone = true;
     }
 
@@ -218,7 +219,8 @@ impl World {
     /// Has the supervisor start a process that the operator or the hardware has ended.
     fn restart(&mut self, site: usize) {
         let machine = &mut self.sites[site].machine;
-        (machine.struck_at, machine.restarts_itself) = (self.now, false);
+        machine.struck_at = self.now;
+        machine.restarts_itself = false;
         self.boot_soon(site);
     }
 
@@ -237,7 +239,8 @@ impl World {
             self.net.block(other, site);
         }
         let machine = &mut self.sites[site].machine;
-        (machine.is_cut, machine.struck_at) = (true, self.now);
+        machine.is_cut = true;
+        machine.struck_at = self.now;
     }
 
     pub(super) fn reconnect(&mut self) {

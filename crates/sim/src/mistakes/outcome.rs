@@ -143,7 +143,8 @@ pub(super) struct Outcome {
 impl Outcome {
     /// The ways in which this end is worse than another, with details.
     pub(super) fn harms_beyond(&self, other: &Self) -> Vec<(Harm, String)> {
-        let (lost, absent) = (self.unserved_beyond(other), &other.serving - &self.serving);
+        let lost = self.unserved_beyond(other);
+        let absent = &other.serving - &self.serving;
         let mut harms =
             Vec::from_iter((!lost.is_empty()).then(|| (Harm::Write, format!("{lost:?}"))));
         if self.serving.len() < other.serving.len() {
@@ -261,7 +262,8 @@ impl World {
 
     /// Writes through each site, and returns those that acknowledge it.
     fn probe(&mut self, next: &mut u64) -> BTreeSet<usize> {
-        let (first, sites) = (*next, self.serving());
+        let first = *next;
+        let sites = self.serving();
         for site in &sites {
             self.write(*site, *next);
             *next += 1;
@@ -346,7 +348,8 @@ mod tests {
         let twin =
             Outcome { serving: [0, 1, 2].into(), acknowledged: all.clone(), ..Outcome::default() };
         let evidence = Evidence { unserved: all.clone(), ..Evidence::default() };
-        let (acknowledged, unserved) = (all.clone(), all);
+        let acknowledged = all.clone();
+        let unserved = all;
         (
             Outcome {
                 evidence,

@@ -59,7 +59,8 @@ impl Evidence {
 impl World {
     /// Carries out an act that can cost data, and notes which writes it has taken. Those that were gone before do not count.
     pub(super) fn with_causes(&mut self, act: impl FnOnce(&mut Self)) {
-        let (taken, before) = (self.operator.causes.taken.clone(), self.committed_anywhere());
+        let taken = self.operator.causes.taken.clone();
+        let before = self.committed_anywhere();
         // A member that ends can forget that a write is committed.
         let uncommitted = &(&taken - &before) - &self.operator.causes.deleted;
         let stored = &uncommitted - &self.on_no_disk(uncommitted.clone());

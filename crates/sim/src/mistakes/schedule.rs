@@ -175,7 +175,8 @@ impl Author<'_> {
     }
 
     fn copy(&mut self, at: u64) {
-        let (sites, has_data) = (self.shuffled(), self.rng.chance(300_000));
+        let sites = self.shuffled();
+        let has_data = self.rng.chance(300_000);
         self.stories.push(if has_data { "copied directory" } else { "copied configuration" });
         if self.is_heads() {
             let down = sites[self.rng.below(2) as usize];
@@ -189,8 +190,10 @@ impl Author<'_> {
     fn restore(&mut self, at: u64) {
         let (group, rest) =
             self.group(["one member restored", "some members restored", "all members restored"]);
-        let (older, newer) = (self.acts.len(), self.acts.len() + 1);
-        let (early, source) = (self.rng.between(2 * SECOND, at), self.site());
+        let older = self.acts.len();
+        let newer = self.acts.len() + 1;
+        let early = self.rng.between(2 * SECOND, at);
+        let source = self.site();
         self.acts.extend([(early, Act::Backup(source, older)), (at, Act::Backup(source, newer))]);
         let is_mixed = self.rng.chance(250_000);
         let usual = *self.rng.pick(&[older, newer]);
@@ -295,7 +298,8 @@ impl Author<'_> {
 
     fn hardware(&mut self, end: u64) {
         for _ in 0..self.rng.below(4) {
-            let (at, site) = (self.rng.between(SECOND, end), self.site());
+            let at = self.rng.between(SECOND, end);
+            let site = self.site();
             if self.is_heads() {
                 self.acts.push((at, Act::Crash(site)));
             } else {

@@ -79,7 +79,8 @@ impl World {
     pub(crate) fn note_start(&mut self, site: usize, manner: Manner) {
         let place = &mut self.sites[site];
         let Some(process) = &place.process else { return };
-        (place.identity.metadata.node_id, place.machine.facts.id) = (process.id, process.id);
+        place.identity.metadata.node_id = process.id;
+        place.machine.facts.id = process.id;
         // What it held at an admission is either aside by now, or in use again.
         place.machine.facts.held.clear();
         let is_replaced = place.machine.replaced.contains(&process.id);

@@ -101,7 +101,8 @@ pub(super) fn damage_value(disk: &MemDisk, choice: u64) -> Outcome<Option<u64>> 
 
 /// Zeroes a page with old writes of a running member, and returns those. `choice` is a random number.
 pub(super) fn damage_page(disk: &MemDisk, view: &bolt::ReadTx, choice: u64) -> Outcome<Writes> {
-    let (size, free) = (view.page_size() as usize, bolt::free_pages(view)?);
+    let size = view.page_size() as usize;
+    let free = bolt::free_pages(view)?;
     let mut marks = find_marks(&read(disk, Path::new(DATABASE))?);
     marks.retain(|it| (it.end as u64) < view.size() && !free.contains(&((it.end / size) as u64)));
     marks.sort_by_key(|mark| mark.write);
@@ -117,7 +118,9 @@ pub(super) fn damage_page(disk: &MemDisk, view: &bolt::ReadTx, choice: u64) -> O
 
 /// Makes a data directory for the local member of `cluster` from a snapshot, as `etcdutl snapshot restore` does.
 pub(super) fn restore(database: &[u8], cluster: &Cluster, segment_bytes: u64) -> Outcome<MemDisk> {
-    let (disk, index, term) = (MemDisk::new(), cluster.members().len() as u64, 1);
+    let disk = MemDisk::new();
+    let index = cluster.members().len() as u64;
+    let term = 1;
     disk.create_dir_all(Path::new(SNAP_DIR), 0o700)?;
     disk.open(Path::new(DATABASE), Open::Create(0o600))?.write_all_at(database, 0)?;
     let options =
@@ -135,7 +138,8 @@ pub(super) fn restore(database: &[u8], cluster: &Cluster, segment_bytes: u64) ->
     let options = wal::Options { segment_bytes, ..wal::Options::default() };
     let mut log = Wal::create(disk.clone(), Path::new(WAL_DIR), &ids, options)?;
     let additions = cluster.members().zip(1..).map(|(member, index)| {
-        let (change_type, context) = (ConfChangeType::AddNode, member.to_json().into());
+        let change_type = ConfChangeType::AddNode;
+        let context = member.to_json().into();
         let data = ConfChange { change_type, node_id: member.id, context, id: 0 }.encode_to_vec();
         Entry { term, index, entry_type: EntryType::ConfChange, data: data.into() }
     });

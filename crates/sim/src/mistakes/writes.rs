@@ -144,7 +144,8 @@ impl World {
 
     /// Notes the answer to a write.
     pub(crate) fn note_reply(&mut self, site: usize, reply: &Reply) {
-        let (write, place) = (reply.id & ((1 << 48) - 1), &self.sites[site]);
+        let write = reply.id & ((1 << 48) - 1);
+        let place = &self.sites[site];
         let ledger = &mut self.operator.ledger;
         let (Ok(Outcome::Put(put)), Some(process)) = (&reply.result, &place.process) else {
             return;

@@ -138,7 +138,8 @@ impl World {
         let seed = self.rng.draw();
         let now = self.clock(site);
         let place = &mut self.sites[site];
-        let (identity, settings) = (place.identity.clone(), &self.plan.settings);
+        let identity = place.identity.clone();
+        let settings = &self.plan.settings;
         let booted = guarded(|| {
             Process::boot_in(manner.clone()?, &place.disk, identity, settings, seed, now)
         });

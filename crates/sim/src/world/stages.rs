@@ -225,7 +225,8 @@ impl World {
             if !has_work || std::mem::replace(&mut place.scheduled[stage as usize], true) {
                 continue;
             }
-            let (life, slow) = (place.life, place.slow);
+            let life = place.life;
+            let slow = place.slow;
             let (low, high) = match stage {
                 Stage::Consensus | Stage::Apply | Stage::Watch => (5_000, 50_000),
                 Stage::Disk => (50_000, MS),

@@ -112,7 +112,8 @@ async fn feed(
         if connection.read_tls(&mut bytes)? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let (processed, mut answer) = (connection.process_new_packets(), Vec::new());
+        let processed = connection.process_new_packets();
+        let mut answer = Vec::new();
         while connection.wants_write() {
             connection.write_tls(&mut answer)?;
         }
@@ -151,7 +152,9 @@ fn extensions(messages: &[u8]) -> Option<Vec<Range<usize>>> {
     }
     // The header, the version and the random number take 38 bytes. Session id, suites and compression follow.
     let list = skip(skip(skip(38, 1)?, 2)?, 1)?;
-    let (mut at, end, mut found) = (list + 2, skip(list, 2)?, Vec::new());
+    let mut at = list + 2;
+    let end = skip(list, 2)?;
+    let mut found = Vec::new();
     while at < end {
         let next = skip(at + 2, 2)?;
         found.push(at..next);

@@ -46,7 +46,8 @@ pub(super) async fn check(
     from: IpAddr,
     lookup: &(impl Lookup + Sync),
 ) -> Result<(), String> {
-    let (addresses, names) = (certificate.addresses(), certificate.dns_names());
+    let addresses = certificate.addresses();
+    let names = certificate.dns_names();
     if !addresses.is_empty() {
         match certificate.verify_host(&from.to_string()) {
             Err(error) if names.is_empty() => return Err(error.to_string()),

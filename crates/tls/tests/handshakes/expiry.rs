@@ -23,7 +23,8 @@ fn expiries_cover_the_chain_and_the_bundle_and_follow_the_files() {
         let mut own = params("own", HERE);
         ending_in(days, &mut own);
         let (cert, key) = middle.sign(&own);
-        let (cert, key) = (folder.write("crt", cert + &middle.pem), folder.write("key", key));
+        let cert = folder.write("crt", cert + &middle.pem);
+        let key = folder.write("key", key);
         options(&cert, &key, &folder.write("ca", &root.pem))
     };
     let both = write(-1);
@@ -46,7 +47,8 @@ fn a_self_signed_certificate_is_renewed_with_its_key_and_names() {
     let folder = Folder::new();
     let own = Options::self_signed(&folder.path(""), &[], 1).expect("a certificate");
     let text = |name| fs::read_to_string(folder.path(name)).expect("a file");
-    let (key, server) = (text("key.pem"), Acceptor::new(&own, &[]).expect("a server"));
+    let key = text("key.pem");
+    let server = Acceptor::new(&own, &[]).expect("a server");
     let server = InUse::default().with_acceptor(Some(&server));
     let restart = || drop(Options::self_signed(&folder.path(""), &["new.test:1"], 1));
     let daily = || server.check();
@@ -82,7 +84,8 @@ fn a_self_signed_certificate_is_renewed_with_its_key_and_names() {
 
 #[test]
 fn a_certificate_of_a_ca_is_never_replaced() {
-    let (folder, mut own) = (Folder::new(), params("own", HERE));
+    let folder = Folder::new();
+    let mut own = params("own", HERE);
     ending_in(1, &mut own);
     let (cert, key) = Authority::new("CA").sign(&own);
     let path = folder.write("cert.pem", &cert);

@@ -12,7 +12,8 @@ use crate::pairs::{Folder, exchange, run, side};
 
 #[test]
 fn unusable_files_are_reported_with_go_error_texts() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let good = side(&folder, "good", &params("good", HERE), &authority, &authority);
     let other = side(&folder, "other", &params("other", HERE), &authority, &authority);
     let empty = folder.write("empty", "");
@@ -77,7 +78,8 @@ impl Running {
 
 #[test]
 fn everything_is_replaced_while_both_sides_run() {
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let old = Authority::new("old");
+    let new = Authority::new("new");
     let running = Running::start(&old);
     let folder = &running.folder;
     assert!(running.is_served());
@@ -136,7 +138,8 @@ fn a_broken_file_replaces_nothing() {
 
 #[test]
 fn a_file_that_is_cut_off_after_a_whole_block_replaces_nothing() {
-    let (authority, other) = (Authority::new("CA"), Authority::new("other"));
+    let authority = Authority::new("CA");
+    let other = Authority::new("other");
     let running = Running::start(&authority);
     let cut = |pem: &str| pem[..pem.len() / 2].to_owned();
     running.folder.write("server-ca.crt", other.pem.clone() + &cut(&authority.pem));
@@ -154,7 +157,8 @@ fn a_file_that_is_cut_off_after_a_whole_block_replaces_nothing() {
 
 #[test]
 fn certificates_are_revoked_while_the_server_runs() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let mut server = side(&folder, "server", &params("server", HERE), &authority, &authority);
     let mut one = params("one", &[]);
     one.serial_number = Some(vec![0, 0x1a, 0x2b].into());

@@ -105,7 +105,8 @@ const ODD_NAMES: [&str; 5] = ["node.1", "-node", "node-.test", "localhost:2379",
 
 #[test]
 fn a_client_verifies_any_name() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let both = side(&folder, "odd", &params("odd", &ODD_NAMES), &authority, &authority);
     let usual = side(&folder, "usual", &params("usual", &["0.0.0.0"]), &authority, &authority);
     let mut careless = both.clone();
@@ -119,7 +120,8 @@ fn a_client_verifies_any_name() {
 
 #[test]
 fn a_server_accepts_any_name_and_still_verifies_the_client() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let server = side(&folder, "good", &params("good", HERE), &authority, &authority);
     side(&folder, "bad", &params("bad", HERE), &Authority::new("other"), &authority);
     let server = Acceptor::new(&server, &[]).expect("a server");
@@ -154,7 +156,8 @@ fn a_server_accepts_any_name_and_still_verifies_the_client() {
 
 #[test]
 fn a_member_connects_only_to_peers_with_an_allowed_name() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let server = side(&folder, "server", &params("peer", HERE), &authority, &authority);
     let refused = "client certificate authentication failed";
     let names = |name: &str| name.split_terminator(',').map(str::to_owned).collect();

@@ -35,7 +35,8 @@ fn both_sides_take_certificates_from_memory() {
 
 #[test]
 fn a_pipe_is_read_once_for_all_its_uses() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let (cert, key) = authority.sign(&params("own", HERE));
     let (reader, mut writer) = std::io::pipe().expect("a pipe");
     writer.write_all(authority.pem.as_bytes()).expect("room in the pipe");
@@ -56,7 +57,8 @@ fn a_pipe_is_read_once_for_all_its_uses() {
 
 #[test]
 fn huge_and_endless_files_are_refused() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let good = side(&folder, "good", &params("good", HERE), &authority, &authority);
     make_huge(&folder.path("huge"));
     let fields: [fn(&mut Options) -> &mut Option<_>; 3] =
@@ -79,7 +81,8 @@ fn huge_and_endless_files_are_refused() {
 
 #[test]
 fn a_file_that_becomes_a_pipe_a_device_or_huge_replaces_nothing() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let both = side(&folder, "own", &params("own", HERE), &authority, &authority);
     let server = Acceptor::new(&both, &["h2"]).expect("a server");
     let client = Connector::new(&both, &["h2"]).expect("a client");

@@ -10,13 +10,15 @@ const BY_CLIENT: &str = "remote error: tls: bad certificate";
 
 #[test]
 fn a_handshake_succeeds_with_a_shared_authority() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let server = side(&folder, "server", &params("server", HERE), &authority, &authority);
     let client = side(&folder, "client", &params("root", &[]), &authority, &authority);
     for version in [Version::V12, Version::V13] {
         for host in ["localhost", "127.0.0.1"] {
             let mut server = server.clone();
-            (server.min_version, server.max_version) = (Some(version), Some(version));
+            server.min_version = Some(version);
+            server.max_version = Some(version);
             let seen = meet(&server, &client, host);
             assert_eq!(seen.server_text(), "served root");
             seen.client.expect("served");
@@ -26,7 +28,8 @@ fn a_handshake_succeeds_with_a_shared_authority() {
 
 /// Connects a client whose certificate has the given changes.
 fn judge_client(change: impl FnOnce(&mut CertificateParams)) -> Seen {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let server = side(&folder, "server", &params("server", HERE), &authority, &authority);
     let mut client = params("client", &[]);
     change(&mut client);
@@ -59,7 +62,9 @@ fn clients_are_refused_in_gos_words() {
 
 #[test]
 fn untrusted_certificates_are_refused_on_both_sides() {
-    let (folder, ours, theirs) = (Folder::new(), Authority::new("ours"), Authority::new("theirs"));
+    let folder = Folder::new();
+    let ours = Authority::new("ours");
+    let theirs = Authority::new("theirs");
     let member = side(&folder, "member", &params("member", HERE), &ours, &ours);
     let stranger = side(&folder, "stranger", &params("stranger", HERE), &theirs, &ours);
     let unknown =
@@ -72,7 +77,8 @@ fn untrusted_certificates_are_refused_on_both_sides() {
     assert_eq!(seen.server_text(), BY_CLIENT);
 
     let mut nobody = member.clone();
-    (nobody.cert, nobody.key) = (None, None);
+    nobody.cert = None;
+    nobody.key = None;
     let seen = meet(&member, &nobody, "localhost");
     assert_eq!(seen.server_text(), "tls: client didn't provide a certificate");
     assert_eq!(seen.client_text(), "remote error: tls: certificate required");
@@ -80,7 +86,8 @@ fn untrusted_certificates_are_refused_on_both_sides() {
 
 #[test]
 fn a_server_certificate_must_match_the_dialed_name() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let client = side(&folder, "client", &params("client", &[]), &authority, &authority);
     let called = |names: &[&str], change: fn(&mut tls::Options)| {
         let server = side(&folder, "server", &params("localhost", names), &authority, &authority);
@@ -100,7 +107,8 @@ fn a_server_certificate_must_match_the_dialed_name() {
 
 #[test]
 fn certificates_that_the_web_refuses_and_go_accepts() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let member = side(&folder, "member", &params("member", HERE), &authority, &authority);
 
     // A CA certificate that a server uses as its own, and that the client trusts directly.
@@ -138,7 +146,8 @@ fn certificates_of_an_expired_authority_are_refused() {
 
 #[test]
 fn names_of_clients_can_be_limited() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let server = side(&folder, "server", &params("server", HERE), &authority, &authority);
     let client = |name: &str, names: &[&str]| {
         side(&folder, "client", &params(name, names), &authority, &authority)
@@ -170,9 +179,11 @@ fn names_of_clients_can_be_limited() {
 
 #[test]
 fn versions_and_suites_must_meet() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let member = side(&folder, "member", &params("member", HERE), &authority, &authority);
-    let (mut new, mut old) = (member.clone(), member.clone());
+    let mut new = member.clone();
+    let mut old = member.clone();
     new.min_version = Some(Version::V13);
     old.max_version = Some(Version::V12);
     let seen = meet(&new, &old, "localhost");
@@ -190,7 +201,8 @@ fn versions_and_suites_must_meet() {
 /// A client may send any number of CA certificates, but the search does not follow them without limit.
 #[test]
 fn an_overlong_certificate_chain_is_refused() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let server = side(&folder, "server", &params("server", HERE), &authority, &authority);
     let mut chain = vec![authority.below("0", |_| {})];
     for depth in 1..60 {
@@ -213,7 +225,8 @@ fn an_overlong_certificate_chain_is_refused() {
 
 #[test]
 fn a_pinned_certificate_is_let_in_but_signs_no_others() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let alice = Authority::with("alice", |params| params.is_ca = rcgen::IsCa::ExplicitNoCa);
     let server = side(&folder, "server", &params("server", HERE), &authority, &alice);
     let mut client = side(&folder, "client", &params("root", &[]), &alice, &authority);
@@ -230,7 +243,8 @@ fn a_pinned_certificate_is_let_in_but_signs_no_others() {
 
 #[test]
 fn a_bundle_may_have_more_names_than_fit_into_a_handshake() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let mut member = side(&folder, "member", &params("member", HERE), &authority, &authority);
     let others = (0..80).map(|number| Authority::new(&format!("{number:1000}")).pem);
     member.trusted_ca = Some(folder.write("bundle", others.collect::<String>() + &authority.pem));
@@ -239,14 +253,15 @@ fn a_bundle_may_have_more_names_than_fit_into_a_handshake() {
 
 #[test]
 fn a_server_whose_name_is_not_allowed_gets_an_alert() {
-    let (folder, authority) = (Folder::new(), Authority::new("CA"));
+    let folder = Folder::new();
+    let authority = Authority::new("CA");
     let server = side(&folder, "server", &params("server", HERE), &authority, &authority);
     let mut client = server.clone();
     for (allowed, skips, is_served) in
         [("server", false, true), ("other", false, false), ("server", true, false)]
     {
-        (client.allowed_common_names, client.insecure_skip_verify) =
-            (vec![allowed.to_owned()], skips);
+        client.allowed_common_names = vec![allowed.to_owned()];
+        client.insecure_skip_verify = skips;
         let seen = meet(&server, &client, "localhost");
         let expected = if is_served {
             ["served server", "served"]

@@ -121,7 +121,8 @@ fn exchange(server: &Tls, client: &Tls, host: &str) -> (io::Result<()>, io::Resu
 
 #[test]
 fn members_of_one_authority_speak() {
-    let (folder, authority) = (Folder::new(), Authority::new());
+    let folder = Folder::new();
+    let authority = Authority::new();
     let [one, two] = ["one", "two"].map(|name| authority.files(&folder, name, &here(), &authority));
     let cases = [
         (TlsVersion::V12, TlsVersion::V12),
@@ -145,7 +146,9 @@ fn members_of_one_authority_speak() {
 
 #[test]
 fn untrusted_certificates_are_refused_on_both_sides() {
-    let (folder, ours, theirs) = (Folder::new(), Authority::new(), Authority::new());
+    let folder = Folder::new();
+    let ours = Authority::new();
+    let theirs = Authority::new();
     let load = |files: &TlsFiles| Tls::load(files).expect("files that fit");
     let member = load(&ours.files(&folder, "member", &here(), &ours));
     let stranger = load(&theirs.files(&folder, "stranger", &here(), &ours));
@@ -161,7 +164,8 @@ fn untrusted_certificates_are_refused_on_both_sides() {
 
 #[test]
 fn a_peer_address_must_match_its_certificate() {
-    let (folder, authority) = (Folder::new(), Authority::new());
+    let folder = Folder::new();
+    let authority = Authority::new();
     let load = |name: &str, names: &[SanType]| {
         Tls::load(&authority.files(&folder, name, names, &authority)).expect("files that fit")
     };
@@ -182,7 +186,8 @@ fn a_peer_address_must_match_its_certificate() {
 
 #[test]
 fn a_certificate_is_replaced_while_the_member_runs() {
-    let (folder, authority) = (Folder::new(), Authority::new());
+    let folder = Folder::new();
+    let authority = Authority::new();
     let elsewhere = authority.files(&folder, "server", &[dns("elsewhere.invalid")], &authority);
     let server = Tls::load(&elsewhere).expect("a server");
     let client = authority.files(&folder, "client", &here(), &authority);
@@ -194,7 +199,8 @@ fn a_certificate_is_replaced_while_the_member_runs() {
 
 #[test]
 fn unusable_tls_files_are_reported() {
-    let (folder, authority) = (Folder::new(), Authority::new());
+    let folder = Folder::new();
+    let authority = Authority::new();
     let good = authority.files(&folder, "good", &here(), &authority);
     let other = authority.files(&folder, "other", &here(), &authority);
     let empty = folder.write("empty", "");
@@ -229,7 +235,8 @@ fn unusable_tls_files_are_reported() {
 
 #[test]
 fn invalid_handshakes_are_refused() {
-    let (folder, authority) = (Folder::new(), Authority::new());
+    let folder = Folder::new();
+    let authority = Authority::new();
     let server = Tls::load(&authority.files(&folder, "server", &here(), &authority));
     let server = server.expect("a server");
     let hello = [0x16, 3, 1, 0xff, 0xff, 1, 0xff, 0xff, 0xff];

@@ -180,7 +180,8 @@ pub(crate) async fn send(peer: Arc<Peer>, snapshot: Outgoing) -> SnapshotStatus 
 /// Posts the snapshot, and after each broken connection the rest of it, for as long as that makes progress.
 async fn post_and_resume(peer: &Peer, mut snapshot: Outgoing) -> Result<(), PostError> {
     let transfer = snapshot.transfer();
-    let (mut offset, mut stuck_since) = (None, None);
+    let mut offset = None;
+    let mut stuck_since = None;
     loop {
         let (sender, parts) = mpsc::channel(PARTS_MAX);
         let reading =
@@ -203,7 +204,8 @@ async fn post_and_resume(peer: &Peer, mut snapshot: Outgoing) -> Result<(), Post
         if Some(next) > offset {
             stuck_since = None;
         }
-        (snapshot, offset) = (readable, Some(next));
+        snapshot = readable;
+        offset = Some(next);
         info!(
             "snapshot-index" = index_of(&snapshot.message),
             "remote-peer-id" = hex(peer.id),

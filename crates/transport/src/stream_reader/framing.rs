@@ -154,7 +154,8 @@ mod tests {
             (Framing::UntilClose, "0\r\n\r\n", "0\r\n\r\n", false),
         ];
         for (framing, body, data, is_ended) in cases {
-            let (body, expected) = (body.as_bytes(), Ok((data.into(), is_ended)));
+            let body = body.as_bytes();
+            let expected = Ok((data.into(), is_ended));
             assert_eq!(decode(framing, body.chunks(1)), expected);
             for at in 0..=body.len() {
                 assert_eq!(decode(framing, [&body[..at], &body[at..]]), expected);
@@ -184,7 +185,8 @@ mod tests {
             let fields = fields.map(|(name, value)| (name, value.parse().expect("a value")));
             Framing::new(version, &fields.collect()).ok()
         };
-        let (coding, length) = (|text| (TRANSFER_ENCODING, text), |text| (CONTENT_LENGTH, text));
+        let coding = |text| (TRANSFER_ENCODING, text);
+        let length = |text| (CONTENT_LENGTH, text);
         let cases = [
             (vec![], Some(Framing::UntilClose)),
             (vec![coding("identity, Chunked"), length("3")], Some(CHUNKED)),

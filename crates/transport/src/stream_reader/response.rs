@@ -94,7 +94,8 @@ impl Response {
 
     /// Reads the whole body of a refusal, which is a line of text.
     pub(super) async fn text(&mut self, pace: MinThroughput) -> Result<Vec<u8>, BodyError> {
-        let (mut text, mut meter) = (Vec::new(), Meter::new(pace));
+        let mut text = Vec::new();
+        let mut meter = Meter::new(pace);
         loop {
             let begun = Instant::now();
             let Some(part) = self.next_part().await? else { return Ok(text) };

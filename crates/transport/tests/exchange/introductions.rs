@@ -37,7 +37,8 @@ fn a_stream_follows_each_change_of_the_introduction() {
 
 #[test]
 fn the_pipeline_has_the_introduction_in_each_request() {
-    let (one, two) = (Node::start(1), Node::start(2));
+    let one = Node::start(1);
+    let two = Node::start(2);
     one.add(&two);
     expect_only_admitted_messages(&one, &two);
 }

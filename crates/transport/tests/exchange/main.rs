@@ -136,7 +136,8 @@ fn a_broken_snapshot_leaves_nothing() {
 
 #[test]
 fn a_member_that_is_not_known_yet_is_answered_by_the_pipeline() {
-    let (one, two) = (Node::start(1), Node::start(2));
+    let one = Node::start(1);
+    let two = Node::start(2);
     // Node two knows node one; node one learns of node two from its requests for streams.
     two.add(&one);
     two.transport.send([message(MessageType::Vote, 2, 1)]);
@@ -355,7 +356,8 @@ fn many_messages_at_once_arrive_or_are_said_to_be_lost() {
 
 #[test]
 fn members_of_another_cluster_do_not_talk() {
-    let (one, two) = (Node::start_in(1, 0xa), Node::start_in(2, 0xb));
+    let one = Node::start_in(1, 0xa);
+    let two = Node::start_in(2, 0xb);
     one.add(&two);
     two.add(&one);
     one.transport.send([message(MessageType::Vote, 1, 2)]);

@@ -131,8 +131,9 @@ impl Node {
         pace: MinThroughput,
     ) -> Self {
         Self::start_changed(id, |config| {
-            (config.cluster_id, config.read_timeout, config.pace) =
-                (cluster_id, read_timeout, pace);
+            config.cluster_id = cluster_id;
+            config.read_timeout = read_timeout;
+            config.pace = pace;
         })
     }
 
@@ -176,7 +177,8 @@ impl Node {
         let transport = Arc::new(transport.expect("a transport"));
         let is_stopped = Arc::new(AtomicBool::new(false));
         let acceptor = {
-            let (transport, is_stopped) = (Arc::clone(&transport), Arc::clone(&is_stopped));
+            let transport = Arc::clone(&transport);
+            let is_stopped = Arc::clone(&is_stopped);
             thread::spawn(move || {
                 for stream in listener.incoming() {
                     if is_stopped.load(Ordering::Relaxed) {
@@ -299,7 +301,8 @@ impl Drop for Node {
 }
 
 pub(crate) fn pair() -> (Node, Node) {
-    let (one, two) = (Node::start(1), Node::start(2));
+    let one = Node::start(1);
+    let two = Node::start(2);
     join(&one, &two);
     (one, two)
 }
@@ -337,7 +340,8 @@ pub(crate) fn snapshot(from: u64, to: u64, index: u64) -> Message {
 
 /// A snapshot to be sent, with this database.
 pub(crate) fn outgoing(message: &Message, db: &[u8]) -> OutSnapshot {
-    let (db, db_bytes) = (Box::new(Cursor::new(db.to_vec())), db.len() as u64);
+    let db_bytes = db.len() as u64;
+    let db = Box::new(Cursor::new(db.to_vec()));
     OutSnapshot { message: message.clone(), db, db_bytes }
 }
 

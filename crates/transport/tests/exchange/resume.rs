@@ -47,7 +47,8 @@ fn assert_saved(node: &Node, db: &[u8]) {
 
 /// Starts a relay to `node` that cuts every connection after `bytes`, and returns its URL.
 fn cutting_relay(node: &Node, bytes: u64) -> String {
-    let ((listener, url), address) = (listen(), node.address.clone());
+    let (listener, url) = listen();
+    let address = node.address.clone();
     thread::spawn(move || {
         for near in listener.incoming().flatten() {
             let Ok(far) = TcpStream::connect(&address) else { return };
@@ -67,7 +68,8 @@ fn cutting_relay(node: &Node, bytes: u64) -> String {
 /// Starts a peer that, like etcd, knows no page for resuming, and whose connections break. Returns its URL and the lines
 /// of its requests.
 fn peer_without_resuming() -> (String, Receiver<String>) {
-    let ((listener, url), (lines, requests)) = (listen(), channel());
+    let (listener, url) = listen();
+    let (lines, requests) = channel();
     thread::spawn(move || {
         for mut connection in listener.incoming().flatten() {
             let mut head = [0; 2048];
@@ -108,7 +110,9 @@ impl<'a> Post<'a> {
             Some(offset) => format!("/resume HTTP/1.1\r\nX-Snapshot-Offset: {offset}"),
             None => " HTTP/1.1".to_owned(),
         };
-        let (id, size, len) = (self.id, self.size, body.len() + usize::from(self.breaks));
+        let id = self.id;
+        let size = self.size;
+        let len = body.len() + usize::from(self.breaks);
         let head = format!(
             "POST /raft/snapshot{line}\r\nHost: x\r\nConnection: close\r\nContent-Length: {len}\r\n\
              X-Snapshot-Id: {id}\r\nX-Snapshot-Size: {size}\r\n{HONEST}\r\n"
@@ -126,7 +130,8 @@ impl<'a> Post<'a> {
 
 #[test]
 fn a_snapshot_arrives_although_no_connection_lasts_for_a_third_of_it() {
-    let (two, db) = (receiver(), database(3_500_000));
+    let two = receiver();
+    let db = database(3_500_000);
     let one = sender(cutting_relay(&two, 1_000_003), &db);
     assert_eq!(one.wait_snapshot(), SnapshotStatus::Finish);
     assert_saved(&two, &db);
@@ -143,7 +148,8 @@ fn a_peer_that_cannot_resume_never_gets_the_rest_of_a_database() {
 
 #[test]
 fn only_the_same_transfer_continues_a_file() {
-    let (two, db) = (receiver(), database(3000));
+    let two = receiver();
+    let db = database(3000);
     Post { bytes: &db[..1000], breaks: true, ..Post::whole(&db) }.send(&two);
     let rest = Post { bytes: &db[1000..], offset: Some(1000), ..Post::whole(&db) };
     let other = Post { bytes: &[0; 2000], ..rest };
@@ -161,7 +167,8 @@ fn only_the_same_transfer_continues_a_file() {
 
 #[test]
 fn a_new_snapshot_removes_the_partial_file_and_must_have_its_announced_size() {
-    let (two, db) = (receiver(), database(3000));
+    let two = receiver();
+    let db = database(3000);
     Post { bytes: &db[..1000], breaks: true, ..Post::whole(&db) }.send(&two);
     two.wait_files(&["tmp0"]);
     for size in [2999, 3001] {
@@ -173,7 +180,8 @@ fn a_new_snapshot_removes_the_partial_file_and_must_have_its_announced_size() {
 
 #[test]
 fn a_receiver_with_a_full_disk_explains_keeps_its_data_and_takes_the_snapshot_later() {
-    let (two, db) = (receiver(), database(3000));
+    let two = receiver();
+    let db = database(3000);
     let own = two.disk.open(Path::new("/member/snap/db"), Open::Create(0o600)).expect("a file");
     own.write_all_at(b"own data", 0).expect("room");
     two.disk.set_capacity(Some(2000));

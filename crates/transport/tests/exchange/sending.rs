@@ -119,7 +119,8 @@ impl Pipe {
 
     /// The messages in all complete chunks.
     fn messages(&self) -> Vec<Message> {
-        let (body, mut decoder) = (self.body(), MessageDecoder::stream());
+        let body = self.body();
+        let mut decoder = MessageDecoder::stream();
         let mut rest = body.as_slice();
         while let Some(end) = rest.windows(2).position(|pair| pair == b"\r\n") {
             let size = str::from_utf8(&rest[..end]).expect("text");
@@ -170,7 +171,8 @@ fn numbered(count: usize, len: usize) -> Vec<Message> {
 fn the_calling_thread_writes_all_its_messages_at_once() {
     let (node, _silent) = sender(|_| {});
     for count in [10, 100] {
-        let (pipe, sent) = (Pipe::open(&node), numbered(count, 10));
+        let pipe = Pipe::open(&node);
+        let sent = numbered(count, 10);
         node.transport.send(sent.clone());
         assert_eq!(pipe.own_writes().len(), 1);
         assert_eq!(pipe.messages(), sent);
@@ -181,7 +183,8 @@ fn the_calling_thread_writes_all_its_messages_at_once() {
 fn the_calling_thread_leaves_large_amounts_to_the_transport() {
     let (node, _silent) = sender(|_| {});
     for (count, len) in [(200, 1000), (2000, 1000), (1, 200_000), (1, 2_000_000)] {
-        let (pipe, sent) = (Pipe::open(&node), numbered(count, len));
+        let pipe = Pipe::open(&node);
+        let sent = numbered(count, len);
         node.transport.send(sent.clone());
         assert!(pipe.wait_messages(count) == sent);
         assert!(pipe.own_writes().iter().sum::<usize>() < 70_000);
@@ -205,7 +208,8 @@ fn a_write_that_ends_at_any_byte_is_continued() {
 #[test]
 fn messages_of_several_threads_keep_their_order() {
     let (node, _silent) = sender(|_| {});
-    let (pipe, transport) = (Pipe::open(&node), &node.transport);
+    let pipe = Pipe::open(&node);
+    let transport = &node.transport;
     thread::scope(|scope| {
         for term in 0..4 {
             let sent = numbered(500, 10).into_iter().map(move |vote| Message { term, ..vote });
@@ -222,7 +226,8 @@ fn messages_of_several_threads_keep_their_order() {
 #[test]
 fn a_stalled_reader_gets_a_full_queue_and_no_more() {
     let (node, _silent) = sender(|_| {});
-    let (pipe, sent) = (Pipe::open(&node), numbered(STREAM_MESSAGES_MAX + 2, 0));
+    let pipe = Pipe::open(&node);
+    let sent = numbered(STREAM_MESSAGES_MAX + 2, 0);
     pipe.allow(0);
     // The first message leaves the queue, and waits for the connection.
     sent.iter().for_each(|message| node.transport.send([message.clone()]));
@@ -265,7 +270,8 @@ fn a_stream_is_lost_when_it_stalls_fails_or_is_closed() {
 #[test]
 fn a_new_request_ends_the_old_stream_without_its_queue() {
     let (node, _silent) = sender(|_| {});
-    let (old, sent) = (Pipe::open(&node), numbered(3, 0));
+    let old = Pipe::open(&node);
+    let sent = numbered(3, 0);
     old.allow(0);
     sent[..2].iter().for_each(|message| node.transport.send([message.clone()]));
     let new = Pipe::open(&node);
@@ -288,7 +294,8 @@ fn a_proxy_that_speaks_http_1_0_gets_no_chunks() {
     }
     let (pipe, head) = Pipe::open_with(&node, "HTTP/1.0");
     assert!(head.starts_with("HTTP/1.0 200 OK\r\n") && !head.contains("chunked"), "{head}");
-    let (sent, mut expected) = (numbered(1, 0), Vec::new());
+    let sent = numbered(1, 0);
+    let mut expected = Vec::new();
     transport::codec::MessageEncoder::encode(&sent[0], &mut expected);
     node.transport.send(sent);
     node.transport.remove_peer(2);
@@ -304,7 +311,8 @@ fn an_idle_stream_carries_link_heartbeats() {
 
 #[test]
 fn more_than_a_socket_takes_arrives_over_tls() {
-    let (folder, authority) = (Scratch::new("streams"), Authority::new("peers"));
+    let folder = Scratch::new("streams");
+    let authority = Authority::new("peers");
     let (cert, key) = authority.sign(&params("member", HERE));
     let [cert, key, trusted_ca] =
         [("cert", cert), ("key", key), ("ca", authority.pem)].map(|(name, text)| {
@@ -316,7 +324,8 @@ fn more_than_a_socket_takes_arrives_over_tls() {
     let [one, two] = [1, 2].map(|id| {
         Node::start_changed(id, |config| {
             config.tls = Some(tls.clone());
-            (config.read_timeout, config.write_timeout) = (LIMIT, LIMIT);
+            config.read_timeout = LIMIT;
+            config.write_timeout = LIMIT;
         })
     });
     join(&one, &two);

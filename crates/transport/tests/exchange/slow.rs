@@ -39,7 +39,8 @@ fn trickle(address: &str, path: &str, begin: &[u8]) -> thread::JoinHandle<String
 fn a_trickling_request_times_out() {
     let pace = MinThroughput { bytes: 16, window: Duration::from_millis(500) };
     // The read timeout is too long to end the requests.
-    let (one, two) = (Node::start(1), Node::start_with(2, CLUSTER, 2 * LIMIT, pace));
+    let one = Node::start(1);
+    let two = Node::start_with(2, CLUSTER, 2 * LIMIT, pace);
     join(&one, &two);
     let mut database_head = Vec::new();
     MessageEncoder::encode(&snapshot(1, 2, 7), &mut database_head);
@@ -60,7 +61,8 @@ fn a_trickling_request_times_out() {
         thread::sleep(Duration::from_millis(2));
     }
     // Meanwhile, a fast snapshot is received.
-    let (fast, db) = (snapshot(1, 2, 0x1234), database(300_000));
+    let fast = snapshot(1, 2, 0x1234);
+    let db = database(300_000);
     one.transport.send_snapshot(outgoing(&fast, &db));
     assert_eq!(two.wait_message(), fast);
     let answers = slow.map(|slow| slow.join().expect("an answer"));

@@ -17,7 +17,8 @@ pub(crate) async fn busy(store: &Store, overview: &Overview) -> Value {
     let members = overview.members.iter().map(|member| async move {
         let result = ask(store, member).await;
         let supported = !matches!(result, Ok(None));
-        let (busy, error) = (result.as_ref().ok(), result.as_ref().err());
+        let busy = result.as_ref().ok();
+        let error = result.as_ref().err();
         json!({ "id": member.id, "name": member.name, "busy": busy, "supported": supported, "error": error })
     });
     json!({ "members": join_all(members).await })

@@ -49,14 +49,16 @@ impl Growth {
     /// Fits a line to the bytes in use. The file grows only once they have filled its free pages, and a
     /// defragmentation, which shrinks the file, does not disturb them.
     pub(super) fn forecast(&self, quota: Option<i64>) -> Option<Forecast> {
-        let (first, last) = (self.0.front()?, self.0.back()?);
+        let first = self.0.front()?;
+        let last = self.0.back()?;
         let observed_seconds = last.time - first.time;
         if observed_seconds < OBSERVED_SECONDS_MIN {
             return None;
         }
         let seconds = |sample: &Sample| (sample.time - first.time) as f64;
         let mean = self.0.iter().map(seconds).sum::<f64>() / self.0.len() as f64;
-        let (mut covariance, mut variance) = (0.0, 0.0);
+        let mut covariance = 0.0;
+        let mut variance = 0.0;
         for sample in &self.0 {
             covariance += (seconds(sample) - mean) * (sample.in_use as f64 - first.in_use as f64);
             variance += (seconds(sample) - mean).powi(2);

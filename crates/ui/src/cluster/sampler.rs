@@ -96,9 +96,12 @@ impl Sampler {
         };
         let alarms: BTreeSet<Alarm> = statuses().flat_map(|it| &it.alarms).cloned().collect();
         let database = statuses().max_by_key(|status| status.db_size).map(|largest| {
-            let (size, in_use, quota) = (largest.db_size, largest.db_size_in_use, largest.quota);
+            let size = largest.db_size;
+            let in_use = largest.db_size_in_use;
+            let quota = largest.quota;
             self.growth.add(Sample { time: Timestamp::now().as_second(), size, in_use });
-            let (samples, forecast) = (self.growth.samples(), self.growth.forecast(quota));
+            let samples = self.growth.samples();
+            let forecast = self.growth.forecast(quota);
             Database { size, in_use, quota, samples, forecast }
         });
         let cluster_id = statuses().next().map(|status| status.cluster);

@@ -115,7 +115,8 @@ impl Job {
             return Err(Stop::Undecided);
         }
         let mut progress = Progress::begin(sink, "check", plan.counts.total());
-        let (mut walk, mut counts) = (Walk::new(store, plan, 0), Counts::default());
+        let mut walk = Walk::new(store, plan, 0);
+        let mut counts = Counts::default();
         while let Some(batch) = self.next(&mut walk, sink).await? {
             batch.items.iter().for_each(|item| counts.add(item.action, 1));
             progress.update(counts.total());
@@ -129,7 +130,8 @@ impl Job {
     }
 
     async fn write(&self, store: &Store, sink: &Sink, reached: &mut Reached) -> Result<(), Stop> {
-        let (plan, total) = (&self.plan, self.plan.counts.total());
+        let plan = &self.plan;
+        let total = self.plan.counts.total();
         let mut progress = Progress::begin(sink, "write", total);
         let mut walk = Walk::new(store, plan, 0);
         while let Some(batch) = self.next(&mut walk, sink).await? {
@@ -191,7 +193,8 @@ impl Job {
             Some(Stop::Failed(error)) => error.message.clone(),
         };
         if stop.is_some() {
-            let (done, total) = (reached.done, keys(self.plan.counts.total()));
+            let done = reached.done;
+            let total = keys(self.plan.counts.total());
             let _ = match &reached.last_key {
                 Some(last) => {
                     write!(text, " Finished {done} of {total}, up to \"{}\".", display(last))

@@ -34,7 +34,8 @@ pub(crate) struct Export {
 impl Export {
     /// Counts the keys, which also finds the errors that should come before the file's first byte.
     pub(crate) async fn begin(store: &Store, request: ExportRequest) -> Result<Self> {
-        let (prefix, revision) = (request.prefix.0, request.revision.filter(|it| *it > 0));
+        let prefix = request.prefix.0;
+        let revision = request.revision.filter(|it| *it > 0);
         let response = store.count(&Span::of_prefix(&prefix), revision.unwrap_or(0)).await?;
         let header = response.header.unwrap_or_default();
         let revision = revision.unwrap_or(header.revision);
@@ -51,7 +52,8 @@ impl Export {
         let mut separator = "\n";
         while let Some(keys) = scan.next().await? {
             for kv in keys {
-                let (key, value) = (field("key", &kv.key), field("value", &kv.value));
+                let key = field("key", &kv.key);
+                let value = field("value", &kv.value);
                 let _ =
                     write!(out, r#"{separator}{{{key},{value},"mod_revision":{}"#, kv.mod_revision);
                 if kv.lease != 0 {

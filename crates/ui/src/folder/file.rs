@@ -95,13 +95,15 @@ impl File {
             return Err(refuse(&format!("its format is \"{format}\" instead of \"{FORMAT}\"")));
         }
         let prefix = either("prefix", raw.prefix, raw.prefix_base64).map_err(|it| refuse(&it))?;
-        let (prefix, mut entries) = (prefix.unwrap_or_default(), raw.keys);
+        let prefix = prefix.unwrap_or_default();
+        let mut entries = raw.keys;
         entries.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         if let Some(pair) = entries.windows(2).find(|pair| pair[0].key == pair[1].key) {
             return Err(refuse(&format!("it has the key \"{}\" twice", display(&pair[0].key))));
         }
         if let Some(entry) = entries.iter().find(|entry| !entry.key.starts_with(&prefix)) {
-            let (key, prefix) = (display(&entry.key), display(&prefix));
+            let key = display(&entry.key);
+            let prefix = display(&prefix);
             return Err(refuse(&format!("its key \"{key}\" is outside its prefix \"{prefix}\"")));
         }
         Ok(Self { cluster_id: raw.cluster_id, prefix, entries })

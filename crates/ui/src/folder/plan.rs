@@ -127,7 +127,8 @@ impl Plan {
 
     /// Names the operation for the user's terminal.
     pub(super) fn describe(&self) -> String {
-        let (operation, source) = (self.operation, display(&self.source));
+        let operation = self.operation;
+        let source = display(&self.source);
         match &self.target {
             Some(target) => format!("{operation:?} \"{source}\" to \"{}\"", display(target)),
             None => format!("{operation:?} \"{source}\""),

@@ -24,7 +24,8 @@ struct Named {
 
 impl From<&Item> for Named {
     fn from(item: &Item) -> Self {
-        let (key, target) = (Key(item.source.key.clone()), item.target.clone().map(Key));
+        let key = Key(item.source.key.clone());
+        let target = item.target.clone().map(Key);
         Self { key, target, action: item.action }
     }
 }
@@ -43,7 +44,9 @@ pub(crate) async fn preview(
     sink: &Sink,
 ) -> Result<()> {
     let Survey { keys, action } = survey(store, &mut plan).await?;
-    let (mut counts, mut sample, mut conflicts) = (Counts::default(), Vec::new(), Vec::new());
+    let mut counts = Counts::default();
+    let mut sample = Vec::new();
+    let mut conflicts = Vec::new();
     let mut progress = Progress::begin(sink, "preview", keys);
     let mut walk = Walk::new(store, &plan, plan.revision);
     while action.is_none() || sample.len() < NAMED_MAX {

@@ -23,7 +23,8 @@ pub(super) async fn commit(
     batch: &Batch,
     on_conflict: OnConflict,
 ) -> client::Result<Commit> {
-    let (mut txn, mut writes) = (client.txn(), false);
+    let mut txn = client.txn();
+    let mut writes = false;
     if let Some(span) = &batch.span {
         // This fails for a key that was changed or created after the preview, but not for a deleted one.
         let is_old = Compare::mod_revision(span.start.clone(), Comparison::Less, plan.revision + 1);

@@ -77,7 +77,8 @@ impl<'a> Walk<'a> {
         }
         let action =
             if self.plan.operation == Operation::Export { Action::Export } else { Action::Delete };
-        let (mut items, mut bytes) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut bytes = 0;
         while let Some(source) = self.ahead.pop_front() {
             let target = self.plan.target_of(&source.key);
             // A key appears in a comparison, in an operation, and in the read after a failed comparison.
@@ -125,7 +126,8 @@ impl<'a> Walk<'a> {
     fn take_span(&mut self) -> Span {
         let mut span = self.rest.clone();
         if let Some(next) = self.ahead.front().map(|kv| &kv.key).or(self.scan.position()) {
-            (span.end, self.rest.start) = (Some(next.clone()), next.clone());
+            span.end = Some(next.clone());
+            self.rest.start = next.clone();
         }
         span
     }

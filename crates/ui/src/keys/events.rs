@@ -55,7 +55,8 @@ impl Pending {
         }
         // The copy frees the response, whose buffer the key shares with the values.
         let key = Bytes::copy_from_slice(&kv.key);
-        let (mod_revision, version) = (kv.mod_revision, kv.version);
+        let mod_revision = kv.mod_revision;
+        let version = kv.version;
         self.changes.insert(key.clone(), Change { key: Key(key), deleted, mod_revision, version });
     }
 
@@ -85,7 +86,8 @@ pub(crate) async fn events(
     let mut responses = stream::select_all(watchers.into_iter().map(|watcher| {
         stream::unfold(watcher, |mut it| async { Some((it.next().await?, it)) }).boxed()
     }));
-    let (mut flush, mut status) = (interval(CHANGES_INTERVAL), interval(STATUS_INTERVAL));
+    let mut flush = interval(CHANGES_INTERVAL);
+    let mut status = interval(STATUS_INTERVAL);
     flush.set_missed_tick_behavior(MissedTickBehavior::Delay);
     status.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let status_line = || match overviews.borrow().as_deref() {

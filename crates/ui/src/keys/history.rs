@@ -43,12 +43,14 @@ struct Page {
 }
 
 pub(crate) async fn history(store: &Store, request: HistoryRequest) -> Result<Value> {
-    let (key, limit) = (&request.key.0[..], request.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX));
+    let key = &request.key.0[..];
+    let limit = request.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
     let mut revision = match request.revision {
         Some(revision) if revision > 0 => revision,
         _ => store.header(key).await?.revision,
     };
-    let (mut page, begun) = (Page::default(), Instant::now());
+    let mut page = Page::default();
+    let begun = Instant::now();
     page.end = loop {
         let found = match store.client.get(key).revision(revision).await {
             Err(error) if error.is(EtcdError::Compacted) => break Some(End::Compacted),
@@ -61,7 +63,8 @@ pub(crate) async fn history(store: &Store, request: HistoryRequest) -> Result<Va
             let Some(deleted) = find_deletion(store, key, revision).await? else {
                 break Some(End::Unknown);
             };
-            (page.deleted, revision) = (Some(deleted), deleted - 1);
+            page.deleted = Some(deleted);
+            revision = deleted - 1;
             continue;
         };
         page.versions.push(Version::from(&kv));
@@ -83,7 +86,8 @@ pub(crate) async fn history(store: &Store, request: HistoryRequest) -> Result<Va
 /// Only a watch from the oldest revision would find it for certain, and that makes the member read its whole history.
 async fn find_deletion(store: &Store, key: &[u8], mut absent: i64) -> Result<Option<i64>> {
     // No revision up to `oldest` can be read or has keys.
-    let (newest, mut oldest) = (absent, 1);
+    let newest = absent;
+    let mut oldest = 1;
     let mut present = loop {
         let step = ((newest - absent - RECENT_REVISIONS) / 2).min((absent - oldest) / 2).max(1);
         let revision = absent - step;

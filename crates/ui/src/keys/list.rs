@@ -82,8 +82,10 @@ async fn read_page(
     request: &ListRequest,
     depth: Depth,
 ) -> Result<Page> {
-    let (prefix, limit) = (&request.prefix.0, request.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX));
-    let (name, value) = (Pattern::new(&request.parts)?, Pattern::new(&request.value_parts)?);
+    let prefix = &request.prefix.0;
+    let limit = request.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
+    let name = Pattern::new(&request.parts)?;
+    let value = Pattern::new(&request.value_parts)?;
     let Some(first) = spans.first() else { return Ok(Page::default()) };
     // The revision is read first, so that a watch from it misses no change to the page.
     let mut page = Page { revision: store.header(&first.start).await?.revision, ..Page::default() };
@@ -94,7 +96,8 @@ async fn read_page(
     let budget = if name.is_empty() && value.is_empty() { BUDGET } else { BUDGET_PARTS };
     let mut begun = None;
     // The folder of the last entry, and how many of its keys were read.
-    let (mut folder, mut folder_keys) = (None::<Bytes>, 0);
+    let mut folder = None::<Bytes>;
+    let mut folder_keys = 0;
     while let Some(keys) = scan.next().await? {
         for kv in keys {
             page.keys_read += 1;
@@ -111,7 +114,8 @@ async fn read_page(
             if page.entries.len() == limit {
                 return Ok(Page { cursor: Some(Base64(entry.key.0)), ..page });
             }
-            (folder, folder_keys) = (entry.folder.then(|| entry.key.0.clone()), 1);
+            folder = entry.folder.then(|| entry.key.0.clone());
+            folder_keys = 1;
             page.entries.push(entry);
         }
         let is_late = begun.get_or_insert_with(Instant::now).elapsed() > budget;

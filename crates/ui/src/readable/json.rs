@@ -14,15 +14,19 @@ pub(super) fn indent(text: &str) -> Option<String> {
         return None;
     }
     serde_json::from_str::<IgnoredAny>(text).ok()?;
-    let (mut out, mut depth) = (String::new(), 0_usize);
-    let (mut in_string, mut is_escaped, mut is_opened) = (false, false, false);
+    let mut out = String::new();
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut is_escaped = false;
+    let mut is_opened = false;
     for c in text.chars() {
         if out.len() > CONTENT_BYTES_MAX {
             break;
         }
         if in_string {
             out.push(c);
-            (in_string, is_escaped) = (is_escaped || c != '"', !is_escaped && c == '\\');
+            in_string = is_escaped || c != '"';
+            is_escaped = !is_escaped && c == '\\';
             continue;
         }
         if c.is_ascii_whitespace() {

@@ -22,7 +22,8 @@ pub(super) fn render(value: &[u8]) -> Option<(TypeMeta, String)> {
     let types = Message::parse(envelope.bytes(1).filter(|it| it.len() <= TYPE_BYTES_MAX)?)?;
     let text = |number| as_text(types.bytes(number).unwrap_or_default()).map(str::to_owned);
     let meta = TypeMeta { api_version: text(1)?, kind: text(2)? };
-    let (api_version, kind) = (scalar(meta.api_version.as_bytes()), scalar(meta.kind.as_bytes()));
+    let api_version = scalar(meta.api_version.as_bytes());
+    let kind = scalar(meta.kind.as_bytes());
     let mut yaml = Yaml(format!("apiVersion: {api_version}\nkind: {kind}"));
     let object = envelope.bytes(2).unwrap_or_default();
     match Message::parse(object) {
@@ -324,7 +325,8 @@ status:
 
     #[test]
     fn damaged_objects_do_not_panic() {
-        let (whole, mut random) = (config_map(), fastrand::Rng::with_seed(1));
+        let whole = config_map();
+        let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..20_000 {
             let mut value = whole.clone();
             for _ in 0..3 {

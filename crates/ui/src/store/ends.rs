@@ -60,7 +60,8 @@ mod tests {
         let mut ends = Ends::default();
         ends.skipped_to("d080".into());
         ends.skipped_to("d090".into());
-        let (mut span, mut tried) = (Span::of_range("d090".into(), "\0".into()), Vec::new());
+        let mut span = Span::of_range("d090".into(), "\0".into());
+        let mut tried = Vec::new();
         while let Some(end) = ends.narrow(&span).end {
             ends.read_from(std::mem::replace(&mut span.start, end.clone()), Some(end.clone()));
             tried.push(end);

@@ -70,7 +70,8 @@ impl<'a> Scan<'a> {
         self.pause();
         self.advance(&key);
         self.ends.skipped_to(key);
-        (self.limit, self.near_ranges_left) = (LIMIT_SKIP, NEAR_RANGES);
+        self.limit = LIMIT_SKIP;
+        self.near_ranges_left = NEAR_RANGES;
     }
 
     /// Cancels the stream, so that the member holds nothing while the caller does slow work.

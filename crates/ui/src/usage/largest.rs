@@ -162,7 +162,8 @@ mod tests {
     fn measure(keys: &BTreeMap<String, usize>, request: &Request) -> (Sums, [Vec<Row>; 3]) {
         let mut largest = Largest::new(request);
         for (key, size) in keys {
-            let (key, value) = (key.clone().into(), vec![0; *size].into());
+            let key = key.clone().into();
+            let value = vec![0; *size].into();
             largest.add(&KeyValue { key, value, version: 2, ..KeyValue::default() });
             assert!(largest.rankings.iter().all(|ranking| ranking.rows.len() <= request.rows));
         }
@@ -204,7 +205,8 @@ mod tests {
                     measure(&keys, &Request { prefix: "".into(), depth: 4, rows });
                 rows
             };
-            let (all, short) = (ranking(1000), ranking(7));
+            let all = ranking(1000);
+            let short = ranking(7);
             for row in &all {
                 let name = row.text();
                 let has =

@@ -89,7 +89,8 @@ fn a_permission_of_each_scope_is_listed_and_revoked() {
             change(&page, grant("read", &keys)).await;
             let permissions = listed().await;
             assert_eq!(each(&permissions, "scope"), json!([scope]));
-            let (key, end) = (&permissions[0]["key"], &permissions[0]["range_end"]);
+            let key = &permissions[0]["key"];
+            let end = &permissions[0]["range_end"];
             let revoke = json!({ "action": "revoke_permission", "role": "app", "key": key, "range_end": end });
             change(&page, revoke).await;
             assert_eq!(listed().await, json!([]));

@@ -305,7 +305,8 @@ fn a_missing_segment() {
 
 #[test]
 fn segments_of_two_members() {
-    let (one, other) = (disk(), disk());
+    let one = disk();
+    let other = disk();
     let write = |disk: &MemDisk, metadata: &wal::Metadata| {
         let mut wal = Wal::create(disk.clone(), dir(), metadata, options(4096)).expect("created");
         fill(&mut wal, 1, 1..=10, 700);

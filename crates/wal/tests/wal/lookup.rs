@@ -27,7 +27,8 @@ fn every_entry_is_found_and_none_that_was_replaced() {
     }
     assert!(segments(&disk).len() > 20);
     for (bytes_max, uses_bookmarks) in [(0, true), (0, false), (500, true), (usize::MAX, true)] {
-        let (mut found, mut bookmark) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut bookmark = None;
         while let Some(next) = log.get(found.len()) {
             let last =
                 log.iter().rfind(|entry| entry.term == next.term).expect("at least this one");

@@ -31,7 +31,8 @@ impl Network {
 
     /// As in Go, an IPv4 address in the form of IPv6 counts as IPv4 on both sides.
     fn contains(self, other: IpAddr) -> bool {
-        let (own, other) = (self.address.to_canonical(), other.to_canonical());
+        let own = self.address.to_canonical();
+        let other = other.to_canonical();
         let differing = (number(own) ^ number(other)).checked_shr(self.free_bits.0);
         own.is_ipv4() == other.is_ipv4() && differing.unwrap_or(0) == 0
     }

@@ -32,7 +32,8 @@ impl fmt::Display for Mailbox {
 
 /// Splits what follows an opening quote into the local part and the domain.
 fn quoted_local(text: &str) -> Option<(String, &str)> {
-    let (mut local, mut rest) = (String::new(), text.chars());
+    let mut local = String::new();
+    let mut rest = text.chars();
     loop {
         match rest.next()? {
             '"' => return Some((local, rest.as_str().strip_prefix('@')?)),
@@ -45,7 +46,8 @@ fn quoted_local(text: &str) -> Option<(String, &str)> {
 
 /// Splits an address without quotes into the local part and the domain.
 fn plain_local(text: &str) -> Option<(String, &str)> {
-    let (mut local, mut rest) = (String::new(), text.chars());
+    let mut local = String::new();
+    let mut rest = text.chars();
     loop {
         match rest.next()? {
             '@' => break,

@@ -170,7 +170,8 @@ impl Headers {
             }
             2 if pseudo > 0 && rng.bool() => drop(list.remove(rng.usize(..pseudo))),
             3 if list.len() > 1 && rng.bool() => {
-                let (a, b) = (rng.usize(..list.len()), rng.usize(..list.len()));
+                let a = rng.usize(..list.len());
+                let b = rng.usize(..list.len());
                 list.swap(a, b);
             }
             4 if pseudo > 0 && rng.bool() => list.insert(0, list[rng.usize(..pseudo)]),

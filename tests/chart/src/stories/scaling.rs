@@ -66,7 +66,8 @@ impl Story<'_> {
     }
 
     fn refuse_to_shrink(&self) -> Result {
-        let (it, before) = (self.it, self.access.voters()?);
+        let it = self.it;
+        let before = self.access.voters()?;
         for (step, down, message) in [
             ("a member that would stay is down", &[1][..], "would stay, but is not healthy"),
             ("no quorum", &[2, 3], "no member with a quorum answers"),

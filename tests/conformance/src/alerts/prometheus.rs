@@ -46,7 +46,8 @@ impl Prometheus {
         }]});
         fs::create_dir_all(folder).map_err(|e| e.to_string())?;
         fs::write(folder.join("prometheus.yml"), config.to_string()).map_err(|e| e.to_string())?;
-        let (port, log) = (free_port(), folder.join("prometheus.log"));
+        let port = free_port();
+        let log = folder.join("prometheus.log");
         let mut command = Command::new(&programs.prometheus);
         command.current_dir(folder).arg(format!("--web.listen-address=127.0.0.1:{port}"));
         command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=series"]);

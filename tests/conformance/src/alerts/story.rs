@@ -120,7 +120,8 @@ impl Story {
 
         // The next commits can grow the file, and must not exceed a quota.
         self.cluster.restart(0, &[])?;
-        let (key, range_end) = (key(KEPT_MEGABYTES).into(), key(ALL_MEGABYTES).into());
+        let range_end = key(ALL_MEGABYTES).into();
+        let key = key(KEPT_MEGABYTES).into();
         let delete = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
         self.insist::<()>(0, "KV/DeleteRange", &delete)?;
         // Only later commits release the pages that a compaction has freed.
@@ -191,7 +192,8 @@ impl Story {
             samples.retain(|labels, _| labels["__name__"] != "up");
             samples
         });
-        let (name, alerts) = ("only its peers miss a member", alerts.clone());
+        let name = "only its peers miss a member";
+        let alerts = alerts.clone();
         self.situations.push(Situation { name, before, after, alerts });
     }
 
@@ -282,7 +284,8 @@ impl Story {
     /// Makes writes that wait for a leader, until the member gives up, or their client after `timeout`.
     fn failing_writes(&self, timeout: Option<Duration>) -> Result {
         let count = |name| WAIT.until("metrics", || self.metric(0, name, "grpc_method=\"Put\""));
-        let (received, ended) = ("grpc_server_msg_received_total", "grpc_server_handled_total");
+        let received = "grpc_server_msg_received_total";
+        let ended = "grpc_server_handled_total";
         let all = count(received)? + FAILED_WRITES as f64;
         let wait_for_all = |name| WAIT.until(name, || count(name).ok().filter(|now| *now >= all));
         let channel = self.runtime.block_on(Channel::connect(&self.cluster.endpoint(0)));

@@ -141,7 +141,8 @@ impl Trial<'_> {
     }
 
     fn backup(&self, line: &str) -> Command {
-        let (mut tool, mut words) = (Command::new(self.tool), line.split(' '));
+        let mut tool = Command::new(self.tool);
+        let mut words = line.split(' ');
         tool.env_clear().envs(self.s3.variables()).current_dir(&self.dir);
         tool.arg("backup").args(words.next()).arg(format!("s3://{}/etcd", self.bucket)).args(words);
         tool

@@ -132,7 +132,8 @@ impl Harm {
 
 /// Returns the offset of the frame and the length of the record of the last entry that begins at or before `limit`.
 fn entry_before(segment: &[u8], limit: u64) -> io::Result<(u64, u64)> {
-    let (mut frame, mut found) = (0, None);
+    let mut frame = 0;
+    let mut found = None;
     while frame <= limit
         && let Some(field) = segment.get(frame as usize..).and_then(<[u8]>::first_chunk)
     {

@@ -159,7 +159,8 @@ impl Bench<'_> {
 
     fn refused(&self) -> Result<(), String> {
         let output = self.nghttp("/etcdserverpb.KV/Nope", "range", &["-m", "10"])?;
-        let (heads, codes) = (count(&output, ":status: 200"), count(&output, "grpc-status: 12"));
+        let heads = count(&output, ":status: 200");
+        let codes = count(&output, "grpc-status: 12");
         if output.code == 0 && (heads, codes) == (10, 10) { Ok(()) } else { Err(tail(&output)) }
     }
 
@@ -186,7 +187,8 @@ fn count(output: &Output, field: &str) -> usize {
 }
 
 fn all_ok(output: &Output, requests: usize) -> Result<(), String> {
-    let (heads, codes) = (count(output, ":status: 200"), count(output, "grpc-status: 0"));
+    let heads = count(output, ":status: 200");
+    let codes = count(output, "grpc-status: 0");
     if output.code == 0 && (heads, codes) == (requests, requests) {
         return Ok(());
     }

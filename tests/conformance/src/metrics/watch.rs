@@ -38,9 +38,11 @@ pub(super) struct Watch {
 
 impl Watch {
     pub(super) fn start() -> Self {
-        let (seen, is_over) = (Arc::default(), Arc::new(AtomicBool::new(false)));
+        let seen = Arc::default();
+        let is_over = Arc::new(AtomicBool::new(false));
         let thread = {
-            let (seen, is_over) = (Arc::clone(&seen), Arc::clone(&is_over));
+            let seen = Arc::clone(&seen);
+            let is_over = Arc::clone(&is_over);
             thread::spawn(move || {
                 while !is_over.load(Ordering::Relaxed) {
                     look(&seen, TIMEOUT);

@@ -17,7 +17,8 @@ const STEP: usize = 150;
 const SHORT_LOG: &str = "--snapshot-catchup-entries=20";
 
 pub(super) fn there_and_back(trial: &mut Trial<'_>) -> Result<(), String> {
-    let (old, version) = (trial.kind, trial.kind.version());
+    let old = trial.kind;
+    let version = trial.kind.version();
     let hold = format!("--max-cluster-version={version}");
     let ours = [hold.as_str(), SHORT_LOG];
     trial.cluster.flags = vec!["--snapshot-count=100".to_owned()];
@@ -106,7 +107,8 @@ fn exchange_member(trial: &mut Trial<'_>, flags: &[&str]) -> Result<(), String> 
     let url = format!("--peer-urls={}", trial.add_node("n4").peer_url());
     WAIT.until("addition", || trial.succeed(&["member", "add", "n4", "--learner", &url]))?;
     trial.start(3, Kind::Ours, &[flags, &["--initial-cluster-state=existing"]].concat())?;
-    let (new, old) = (trial.id(", n4, ")?, trial.id(", n1, ")?);
+    let new = trial.id(", n4, ")?;
+    let old = trial.id(", n1, ")?;
     WAIT.until("promotion", || trial.succeed(&["member", "promote", &new]))?;
     trial.cluster.stop(0)?;
     trial.cluster.nodes.remove(0);

@@ -120,7 +120,8 @@ fn no_room(trial: &mut Trial<'_>) -> Result<(), String> {
     const TWO: &str = "--max-learners=2";
     let url = format!("--peer-urls=http://127.0.0.1:{}", free_port());
     WAIT.until("addition", || trial.succeed(&["member", "add", "n4", "--learner", &url]))?;
-    let (members, id) = (trial.members()?, trial.id("unstarted")?);
+    let members = trial.members()?;
+    let id = trial.id("unstarted")?;
     let result = expect(&trial.run_shadow(&SHORT)?, 1, &["no room for another learner", &id])
         .and(expect(&trial.run_shadow(&[TWO])?, 1, &["release of a learner is unknown", &id]))
         .and(expect(&trial.run_shadow(&[TWO, ALLOW])?, 1, &["no room for another"]))

@@ -71,7 +71,8 @@ impl Trial<'_> {
         self.cluster.flags.extend(authority.flags());
         self.peer_scheme = "https";
         self.found(&kinds)?;
-        let (etcd, ours) = (0, 2);
+        let etcd = 0;
+        let ours = 2;
         for number in [etcd, ours] {
             let kind = self.kinds[number].name();
             self.lead(number)?;

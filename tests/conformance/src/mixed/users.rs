@@ -19,7 +19,8 @@ impl Trial<'_> {
     pub(super) fn live_with_users(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
         self.cluster.flags.push(CHEAP.to_owned());
         self.found(&kinds)?;
-        let (etcd, ours) = (0, 2);
+        let etcd = 0;
+        let ours = 2;
         self.etcdctl(ours, &["user", "add", ROOT])?;
         self.etcdctl(etcd, &["user", "grant-role", "root", "root"])?;
         let mut users = Vec::new();

@@ -106,7 +106,8 @@ impl Node {
     ) -> Result<Self, String> {
         let folder = place.work.join(name);
         quick(place.command("mkdir").arg(&folder), "mkdir")?;
-        let (rest_port, sql_port) = (free_port(), free_port());
+        let rest_port = free_port();
+        let sql_port = free_port();
         let node = Self { name: name.to_owned(), folder, rest_port, sql_port, patroni: None };
         let access = certificates.map(access).unwrap_or_default();
         let text = node.configuration(members, &place.postgresql, &access);
@@ -118,7 +119,8 @@ impl Node {
     fn configuration(&self, members: &[String], postgresql: &Path, access: &str) -> String {
         let Self { name, folder, rest_port, sql_port, .. } = self;
         let hosts = members.join(",");
-        let (folder, postgresql) = (folder.display(), postgresql.display());
+        let folder = folder.display();
+        let postgresql = postgresql.display();
         // The times are the shortest that Patroni accepts.
         format!(
             "scope: {SCOPE}
@@ -263,9 +265,12 @@ impl Drop for Node {
 
 /// The part of Patroni's configuration about TLS and its login.
 fn access(certificates: &Certificates) -> String {
-    let (ca, cert, key) =
-        (certificates.crt("ca"), certificates.crt("alice"), certificates.key("alice"));
-    let (ca, cert, key) = (ca.display(), cert.display(), key.display());
+    let ca = certificates.crt("ca");
+    let cert = certificates.crt("alice");
+    let key = certificates.key("alice");
+    let ca = ca.display();
+    let cert = cert.display();
+    let key = key.display();
     let [name, password] = PATRONI;
     format!(
         ", protocol: https, cacert: '{ca}', cert: '{cert}', key: '{key}', username: {name}, password: '{password}'"

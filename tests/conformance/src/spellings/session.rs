@@ -85,7 +85,8 @@ pub(super) fn read_groups(dir: &Path) -> Result<Vec<Vec<Bytes>>, String> {
     let entries = log.map_err(|error| error.to_string())?.entries.into_iter();
     let normal = entries.filter(|it| it.entry_type == EntryType::Normal && !it.data.is_empty());
     let separator = separator().encode_to_vec();
-    let (mut groups, mut group) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut group = Vec::new();
     for entry in normal {
         let op = InternalRequestRef::decode(&entry.data).ok().and_then(|request| request.op);
         if op == Some(OpRef::DeleteRange(&separator)) {

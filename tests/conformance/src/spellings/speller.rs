@@ -155,12 +155,14 @@ impl Speller<'_> {
         }
         for (way, wire_type) in UNKNOWN_FIELDS {
             if self.takes(way) {
-                let (number, at) = (self.pick(&UNKNOWN_NUMBERS), self.rng.usize(..=parts.len()));
+                let number = self.pick(&UNKNOWN_NUMBERS);
+                let at = self.rng.usize(..=parts.len());
                 parts.insert(at, self.foreign(number, wire_type));
             }
         }
         if parts.len() > 1 && self.takes(Way::OtherOrder) {
-            let (first, second) = (self.rng.usize(1..parts.len()), self.rng.usize(..parts.len()));
+            let first = self.rng.usize(1..parts.len());
+            let second = self.rng.usize(..parts.len());
             parts.swap(first, if first == second { 0 } else { second });
         }
         self.damage(&mut parts);
@@ -281,15 +283,18 @@ impl Speller<'_> {
             parts.push([varint(number << 3), vec![1]].concat());
         }
         if self.takes(Way::InvalidWireType) {
-            let (number, wire_type) = (self.pick(&[1, 15]), self.pick(&[6, 7]));
+            let number = self.pick(&[1, 15]);
+            let wire_type = self.pick(&[6, 7]);
             parts.push([self.tag(number, wire_type), vec![0]].concat());
         }
         if self.takes(Way::OverlongVarint) {
-            let (number, end) = (self.pick(&[1, 3, 15]), self.pick::<&[u8]>(&[&[2], &[0x80, 0]]));
+            let number = self.pick(&[1, 3, 15]);
+            let end = self.pick::<&[u8]>(&[&[2], &[0x80, 0]]);
             parts.push([&self.tag(number, VARINT), &[0x81; 9][..], end].concat());
         }
         if self.takes(Way::UnbalancedGroup) {
-            let (start, end) = (self.tag(15, GROUP), self.tag(14, GROUP_END));
+            let start = self.tag(15, GROUP);
+            let end = self.tag(14, GROUP_END);
             parts.push(self.pick(&[[&start[..], &[]], [&[], &end], [&start, &end]]).concat());
         }
         if !parts.is_empty() && self.takes(Way::ChangedByte) {

@@ -9,7 +9,8 @@ fn a_lease_ends_while_the_machine_is_suspended() {
     let (end, mut ends) = mpsc::unbounded_channel();
     let deadline = Deadline::first(Some(Duration::from_secs(60)));
     let listener = Listener { responses, end, requires_leader: false, deadline: deadline.clone() };
-    let (mut leases, now) = (Leases::default(), uptime());
+    let mut leases = Leases::default();
+    let now = uptime();
     leases.add(Command { id: 7, listener }, now);
     assert_eq!(leases.due(now, true), [7]);
     leases.remove_ended(now + Duration::from_secs(59));
@@ -36,7 +37,8 @@ fn requests_do_not_pile_up_while_the_stream_opens() {
     let (end, _ends) = mpsc::unbounded_channel();
     let deadline = Deadline::first(Some(Duration::from_secs(60)));
     let listener = Listener { responses, end, requires_leader: false, deadline };
-    let (mut leases, now) = (Leases::default(), uptime());
+    let mut leases = Leases::default();
+    let now = uptime();
     leases.add(Command { id: 7, listener }, now);
     assert_eq!(leases.due(now, false), [7]);
     for seconds in 1..10 {
@@ -47,7 +49,8 @@ fn requests_do_not_pile_up_while_the_stream_opens() {
 
 #[test]
 fn a_denied_renewal_does_not_affect_other_leases() {
-    let (mut leases, now) = (Leases::default(), uptime());
+    let mut leases = Leases::default();
+    let now = uptime();
     let mut ends = [1, 2, 3].map(|id| {
         let (responses, renewals) = mpsc::channel(1);
         let (end, ends) = mpsc::unbounded_channel();

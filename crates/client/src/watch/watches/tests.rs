@@ -215,7 +215,8 @@ fn the_server_says_why_it_ends_a_watcher() {
     ];
     for (number, (cancel_reason, compact_revision)) in reasons.into_iter().enumerate() {
         played.watch("a", 1);
-        let (watch_id, cancel_reason) = (number as i64, cancel_reason.to_owned());
+        let watch_id = number as i64;
+        let cancel_reason = cancel_reason.to_owned();
         if number == 0 {
             played.created(watch_id, 10);
         }

@@ -105,7 +105,8 @@ fn read_goal(session: &Session) -> Result<Goal, Exit> {
             .filter(|version| (OLDEST..=steps::NEWEST).contains(version))
             .map(|minor| Goal::Back(Version::parse(&text).unwrap_or_else(|| oldest_safe(minor))))
             .ok_or_else(|| {
-                let (oldest, newest) = (OLDEST.major_minor(), steps::NEWEST.major_minor());
+                let oldest = OLDEST.major_minor();
+                let newest = steps::NEWEST.major_minor();
                 Exit::arguments(format!(
                     "--back-to must be a release from {oldest} to {newest}, not {text:?}"
                 ))

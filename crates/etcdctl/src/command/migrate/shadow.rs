@@ -137,7 +137,9 @@ async fn try_out(
         let server =
             server.insert(Server::start(options, admission, &folder, &login, id, &members)?);
         say(&format!("Started quorate as process {}.", server.process_id()));
-        let (voters, login, silent) = (&voters, &login, RefCell::default());
+        let voters = &voters;
+        let login = &login;
+        let silent = RefCell::default();
         let trial = Trial { options, server, voters, login, without_hashes, silent };
         tokio::select! {
             result = trial.run(session.timeout(), report) => result.map(|()| End::Finished),

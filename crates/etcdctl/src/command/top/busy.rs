@@ -173,7 +173,8 @@ async fn ask(Member { endpoint, client, .. }: Member) -> (String, Result<Page, S
 
 impl Report {
     fn merge(pages: Vec<(String, Result<Page, String>)>) -> Self {
-        let (mut report, mut members) = (Self::default(), BTreeSet::new());
+        let mut report = Self::default();
+        let mut members = BTreeSet::new();
         let mut watchers: BTreeMap<String, u64> = BTreeMap::new();
         let mut leases: BTreeMap<String, (u64, u64)> = BTreeMap::new();
         for (endpoint, page) in pages {

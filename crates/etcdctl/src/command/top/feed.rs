@@ -23,7 +23,8 @@ impl Feed {
     }
 
     pub(super) fn overview(members: &[Member], pause: Duration) -> Self {
-        let (members, mut ticks) = (members.to_vec(), ticks(pause));
+        let members = members.to_vec();
+        let mut ticks = ticks(pause);
         Self::start(|samples| async move {
             let mut picture = Picture::default();
             while let Ok(slot) = samples.reserve().await {
@@ -35,7 +36,8 @@ impl Feed {
     }
 
     pub(super) fn busy(members: &[Member], pause: Duration) -> Self {
-        let (members, mut ticks) = (members.to_vec(), ticks(pause));
+        let members = members.to_vec();
+        let mut ticks = ticks(pause);
         Self::start(|samples| async move {
             while let Ok(slot) = samples.reserve().await {
                 ticks.tick().await;
@@ -48,7 +50,8 @@ impl Feed {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let ((sender, samples), mut task) = (mpsc::channel(1), JoinSet::new());
+        let (sender, samples) = mpsc::channel(1);
+        let mut task = JoinSet::new();
         task.spawn(work(sender));
         Self { samples, task }
     }

@@ -116,11 +116,12 @@ fn endpoints(input: &Input) -> Vec<String> {
 /// Reads the flags for the connection, and asks for the password once. The result configures a client for any endpoints.
 fn connection(input: &Input) -> Result<impl Fn(Vec<String>) -> Config> {
     let timeout = interval(input, "command-timeout")?;
-    let (ping_time, ping_timeout) =
-        (interval(input, "keepalive-time")?, interval(input, "keepalive-timeout")?);
+    let ping_time = interval(input, "keepalive-time")?;
+    let ping_timeout = interval(input, "keepalive-timeout")?;
     let tls = tls(input)?;
     tls.as_ref().map(Tls::check).transpose()?;
-    let (user, password) = (input.text("user"), input.text("password"));
+    let user = input.text("user");
+    let password = input.text("password");
     let login = match user.split_once(':') {
         _ if user.is_empty() => None,
         _ if !password.is_empty() => Some((user, password)),

@@ -14,7 +14,9 @@ use crate::failure::{Failure, Result};
 use crate::log;
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
-    let (at, previewed, work_dir) = (point(input, "at")?, previewed(input)?, work_dir(input));
+    let at = point(input, "at")?;
+    let previewed = previewed(input)?;
+    let work_dir = work_dir(input);
     let options = PrefixOptions {
         prefix: prefix(input)?,
         client: client_config(&with_environment(input)?)?,

@@ -76,7 +76,8 @@ fn repair(session: &Session<'_>, member: &Member) -> Result<(usize, bool)> {
     warn_of_abandoned(&catalog);
     let target =
         session.wait(backup::resolve(&session.store, &catalog, Point::Latest, Duration::ZERO))?;
-    let (theirs, own) = (target.timeline.id.cluster, member.ids.cluster_id);
+    let theirs = target.timeline.id.cluster;
+    let own = member.ids.cluster_id;
     if theirs != own {
         let message = format!("the backup is of the cluster {theirs:x}, and the member of {own:x}");
         return Err(Failure::new(message).with_advice(
@@ -174,8 +175,8 @@ impl Member {
 
     /// Puts the draft in the place of the database, which is kept where self-healing would keep it.
     fn install(&self, draft: &Draft) -> Result {
-        let (path, folder) =
-            (database::db_path(&self.data_dir), database::snap_dir(&self.data_dir));
+        let path = database::db_path(&self.data_dir);
+        let folder = database::snap_dir(&self.data_dir);
         let owned = fs::metadata(&folder).map_err(Failure::disk("stat", &folder))?;
         let keep_owner =
             |path: &Path| platform::keep_owner(path, &owned).map_err(Failure::disk("chown", path));

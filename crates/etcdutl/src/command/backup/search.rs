@@ -56,9 +56,11 @@ fn write_history(
         Point::Revision(revision) => revision,
         Point::Now | Point::Time(_) => open,
     };
-    let (since, until) = (time(from, Nanos::MIN), time(to, Nanos::MAX));
+    let since = time(from, Nanos::MIN);
+    let until = time(to, Nanos::MAX);
     let (first, last) = Revisions::around(timeline, &(since..=until)).into_inner();
-    let (first, last) = (first.max(number(from, first)), last.min(number(to, last)));
+    let first = first.max(number(from, first));
+    let last = last.min(number(to, last));
     if first > last {
         return Ok(());
     }
@@ -93,7 +95,8 @@ fn change_line(
     revision: &Revision,
     change: &Change,
 ) -> String {
-    let (number, kv) = (revision.number, &change.kv);
+    let number = revision.number;
+    let kv = &change.kv;
     let [earliest, latest] = [revision.earliest, revision.latest].map(format_time);
     let kind = if change.is_delete { "DELETE" } else { "PUT" };
     if session.is_json {
@@ -128,15 +131,19 @@ pub(crate) fn get(input: &Input, out: Out<'_>) -> Result {
 
 /// Prints the keys whose existence, value or lease differs.
 pub(crate) fn diff(input: &Input, out: Out<'_>) -> Result {
-    let (from, to) = (point(input, "from")?, point(input, "to")?);
+    let from = point(input, "from")?;
+    let to = point(input, "to")?;
     let session = Session::open(input)?;
     let catalog = session.catalog()?;
-    let (from, to) = (session.resolve(&catalog, from)?, session.resolve(&catalog, to)?);
+    let from = session.resolve(&catalog, from)?;
+    let to = session.resolve(&catalog, to)?;
     let read =
         |target| session.wait(keys_at(&session.store, target, filter(input), &work_dir(input)));
-    let (from, to) = (read(&from)?, read(&to)?);
+    let from = read(&from)?;
+    let to = read(&to)?;
     for key in BTreeSet::from_iter(from.keys().chain(to.keys())) {
-        let (old, new) = (from.get(key), to.get(key));
+        let old = from.get(key);
+        let new = to.get(key);
         if old.zip(new).is_some_and(|(old, new)| old.value == new.value && old.lease == new.lease) {
             continue;
         }

@@ -113,7 +113,8 @@ pub(crate) fn prune(input: &Input, out: Out<'_>) -> Result {
         dropped.iter().map(|number| number.parse()).collect::<std::result::Result<Vec<u64>, _>>();
     let dropped =
         dropped.map_err(|_| invalid("drop-timeline", "it must be the number of a timeline"))?;
-    let (session, dry_run) = (Session::open(input)?, input.bool("dry-run"));
+    let session = Session::open(input)?;
+    let dry_run = input.bool("dry-run");
     let scope = Scope::AllDropping(&dropped);
     let Pruned { objects, bytes, timelines, spared } =
         session.wait(backup::prune(&session.store, scope, retention, backup::now(), dry_run))?;

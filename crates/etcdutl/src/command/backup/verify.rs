@@ -25,7 +25,9 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
 }
 
 fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
-    let (mut problems, mut bases, mut segments) = (Vec::new(), 0, 0);
+    let mut problems = Vec::new();
+    let mut bases = 0;
+    let mut segments = 0;
     for timeline in &catalog.timelines {
         let verified =
             session.wait(backup::verify(&session.store, timeline, &work_dir(session.input)))?;
@@ -82,11 +84,13 @@ fn check_identity(session: &Session<'_>, catalog: &Catalog) -> Result {
 }
 
 fn restore(session: &Session<'_>, catalog: &Catalog, at: Point, out: Out<'_>) -> Result {
-    let (target, work_dir) = (session.resolve(catalog, at)?, work_dir(session.input));
+    let target = session.resolve(catalog, at)?;
+    let work_dir = work_dir(session.input);
     let Restored { base, matched } =
         session.wait(backup::verify_restore(&session.store, &target, &work_dir))?;
-    let (timeline, revision, base) =
-        (target.timeline.id.number, target.revision, format_time(base));
+    let timeline = target.timeline.id.number;
+    let revision = target.revision;
+    let base = format_time(base);
     let last_compared = matched.last().map(|hash| hash.revision);
     if session.is_json {
         let hashes = Vec::from_iter(matched.iter().map(|it| {

@@ -38,7 +38,8 @@ pub(crate) fn get(input: &Input, out: Out<'_>) -> Result {
     }
     let file = open(input)?;
     let value = find(&file, names)?.get(&key).map_err(explain)?.ok_or_else(|| {
-        let (quoted, hex) = (gotext::quote(&key), HEXLOWER.encode(&key));
+        let quoted = gotext::quote(&key);
+        let hex = HEXLOWER.encode(&key);
         Failure::new(format!("Error key not found for key: {quoted} hex: \"{hex}\""))
     })?;
     Encoding::of(input, "format")?.write_line(out, value)

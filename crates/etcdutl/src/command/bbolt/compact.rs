@@ -26,7 +26,8 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         bolt::compact_with_fill(&source, &mut copy, tx_bytes_max, FILL_PERCENT)
     })?;
     let size = |path| fs::metadata(path).map(|it| it.len()).map_err(Failure::disk("stat", path));
-    let (before, after) = (size(source.path())?, size(&output.partial)?);
+    let before = size(source.path())?;
+    let after = size(&output.partial)?;
     if input.bool("no-sync") {
         output.publish()?;
     } else {

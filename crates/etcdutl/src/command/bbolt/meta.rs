@@ -21,7 +21,8 @@ pub(crate) fn validate(input: &Input, out: Out<'_>) -> Result {
 }
 
 pub(crate) fn update(input: &Input, out: Out<'_>) -> Result {
-    let (id, fields) = (input.uint("meta-page"), input.list("fields"));
+    let id = input.uint("meta-page");
+    let fields = input.list("fields");
     if id > 1 {
         return Err(Failure::new(format!("invalid meta page id: {id}")));
     }
@@ -31,7 +32,8 @@ pub(crate) fn update(input: &Input, out: Out<'_>) -> Result {
     let patch = surgery::write_meta(id, meta);
     let is_same = fields.is_empty() && file.page_bytes(id, 0)?.starts_with(&patch.bytes);
     write_patched(input, &file, &[patch])?;
-    let (first, second) = (read(&file, 0)?.page_size, meta.page_size);
+    let first = read(&file, 0)?.page_size;
+    let second = meta.page_size;
     if id == 1 && first != second {
         writeln!(
             out,

@@ -47,7 +47,8 @@ pub(crate) fn show(input: &Input, out: Out<'_>) -> Result {
         }
         _ => {}
     }
-    let (encoding, file) = (Encoding::of(input, "format-value")?, open_raw(input)?);
+    let encoding = Encoding::of(input, "format-value")?;
+    let file = open_raw(input)?;
     if ids.is_empty() {
         let all = std::iter::successors(Some(0), |id| Some(next_page(&file, *id)));
         ids.extend(all.take_while(|id| *id < file.page_count()));
@@ -116,13 +117,16 @@ fn write_freelist(page: RawPage<'_>, out: Out<'_>) -> Result {
 }
 
 pub(crate) fn item(input: &Input, out: Out<'_>) -> Result {
-    let (id, index) = (number(&input.args[1])?, number(&input.args[2])?);
+    let id = number(&input.args[1])?;
+    let index = number(&input.args[2])?;
     if input.bool("key-only") && input.bool("value-only") {
         return Err(Failure::new("the --key-only or --value-only flag may be set, but not both"));
     }
-    let (encoding, file) = (Encoding::of(input, "format")?, open_raw(input)?);
+    let encoding = Encoding::of(input, "format")?;
+    let file = open_raw(input)?;
     let page = file.page(id)?;
-    let (kind, count) = (page.header.kind(), page.header.count);
+    let kind = page.header.kind();
+    let count = page.header.count;
     let expected = |what| Failure::new(format!("leafPageElement: expected {what}"));
     if kind != PageKind::Leaf {
         return Err(expected(format!("page type of 'leaf', but got '{kind}'")));
@@ -140,7 +144,8 @@ pub(crate) fn item(input: &Input, out: Out<'_>) -> Result {
 }
 
 pub(crate) fn dump(input: &Input, out: Out<'_>) -> Result {
-    let (ids, file) = (numbers(input)?, open_raw(input)?);
+    let ids = numbers(input)?;
+    let file = open_raw(input)?;
     write_separated(&ids, out, |id, out| {
         write_hex(file.page_bytes(id, 0)?, id * u64::from(file.page_size()), out)
     })

@@ -31,7 +31,8 @@ pub(crate) fn revert_meta_page(input: &Input, out: Out<'_>) -> Result {
 }
 
 pub(crate) fn copy_page(input: &Input, out: Out<'_>) -> Result {
-    let (from, to) = (input.uint("from-page"), input.uint("to-page"));
+    let from = input.uint("from-page");
+    let to = input.uint("to-page");
     if from == to {
         return Err(Failure::new(format!(
             "'--from-page' and '--to-page' have the same value: {to}"
@@ -48,7 +49,8 @@ pub(crate) fn copy_page(input: &Input, out: Out<'_>) -> Result {
 }
 
 pub(crate) fn clear_page(input: &Input, out: Out<'_>) -> Result {
-    let (id, file) = (page_id(input)?, open_raw(input)?);
+    let id = page_id(input)?;
+    let file = open_raw(input)?;
     // A page without a header may be the middle of a long value, unless the tree refers to it.
     if let Err(failure) = row_count(&file, id)
         && !is_damaged_tree_page(input, id)
@@ -65,8 +67,10 @@ fn is_damaged_tree_page(input: &Input, id: u64) -> bool {
 }
 
 pub(crate) fn clear_page_elements(input: &Input, out: Out<'_>) -> Result {
-    let (id, file) = (page_id(input)?, open_raw(input)?);
-    let (start, end) = (input.int("from-index"), input.int("to-index"));
+    let id = page_id(input)?;
+    let file = open_raw(input)?;
+    let start = input.int("from-index");
+    let end = input.int("to-index");
     let cleared = row_count(&file, id)
         .and_then(|count| row_range(start, end, count.into()))
         .and_then(|rows| Ok(surgery::clear_rows(&file, id, rows)?))
@@ -152,7 +156,8 @@ pub(crate) fn abandon_freelist(input: &Input, out: Out<'_>) -> Result {
 }
 
 pub(crate) fn rebuild_freelist(input: &Input, out: Out<'_>) -> Result {
-    let (file, tree) = (open_raw(input)?, open(input)?);
+    let file = open_raw(input)?;
+    let tree = open(input)?;
     if file.has_freelist() {
         return Err(Failure::new(
             "the file already has freelist, please consider to abandon the freelist to forcibly rebuild it",

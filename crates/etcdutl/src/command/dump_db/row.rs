@@ -38,7 +38,8 @@ fn key_value(key: &[u8], value: &[u8]) -> Option<String> {
     let (Rev { main, sub }, is_tombstone) = Rev::from_key(key)?;
     let KeyValueRef { key, value, create_revision, mod_revision, version, .. } =
         KeyValueRef::decode(value).ok()?;
-    let (key, value) = (quote(key), quote(value));
+    let key = quote(key);
+    let value = quote(value);
     Some(format!(
         "rev={{Revision:{{Main:{main} Sub:{sub}}} tombstone:{is_tombstone}}}, \
          value=[key {key} | val {value} | created {create_revision} | mod {mod_revision} | ver {version}]"

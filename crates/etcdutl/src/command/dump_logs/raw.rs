@@ -19,7 +19,8 @@ const SEGMENT_BYTES_MAX: u64 = 4 << 30;
 
 /// Writes all records, except for those with an index before `start`.
 pub(super) fn write_segments(paths: &[PathBuf], start: u64, out: Out<'_>) -> Result {
-    let (mut crc, mut damaged) = (None, 0);
+    let mut crc = None;
+    let mut damaged = 0;
     for path in paths {
         let segment = read(path)?;
         let mut scanner = Scanner::new(&segment, crc);
@@ -70,12 +71,15 @@ fn format(Record { kind, crc, data }: Record<'_>) -> Result<(Option<u64>, String
         }
         RecordType::Snapshot => {
             let snapshot = walpb::Snapshot::decode(data)?;
-            let (index, term) = (snapshot.index(), snapshot.term());
+            let index = snapshot.index();
+            let term = snapshot.term();
             (Some(index), format!("Snapshot: index:{index} term:{term}"))
         }
         RecordType::State => {
             let state = raftpb::HardState::decode(data)?;
-            let (term, vote, commit) = (state.term(), state.vote(), state.commit());
+            let term = state.term();
+            let vote = state.vote();
+            let commit = state.commit();
             (Some(commit), format!("HardState: term:{term} vote:{vote} commit:{commit}"))
         }
         RecordType::Entry => {

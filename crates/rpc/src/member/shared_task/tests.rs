@@ -70,7 +70,8 @@ fn a_visitor_runs_one_turn_and_leaves_the_rest_to_the_home() {
     let visit = visit_when_waiting(&task);
     task.wake();
     drop(visit);
-    let (at_home, here) = (home.thread().id(), thread::current().id());
+    let at_home = home.thread().id();
+    let here = thread::current().id();
     assert_eq!(turns.iter().collect::<Vec<_>>(), [at_home, here, at_home, at_home]);
 }
 
@@ -123,7 +124,8 @@ fn a_task_ends_with_its_runtime_even_during_a_visit() {
 fn a_task_knows_whether_a_visitor_runs_its_turn() {
     let task = SharedTask::default();
     let (turn, turns) = channel();
-    let (own, mut count) = (task.clone(), 0);
+    let own = task.clone();
+    let mut count = 0;
     let run = task.clone().run(poll_fn(move |_| {
         turn.send(own.is_visited()).expect("the test listens");
         count += 1;

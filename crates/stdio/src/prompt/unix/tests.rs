@@ -25,7 +25,8 @@ fn typed(keys: &[u8]) -> (std::io::Result<String>, String) {
         assert!(modes.contains(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG));
         line
     });
-    let (mut seen, mut buffer) = (Vec::new(), [0; 100]);
+    let mut seen = Vec::new();
+    let mut buffer = [0; 100];
     // The prompt appears before echo is switched off, so wait for both.
     while !seen.ends_with(b": ") || shows(&person) {
         if !seen.ends_with(b": ") {

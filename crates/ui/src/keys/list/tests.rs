@@ -42,16 +42,14 @@ async fn all_pages(
 ) -> Vec<Vec<u8>> {
     let prefix = Base64(Bytes::from_static(prefix));
     let span = Span::of_prefix(&prefix.0);
-    let (mut request, mut keys) = (
-        ListRequest {
-            prefix,
-            parts: Vec::new(),
-            value_parts: Vec::new(),
-            cursor: None,
-            limit: Some(limit),
-        },
-        Vec::new(),
-    );
+    let mut request = ListRequest {
+        prefix,
+        parts: Vec::new(),
+        value_parts: Vec::new(),
+        cursor: None,
+        limit: Some(limit),
+    };
+    let mut keys = Vec::new();
     loop {
         let page = read_page(store, vec![span.clone()], &request, depth).await.expect("a page");
         assert!(page.entries.len() <= limit);

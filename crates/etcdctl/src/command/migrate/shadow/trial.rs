@@ -76,7 +76,8 @@ impl Trial<'_> {
         let mut statuses = Vec::new();
         for voter in self.voters {
             let status = voter.current_status().await;
-            let (id, name) = (voter.member.id, voter.name());
+            let id = voter.member.id;
+            let name = voter.name();
             match &status {
                 Ok(_) if self.silent.borrow_mut().remove(&id) => {
                     say(&format!("{name} answers again."))

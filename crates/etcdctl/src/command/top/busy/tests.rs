@@ -14,7 +14,8 @@ fn entry(name: &str, requests: u64, bytes: u64, seconds: f64) -> Value {
 
 /// The page of a member at which `name` is in every place that can have one.
 fn page(id: &str, name: &str, seconds: f64) -> Value {
-    let (many, large) = (entry("/many", 60, 100, 0.25), entry(name, 10, 4000, seconds));
+    let many = entry("/many", 60, 100, 0.25);
+    let large = entry(name, 10, 4000, seconds);
     let ranks = json!({"by_requests": [many], "by_bytes": [large, many], "by_time": [large]});
     json!({
         "member_id": id, "window_seconds": 60.0, "total": entry("", 100, 5000, 2.0),

@@ -28,11 +28,15 @@ pub(crate) fn text(report: &Report, choice: Choice, canvas: Canvas, zone: &TimeZ
             (title, ranking(report, choice))
         }
     };
-    let (there, all) = (report.answered, report.answered + report.failures.len());
+    let there = report.answered;
+    let all = report.answered + report.failures.len();
     let mut out = canvas.line(Style::Plain, &format!("{title}, from {there} of {all} members"));
     if there > 0 && choice.screen.is_sortable() {
-        let (window, total) = (report.window_seconds, report.total);
-        let (requests, bytes, time) = (total.requests, size(total.bytes), duration(total.seconds));
+        let window = report.window_seconds;
+        let total = report.total;
+        let requests = total.requests;
+        let bytes = size(total.bytes);
+        let time = duration(total.seconds);
         let line = format!("total of the last {window:.0}s: {requests} requests, {bytes}, {time}");
         out += &canvas.line(Style::Plain, &line);
     }

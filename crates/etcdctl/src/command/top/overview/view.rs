@@ -129,7 +129,8 @@ fn summary(picture: &Picture, pause: Duration, paint: Paint) -> String {
         None => paint.on(Style::Bad, "none"),
     };
     let term = newest.map_or(UNKNOWN.to_owned(), |status| status.raft_term.to_string());
-    let (all, there) = (picture.now.len(), statuses().count());
+    let all = picture.now.len();
+    let there = statuses().count();
     let style = if there == all { Style::Plain } else { Style::Bad };
     let reached = paint.on(style, &format!("{there} of {all} members answer"));
     let pause = gotext::std_duration(pause);

@@ -48,7 +48,8 @@ pub(super) fn catch_up(base: Database, member: &Member) -> Result<Committer<OsDi
     committer.seal(&mut backend, |_| ())?;
     let mut cluster = Cluster::restore(&backend)?;
     cluster.set_ids(member.ids.node_id, member.ids.cluster_id);
-    let (conf_state, now) = (cluster.conf_state(), Duration::ZERO);
+    let conf_state = cluster.conf_state();
+    let now = Duration::ZERO;
     let options = Options { member_id: member.ids.node_id, ..Options::default() };
     let (mut applier, _hub) =
         Applier::restore(backend, options, cluster, conf_state, at.index, now)?;
@@ -89,7 +90,8 @@ fn compare(member: &Member, rebuilt: &Reader) -> Result<i64> {
     let reached = mvcc::stored_revision(rebuilt)?;
     let holes =
         own.snapshot().holes().into_iter().filter(|hole| hole.bucket == [Bucket::Key.name()]);
-    let (mut newest, mut differing) = (0, None);
+    let mut newest = 0;
+    let mut differing = None;
     for from in [Vec::new()].into_iter().chain(holes.filter_map(|hole| hole.to)) {
         // Each scan ends at the next hole.
         let _ = own.scan(Bucket::Key, &from, &[], 0, |key, value| {

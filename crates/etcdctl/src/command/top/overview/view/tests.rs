@@ -112,7 +112,8 @@ fn json_output_has_an_object_per_member() {
 fn the_overview_passes_on_no_control_characters() {
     let mut picture = picture();
     picture.names.insert(1, HOSTILE.to_owned());
-    let (version, errors) = (HOSTILE.to_owned(), vec![HOSTILE.to_owned()]);
+    let version = HOSTILE.to_owned();
+    let errors = vec![HOSTILE.to_owned()];
     picture.now[1].status = Ok(StatusResponse { version, errors, ..status(2, 90) });
     picture.now[2].status = Err(HOSTILE.to_owned());
     picture.now[2].endpoint = HOSTILE.to_owned();
