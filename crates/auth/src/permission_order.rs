@@ -94,8 +94,8 @@ impl Quicksort<'_> {
                 return (low, in_order);
             }
             self.0.swap(low, high - 1);
-            low = low + 1;
-            high = high - 1;
+            low += 1;
+            high -= 1;
             in_order = false;
         }
     }
