@@ -156,7 +156,7 @@ impl Freelist {
             if first + pages == id {
                 self.remove_run(first, pages);
                 id = first;
-                length = pages + length;
+                length += pages;
             }
         }
         let behind = self.runs.range(id..).next().map(|(&id, &length)| (id, length));
