@@ -7,12 +7,12 @@
 
 readonly DEFAULT_MINUTES_MAX=30
 # The cheapest come first.
-readonly CHECKS=(toolchain fmt tidy runner workflow deny lint clippy doc portable)
+readonly CHECKS=(toolchain fmt tidy runner workflow deny lint clippy doc)
 readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # The default run has no time for an optimised build. Its samples of the long suites use the programs that the tests have built.
 readonly DEFAULT=("${CHECKS[@]}" build tests raft-scripts peers manual chart-sample conformance-sample cases-sample suite-sample faults-sample)
 readonly ALL=(
-    "${CHECKS[@]}" clippy-plain oldest-rust build tests tests-threads client-features raft-scripts peers manual
+    "${CHECKS[@]}" portable clippy-plain oldest-rust build tests tests-threads client-features raft-scripts peers manual
     release chart cost dist conformance cases suite faults robustness
     sim sim-heal sim-mistakes sim-twice sim-found sim-quiet crash semver
 )
@@ -175,7 +175,7 @@ step_tests_threads() {
     ETCD_FRONT_DOOR_THREADS=32 cargo test --workspace --locked --no-fail-fast --test member
 }
 
-step client-features 20m 'the client without TLS, without the resolver, and without both' --totals "$TEST_TOTALS"
+step client-features 20m 'the client without TLS, without the resolver, and without both' --needs build --totals "$TEST_TOTALS"
 step_client_features() {
     local feature
     for feature in tls resolver; do
