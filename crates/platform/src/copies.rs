@@ -5,14 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
-
-use parking_lot::Mutex;
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// Each content that a range has had when it was asked for, by the range's offset and length.
 type Contents = BTreeMap<(u64, usize), Vec<Arc<[u8]>>>;
 
-/// Copies of parts of a file. None is changed or freed before all are.
+/// Copies of parts of a file. None is changed or freed before all are. With `parking_lot`'s lock, the released maps would
+/// no longer be `RefUnwindSafe`.
 #[derive(Default)]
 pub(crate) struct Copies(Mutex<Contents>);
 
@@ -26,7 +25,7 @@ impl Copies {
         let mut bytes = vec![0; len];
         // SAFETY: the caller vouches for the source; `bytes` is new, and has `len` bytes.
         unsafe { base.add(offset as usize).copy_to_nonoverlapping(bytes.as_mut_ptr(), len) };
-        let mut contents = self.0.lock();
+        let mut contents = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = contents.entry((offset, len)).or_default();
         let index = known.iter().rposition(|copy| **copy == *bytes).unwrap_or_else(|| {
             known.push(bytes.into());

@@ -2,6 +2,7 @@
 #![expect(deprecated, reason = "`Map::slice` must keep working")]
 
 use std::io::{self, ErrorKind};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -85,7 +86,11 @@ fn os_disk_behaves() {
     check_behaviour(&OsDisk, &scratch("os_disk"), platform::is_linux());
 }
 
-fn check_that_a_live_slice_never_changes<D: Disk>(disk: &D, dir: &Path) {
+fn check_that_a_live_slice_never_changes<D: Disk>(disk: &D, dir: &Path)
+where
+    // Released programs may use a map inside `catch_unwind`.
+    <D::File as File>::Map: UnwindSafe + RefUnwindSafe,
+{
     disk.create_dir_all(dir, 0o700).expect("create folder");
     let file = disk.open(&dir.join("file"), Open::Create(0o600)).expect("create");
     file.write_all_at(b"before", 0).expect("write");

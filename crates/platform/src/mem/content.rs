@@ -1,10 +1,9 @@
 //! The content of a file of a [`MemDisk`](super::MemDisk): its bytes, the changes since the last sync, and memory maps.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use memmap2::{MmapOptions, MmapRaw};
-use parking_lot::Mutex;
 
 use crate::Map;
 use crate::copies::Copies;
@@ -57,6 +56,10 @@ impl Region {
         let memory = MmapOptions::new().len(MAP_BYTES_MAX).no_reserve_swap().map_anon()?;
         Ok(Self { memory: memory.into(), access: Mutex::new(()) })
     }
+
+    fn lock(&self) -> MutexGuard<'_, ()> {
+        self.access.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Map for MemMap {
@@ -66,7 +69,7 @@ impl Map for MemMap {
 
     fn slice(&self, offset: u64, len: usize) -> &[u8] {
         crate::assert_in_map(self, offset, len);
-        let _access = self.region.access.lock();
+        let _access = self.region.lock();
         // SAFETY: inside the region, which is not written while the lock is held.
         unsafe { self.copies.copy(self.region.memory.as_ptr(), offset, len) }
     }
@@ -103,7 +106,7 @@ impl Content {
             Some((region, old)) => {
                 assert!(len <= MAP_BYTES_MAX, "mapped file in memory too large");
                 if len < *old {
-                    let _access = region.access.lock();
+                    let _access = region.lock();
                     // SAFETY: inside the region; by the contract of `Map::slice_unchecked`, no bytes past the
                     // new end are borrowed.
                     unsafe { region.memory.as_mut_ptr().add(len).write_bytes(0, *old - len) };
@@ -138,7 +141,7 @@ impl Content {
         match &self.region {
             None => Arc::make_mut(&mut self.heap)[offset..end].copy_from_slice(buf),
             Some((region, _)) => {
-                let _access = region.access.lock();
+                let _access = region.lock();
                 // SAFETY: inside the file's part of the region (grown above); by the contract of `Map::slice_unchecked`,
                 // the range is not borrowed.
                 unsafe {
