@@ -100,14 +100,18 @@ fn ask_server(session: &mut Session) -> Result<Verdict, Exit> {
     let mut command = process::Command::new(&server);
     let output = command.arg("check-config").args(arguments).stdin(Stdio::inherit()).output();
     let output = output.map_err(|error| failed(error.to_string()))?;
-    serde_json::from_slice(&output.stdout).map_err(|_| {
-        let said = String::from_utf8_lossy(&output.stderr);
-        let why = match said.contains("check-config") || said.trim().is_empty() {
-            true => "no verdict; use the server of this release".to_owned(),
-            false => said.trim().to_owned(),
-        };
-        failed(why).printable()
-    })
+    serde_json::from_slice(&output.stdout)
+        .map_err(|_| failed(why_no_verdict(output.status.code(), &output.stderr)).printable())
+}
+
+/// Explains a run of `etcd check-config` that has printed no verdict. A release without that command takes the word for an invalid
+/// flag, and exits with 1. A release that has the command exits with 1 only after a verdict.
+fn why_no_verdict(exit_code: Option<i32>, stderr: &[u8]) -> String {
+    let said = String::from_utf8_lossy(stderr);
+    match exit_code == Some(1) || said.trim().is_empty() {
+        true => "no verdict; use the server of this release".to_owned(),
+        false => said.trim().to_owned(),
+    }
 }
 
 /// The arguments of `etcd check-config`.
@@ -165,4 +169,18 @@ fn find_server(given: &str) -> Result<PathBuf, Exit> {
 /// A program that cannot be run is passed over, like Go's etcd.
 fn is_ours(program: &Path) -> bool {
     server_program::is_quorate(program).unwrap_or(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::why_no_verdict;
+
+    #[test]
+    fn the_exit_code_tells_an_old_server_from_an_unreadable_source() {
+        let too_old = "no verdict; use the server of this release";
+        assert_eq!(why_no_verdict(Some(1), b"failed to verify flags\n"), too_old);
+        assert_eq!(why_no_verdict(None, b""), too_old);
+        let unreadable = "check-config.env: no such file or directory";
+        assert_eq!(why_no_verdict(Some(2), unreadable.as_bytes()), unreadable);
+    }
 }
