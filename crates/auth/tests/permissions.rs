@@ -1,9 +1,5 @@
 //! Compares permission checks with a plain model, and counts the memory that users and roles take.
 
-#![expect(unsafe_code, reason = "the allocator is counted")]
-
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::cell::Cell;
 use std::path::Path;
 
 use api::authpb::{Permission, Role, User};
@@ -14,39 +10,15 @@ use backend::{Backend, Bucket};
 use bytes::Bytes;
 use platform::MemDisk;
 use prost::Message;
-
-thread_local! {
-    static ALLOCATED: Cell<usize> = const { Cell::new(0) };
-    static FREED: Cell<usize> = const { Cell::new(0) };
-}
-
-/// The system's allocator, which counts the bytes of each thread.
-struct Counting;
-
-// SAFETY: each call goes to `System` unchanged, and counting neither allocates nor unwinds.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATED.set(ALLOCATED.get().wrapping_add(layout.size()));
-        // SAFETY: the caller guarantees that `layout` is valid for `alloc`.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
-        FREED.set(FREED.get().wrapping_add(layout.size()));
-        // SAFETY: `ptr` came from `System` with this layout.
-        unsafe { System.dealloc(ptr, layout) }
-    }
-}
+use testkit::CountingAllocator;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// The bytes that `work` allocates, and the bytes that are in use afterwards beyond those before.
 fn bytes_of(work: impl FnOnce()) -> (usize, usize) {
-    let before = (ALLOCATED.get(), FREED.get());
-    work();
-    let allocated = ALLOCATED.get() - before.0;
-    (allocated, allocated.saturating_sub(FREED.get() - before.1))
+    let allocated = ALLOCATOR.measure(work);
+    (allocated.bytes, allocated.held_bytes.max(0).unsigned_abs())
 }
 
 /// A store with authentication enabled.

@@ -1,7 +1,11 @@
 //! Counts the steps and the memory of the current thread, for tests of how costs grow.
 
-use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
+
+use testkit::CountingAllocator;
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// What a piece of work has taken.
 #[derive(Clone, Copy, Debug, Default)]
@@ -15,12 +19,11 @@ pub(crate) struct Cost {
     pub(crate) allocations: usize,
     /// The most memory that was allocated at one time.
     pub(crate) peak_bytes: isize,
-    held_bytes: isize,
 }
 
 thread_local! {
     static COST: Cell<Cost> = const {
-        Cell::new(Cost { steps: 0, decoded: 0, moved_bytes: 0, allocations: 0, peak_bytes: 0, held_bytes: 0 })
+        Cell::new(Cost { steps: 0, decoded: 0, moved_bytes: 0, allocations: 0, peak_bytes: 0 })
     };
 }
 
@@ -36,31 +39,6 @@ pub(crate) fn step() {
 
 pub(crate) fn measure(work: impl FnOnce()) -> Cost {
     COST.take();
-    work();
-    COST.take()
-}
-
-struct Counting;
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
-
-// SAFETY: each call is passed to the system's allocator unchanged, and counting allocates nothing.
-#[expect(unsafe_code, reason = "only an allocator sees all allocations")]
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(|cost| {
-            cost.allocations += 1;
-            cost.held_bytes += layout.size().cast_signed();
-            cost.peak_bytes = cost.peak_bytes.max(cost.held_bytes);
-        });
-        // SAFETY: the caller keeps the same contract.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        count(|cost| cost.held_bytes -= layout.size().cast_signed());
-        // SAFETY: the caller keeps the same contract.
-        unsafe { System.dealloc(memory, layout) }
-    }
+    let allocated = ALLOCATOR.measure(work);
+    Cost { allocations: allocated.count, peak_bytes: allocated.peak_bytes, ..COST.take() }
 }

@@ -5,6 +5,7 @@
 //! [`Host`] or a [`Port`] that no other test can get, and a [`Scratch`] directory. [`eventually`] waits for a condition.
 
 mod address;
+mod allocator;
 #[cfg(feature = "certificates")]
 pub mod authority;
 mod cluster;
@@ -20,6 +21,7 @@ pub mod txn;
 mod wait;
 
 pub use address::{Host, Port};
+pub use allocator::{Allocated, CountingAllocator};
 pub use cluster::{Cluster, Member, Place};
 pub use files::{Scratch, copy_dir, program};
 pub use process::{End, KillOnDrop, Process};

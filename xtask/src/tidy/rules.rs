@@ -209,7 +209,8 @@ fn check_mentions(krate: &str, source: &Source, complain: &mut impl FnMut(usize,
         if path.ends_with("::*") {
             complain(*line, format!("{path}: name what you import"));
         }
-        if path == "unsafe" && !matches!(krate, "platform" | "bolt") {
+        // Tests may count allocations, and `testkit` has their allocator.
+        if path == "unsafe" && !matches!(krate, "platform" | "bolt" | "testkit") {
             complain(*line, "unsafe belongs into platform and bolt only".to_owned());
         }
         if !is_deterministic {
