@@ -1,23 +1,8 @@
 //! The forms in which findings show texts, sizes and times.
 
-use gotext::{is_print, quote_char};
-
 pub(crate) const MINUTE: i64 = 60;
 pub(crate) const HOUR: i64 = 60 * MINUTE;
 pub(crate) const DAY: i64 = 24 * HOUR;
-
-/// Writes unprintable characters as Go does in a string. A line break in a member's name would otherwise end a comment in
-/// a remedy, and begin a command.
-pub(crate) fn escape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        match is_print(c) {
-            true => out.push(c),
-            false => out.push_str(quote_char(c).trim_matches('\'')),
-        }
-    }
-    out
-}
 
 /// The text as one word for a shell.
 pub(crate) fn shell_word(text: &str) -> String {

@@ -5,23 +5,11 @@
 
 use std::fmt::Write as _;
 
-use gotext::{is_print, quote_char};
+pub(crate) use gotext::escape;
+use gotext::is_print;
 
 /// Replaces the middle of a shortened text.
 const ELLIPSIS: char = '…';
-
-/// Writes each character that is not printable as Go does in a string: `\n`, `\x1b`, `\u202e`. Backslashes stay as
-/// they are, so that a text that the server has escaped already does not change.
-pub(crate) fn escape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        match is_print(c) {
-            true => out.push(c),
-            false => out.push_str(quote_char(c).trim_matches('\'')),
-        }
-    }
-    out
-}
 
 /// Escapes the characters of compact JSON that are not printable. JSON allows most of them in strings. The value does
 /// not change.

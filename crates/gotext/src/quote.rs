@@ -26,6 +26,20 @@ pub fn quote_char(c: char) -> String {
     out
 }
 
+/// Writes each character that is not printable as Go does in a string: `\n`, `\x1b`, `\u202e`. Backslashes stay as
+/// they are, so that a text that is already escaped does not change.
+#[must_use]
+pub fn escape(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for c in text.chars() {
+        match is_print(c) {
+            true => out.push(c),
+            false => out.push_str(quote_char(c).trim_matches('\'')),
+        }
+    }
+    out
+}
+
 /// `unicode.IsPrint`: letters, marks, numbers, punctuation, symbols and the ASCII space, in Rust's version of Unicode.
 #[must_use]
 pub fn is_print(c: char) -> bool {

@@ -1,7 +1,10 @@
 //! The results of one check. All texts of a report pass through here, and are escaped line by line.
+//! A line break in a member's name would otherwise end a comment in a remedy, and begin a command.
+
+use gotext::escape;
 
 use crate::facts::Member;
-use crate::text::{comment, escape};
+use crate::text::comment;
 use crate::{Check, Finding, NotChecked, Report, Severity};
 
 pub(super) struct Sheet {
