@@ -18,6 +18,7 @@ use signal_hook::consts::{
 };
 use signal_hook::low_level::emulate_default_handler;
 use signal_hook::{flag, iterator};
+use stdio::stop::is_first_process;
 
 /// Signals that end a process by default, but that Go programs ignore.
 const IGNORED: [i32; 8] = [SIGUSR1, SIGUSR2, SIGALRM, SIGXCPU, SIGXFSZ, SIGVTALRM, SIGPROF, SIGIO];
@@ -48,8 +49,7 @@ pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
     let is_immediate = Arc::new(AtomicBool::new(true));
     for signal in [SIGINT, SIGTERM] {
         // In this order, the first signal after the start sets the flag, and only the second one finds it set.
-        if is_init() {
-            // The kernel does not apply the default action of a signal to the first process of a container.
+        if is_first_process() {
             flag::register_conditional_shutdown(signal, 0, Arc::clone(&is_immediate))?;
         } else {
             flag::register_conditional_default(signal, Arc::clone(&is_immediate))?;
@@ -63,10 +63,6 @@ pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
     let awaited = [SIGINT, SIGTERM].into_iter().chain(FATAL).chain(reloads.then_some(SIGHUP));
     let signals = iterator::Signals::new(awaited)?;
     Ok((Signals(signals), ImmediateExit(is_immediate, Arc::new(Once::new()))))
-}
-
-fn is_init() -> bool {
-    std::process::id() == 1
 }
 
 impl Signals {
@@ -101,7 +97,7 @@ impl Signal {
     /// Ends the process with the signal's default action, so that the parent process sees the signal. The first process
     /// of a container exits with code 0, as in etcd.
     pub(crate) fn raise(self) -> ExitCode {
-        if !is_init() {
+        if !is_first_process() {
             let _ = emulate_default_handler(self.0);
         }
         ExitCode::SUCCESS

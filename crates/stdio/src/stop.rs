@@ -15,11 +15,17 @@ use tokio::signal::windows::{self, CtrlBreak, CtrlC, CtrlClose, CtrlShutdown};
 #[cfg(unix)]
 static IS_UNCAUGHT: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
 
+/// Whether this is the first process of a container, to which the kernel does not apply the default action of a signal.
+#[must_use]
+pub fn is_first_process() -> bool {
+    std::process::id() == 1
+}
+
 /// Lets Ctrl-C and SIGTERM end the first process of a container, until a [`Stop`] catches them. The kernel ends any other
 /// process by itself. The exit code is 128 plus the signal's number.
 pub fn end_first_process_on_signal() {
     #[cfg(unix)]
-    if std::process::id() == 1 {
+    if is_first_process() {
         for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
             let is_uncaught = Arc::clone(&IS_UNCAUGHT);
             // This fails only for signals that cannot be caught.
