@@ -109,15 +109,8 @@ impl<'a> Code<'a> {
     ) {
         let folder = root.join(path);
         let folder = folder.parent().unwrap_or(root);
-        let mut is_block = false;
-        for (number, line) in (1..).zip(text.lines()) {
+        for (number, line) in prose(text) {
             let mut complain = |what: String| findings.push(Finding::new(path, number, what));
-            if line.starts_with("```") {
-                is_block = !is_block;
-            }
-            if is_block {
-                continue;
-            }
             for target in links(line) {
                 let target = target.split('#').next().unwrap_or_default();
                 if !target.is_empty() && !target.contains("://") && !folder.join(target).exists() {
@@ -158,6 +151,20 @@ fn is_item(span: &str) -> bool {
         && !span.starts_with("std::")
         && span.split("::").all(|part| !part.is_empty() && part.chars().all(is_name));
     is_constant || is_path
+}
+
+/// The numbered lines of a page that are not in a block of code.
+pub(super) fn prose(page: &str) -> impl Iterator<Item = (usize, &str)> {
+    let mut is_block = false;
+    let mut lines = Vec::new();
+    for (number, line) in (1..).zip(page.lines()) {
+        if line.trim_start().starts_with("```") {
+            is_block = !is_block;
+        } else if !is_block {
+            lines.push((number, line));
+        }
+    }
+    lines.into_iter()
 }
 
 /// The texts between backticks.

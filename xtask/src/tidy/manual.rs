@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::docs::{links, prose};
 use super::{Finding, Text};
 
 const INDEX: &str = "docs/README.md";
@@ -47,20 +48,6 @@ pub(super) fn check(texts: &[Text], findings: &mut Vec<Finding>) {
     }
 }
 
-/// The numbered lines of a page that are not in a block of code.
-fn prose(page: &str) -> impl Iterator<Item = (usize, &str)> {
-    let mut is_block = false;
-    let mut lines = Vec::new();
-    for (number, line) in (1..).zip(page.lines()) {
-        if line.trim_start().starts_with("```") {
-            is_block = !is_block;
-        } else if !is_block {
-            lines.push((number, line));
-        }
-    }
-    lines.into_iter()
-}
-
 /// The anchors that GitHub makes of a page's headings.
 fn anchors(page: &str) -> Vec<String> {
     let anchor = |heading: &str| {
@@ -78,7 +65,7 @@ fn check_links(
     complain: &mut impl FnMut(usize, String),
 ) {
     for (number, line) in prose(&page.content) {
-        for link in super::docs::links(line) {
+        for link in links(line) {
             let Some((file, anchor)) = link.split_once('#') else { continue };
             let Some(known) = anchors.get(resolve(&page.path, file).as_str()) else { continue };
             if !known.iter().any(|known| known == anchor) {
