@@ -67,39 +67,14 @@ pub(crate) async fn receive(
     let begun = Instant::now();
     let metrics = &shared.metrics;
     let mut body = InBody::new(&mut body, shared.config.read_timeouts());
-    let (message, rest) = match read_message(&mut body).await {
-        Ok(both) => both,
-        Err(err) => {
-            warn!(
-                "local-member-id" = hex(shared.config.id),
-                error = %err,
-                "failed to decode Raft message"
-            );
-            metrics.peer_received_failures_total.with_label_values(&["unknown"]).inc();
-            metrics.snapshot_receive_failures.with_label_values(&["unknown"]).inc();
-            return Err(err.into());
-        }
-    };
+    let (message, rest) =
+        read_message(&mut body).await.inspect_err(|err| report_undecodable(shared, err))?;
     let from = shared.label(message.from);
     let fail = || metrics.snapshot_receive_failures.with_label_values(&[&from]).inc();
     let message_bytes = message.encoded_len() as u64;
     let received = metrics.peer_received_bytes_total.with_label_values(&[&from]);
     received.inc_by(message_bytes);
-    if message.msg_type != MessageType::Snap {
-        warn!(
-            "local-member-id" = hex(shared.config.id),
-            "remote-snapshot-sender-id" = hex(message.from),
-            "message-type" = message.msg_type.name(),
-            "unexpected Raft message type"
-        );
-        fail();
-        return Err(ReceiveError::WrongType);
-    }
-    let index = index_of(&message);
-    if index == 0 {
-        fail();
-        return Err(DecodeError::NoSnapshot.into());
-    }
+    let index = check_message(shared, &message).inspect_err(|_| fail())?;
     let sender = hex(message.from);
     info!(
         "local-member-id" = hex(shared.config.id),
@@ -140,18 +115,56 @@ pub(crate) async fn receive(
         "download-took" = ?begun.elapsed(),
         "received and saved database snapshot"
     );
+    deliver(shared, message, &from, begun)
+}
+
+fn report_undecodable(shared: &Shared, err: &DecodeError) {
+    warn!(
+        "local-member-id" = hex(shared.config.id),
+        error = %err,
+        "failed to decode Raft message"
+    );
+    shared.metrics.peer_received_failures_total.with_label_values(&["unknown"]).inc();
+    shared.metrics.snapshot_receive_failures.with_label_values(&["unknown"]).inc();
+}
+
+/// Checks that the message has a snapshot, and returns its index.
+fn check_message(shared: &Shared, message: &Message) -> Result<u64, ReceiveError> {
+    if message.msg_type != MessageType::Snap {
+        warn!(
+            "local-member-id" = hex(shared.config.id),
+            "remote-snapshot-sender-id" = hex(message.from),
+            "message-type" = message.msg_type.name(),
+            "unexpected Raft message type"
+        );
+        return Err(ReceiveError::WrongType);
+    }
+    match index_of(message) {
+        0 => Err(DecodeError::NoSnapshot.into()),
+        index => Ok(index),
+    }
+}
+
+/// Passes the message to raft, and counts the outcome under the sender's label `from`.
+fn deliver(
+    shared: &Arc<Shared>,
+    message: Message,
+    from: &str,
+    begun: Instant,
+) -> Result<(), ReceiveError> {
+    let metrics = &shared.metrics;
     match shared.deliver(message) {
         MessageOutcome::Delivered => {
-            metrics.snapshot_receive_success.with_label_values(&[&from]).inc();
+            metrics.snapshot_receive_success.with_label_values(&[from]).inc();
             metrics
                 .snapshot_receive_total_duration_seconds
-                .with_label_values(&[&from])
+                .with_label_values(&[from])
                 .observe(begun.elapsed().as_secs_f64());
             Ok(())
         }
         MessageOutcome::Refused(why) => Err(ReceiveError::Refused(why)),
         MessageOutcome::Full => {
-            fail();
+            metrics.snapshot_receive_failures.with_label_values(&[from]).inc();
             Err(ReceiveError::Full)
         }
     }
