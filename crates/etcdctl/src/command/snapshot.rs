@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
-use client::Error;
+use client::{Client, Error};
 use stdio::words::os_str;
 
 use super::concurrency::Stop;
@@ -17,17 +17,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "snapshot save expects one argument <filename>")?;
     session.configure(&[])?;
     let path = session.arg(0);
-    let endpoint = match session.endpoints() {
-        [endpoint] => endpoint.clone(),
-        endpoints => {
-            session.connect(endpoints)?;
-            let text = format!(
-                "snapshot must be requested to one selected node, not multiple [{}]",
-                endpoints.join(" ")
-            );
-            return Err(Exit::new(INTERRUPTED, text));
-        }
-    };
+    let endpoint = only_endpoint(session)?;
     let client = session.connect(std::slice::from_ref(&endpoint))?;
     let client = match session.input.changed("command-timeout") {
         true => client.with_timeout(session.timeout()),
@@ -36,12 +26,6 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     let file = PathBuf::from(&os_str(&session.args()[0]));
     let part = format!("{path}.part");
     let info = |logger, caller, message| log::record("info", logger, caller, message);
-    let created =
-        || info("", "snapshot/v3_snapshot.go:83", "created temporary db file").text("path", &part);
-    let opened = || {
-        let text = "opened snapshot stream; downloading";
-        info(NAMED_LOG, "v3@v3.7.5/maintenance.go:236", text)
-    };
     let begun = Instant::now();
     let bar = terminal::bar("snapshot", Unit::Bytes);
     let mut has_begun = false;
@@ -50,8 +34,8 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
         let saving = client.snapshot_save(&file, |progress| {
             if !has_begun {
                 has_begun = true;
-                log::write(created());
-                log::write(opened());
+                log_created(&part);
+                log_opened();
                 let record = info("", "snapshot/v3_snapshot.go:96", "fetching snapshot");
                 log::write(record.text("endpoint", &endpoint));
             }
@@ -67,24 +51,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     bar.finish_and_clear();
     // DIFF(etcd): etcd's tool exits at once and leaves the partial file.
     let saved = saved.ok_or_else(|| Exit::new(INTERRUPTED, "interrupted"))?;
-    let saved = saved.map_err(|error| {
-        if !has_begun && !matches!(error, Error::Io { .. }) {
-            log::write(created());
-            log::failed_stream(NAMED_LOG, &error, client.last_connect_error().as_ref());
-        }
-        if log::is_answer(&error) {
-            // etcd's library considers the stream open before the server has sent anything.
-            if !has_begun {
-                log::write(opened());
-            }
-            let why = log::status(&error);
-            let text = "failed to receive from snapshot stream; closing";
-            let record = log::record("warn", NAMED_LOG, "v3@v3.7.5/maintenance.go:304", text);
-            log::write(record.text("error", &why));
-            return Exit::new(INTERRUPTED, why);
-        }
-        Exit::new(INTERRUPTED, reason(error))
-    })?;
+    let saved = saved.map_err(|error| report_failure(&client, error, &part, has_begun))?;
     let closing = "completed snapshot read; closing";
     log::write(info(NAMED_LOG, "v3@v3.7.5/maintenance.go:302", closing));
     let took = gotext::std_duration(begun.elapsed());
@@ -100,6 +67,49 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
         output::line(&format!("Server version {}", saved.version));
     }
     Ok(())
+}
+
+fn only_endpoint(session: &Session) -> Result<String, Exit> {
+    let endpoints = session.endpoints();
+    if let [endpoint] = endpoints {
+        return Ok(endpoint.clone());
+    }
+    session.connect(endpoints)?;
+    let text = format!(
+        "snapshot must be requested to one selected node, not multiple [{}]",
+        endpoints.join(" ")
+    );
+    Err(Exit::new(INTERRUPTED, text))
+}
+
+fn log_created(part: &str) {
+    let record = log::record("info", "", "snapshot/v3_snapshot.go:83", "created temporary db file");
+    log::write(record.text("path", part));
+}
+
+fn log_opened() {
+    let text = "opened snapshot stream; downloading";
+    log::write(log::record("info", NAMED_LOG, "v3@v3.7.5/maintenance.go:236", text));
+}
+
+/// Logs what etcd's tool logs for a failed download into the file `part`, and returns the command's error.
+fn report_failure(client: &Client, error: Error, part: &str, has_begun: bool) -> Exit {
+    if !has_begun && !matches!(error, Error::Io { .. }) {
+        log_created(part);
+        log::failed_stream(NAMED_LOG, &error, client.last_connect_error().as_ref());
+    }
+    if !log::is_answer(&error) {
+        return Exit::new(INTERRUPTED, reason(error));
+    }
+    // etcd's library considers the stream open before the server has sent anything.
+    if !has_begun {
+        log_opened();
+    }
+    let why = log::status(&error);
+    let text = "failed to receive from snapshot stream; closing";
+    let record = log::record("warn", NAMED_LOG, "v3@v3.7.5/maintenance.go:304", text);
+    log::write(record.text("error", &why));
+    Exit::new(INTERRUPTED, why)
 }
 
 /// The error text, with the system's reason in Go's words.

@@ -10,6 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use client::Client;
+use client::cluster::Member;
 use cluster::Version;
 use cluster::releases::oldest_safe;
 use cobra::{Command, Flag, Kind};
@@ -64,6 +65,18 @@ struct Plan {
     /// Whether all checks pass, or all but that of the releases, which waiting does not change.
     #[serde(skip)]
     is_settled: bool,
+}
+
+/// What the members say about themselves.
+struct Answers<'a> {
+    /// The members that were reached.
+    nodes: Vec<Node>,
+    /// Each member with its server and the version in its status.
+    servers: Vec<(&'a Member, Server, Option<String>)>,
+    /// Why a member was not reached or identified.
+    silent: Vec<String>,
+    /// The highest cluster version that a member knows.
+    version: Option<Version>,
 }
 
 fn run(session: &mut Session) -> Result<(), Exit> {
@@ -123,29 +136,8 @@ async fn make(
     let Roster { cluster_id, members } = Roster::read(client).await?;
     let (shadows, members): (Vec<_>, Vec<_>) =
         members.into_iter().partition(|member| member.name == SHADOW_NAME);
-    let mut nodes = Vec::new();
-    let mut servers = Vec::new();
-    let mut silent = Vec::new();
-    let mut version = None;
-    for member in &members {
-        let mut server = Server::Unknown;
-        let mut release = None;
-        match Node::reach(session, client, member, metrics_urls).await {
-            Ok(node) => {
-                match identify(&node).await {
-                    Ok((found, cluster_version)) => {
-                        server = found;
-                        version = version.max(cluster_version);
-                    }
-                    Err(why) => silent.push(why),
-                }
-                release = Some(node.status.version.clone());
-                nodes.push(node);
-            }
-            Err(why) => silent.push(why),
-        }
-        servers.push((member, server, release));
-    }
+    let Answers { nodes, servers, silent, version } =
+        Box::pin(ask_members(session, client, &members, metrics_urls)).await;
     let leader = nodes.iter().find(|node| node.status.leader == node.member.id);
     let steps = steps::order(servers, leader.map(|node| node.member.id), goal);
     let caught_up = checks::caught_up(&nodes, session.timeout()).await;
@@ -192,6 +184,38 @@ async fn make(
         advice,
         is_settled,
     })
+}
+
+async fn ask_members<'a>(
+    session: &Session,
+    client: &Client,
+    members: &'a [Member],
+    metrics_urls: &MetricsUrls,
+) -> Answers<'a> {
+    let mut nodes = Vec::new();
+    let mut servers = Vec::new();
+    let mut silent = Vec::new();
+    let mut version = None;
+    for member in members {
+        let mut server = Server::Unknown;
+        let mut release = None;
+        match Node::reach(session, client, member, metrics_urls).await {
+            Ok(node) => {
+                match identify(&node).await {
+                    Ok((found, cluster_version)) => {
+                        server = found;
+                        version = version.max(cluster_version);
+                    }
+                    Err(why) => silent.push(why),
+                }
+                release = Some(node.status.version.clone());
+                nodes.push(node);
+            }
+            Err(why) => silent.push(why),
+        }
+        servers.push((member, server, release));
+    }
+    Answers { nodes, servers, silent, version }
 }
 
 /// The server that a member runs, and the cluster version that it knows.
