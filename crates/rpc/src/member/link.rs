@@ -82,7 +82,7 @@ pub struct AskLeader {
     /// The question.
     pub request: LeaderRequest,
     /// The token of the user on whose behalf the leader is asked, if the leader checks that.
-    pub user: Option<auth::Token>,
+    pub auth_token: Option<auth::Token>,
 }
 
 /// A request that only a leader can answer.

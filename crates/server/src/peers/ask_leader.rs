@@ -154,17 +154,17 @@ impl Asker {
         let promotions = Arc::clone(&self.promotions);
         let own_promotions = Arc::clone(&self.own_promotions);
         tokio::spawn(async move {
-            let user = question.user.as_ref().map(auth::Token::as_str);
+            let auth_token = question.auth_token.as_ref().map(auth::Token::as_str);
             let result = match timeout_at(question.deadline, promotions.acquire()).await {
                 // The front door has checked the user, who has shown a certificate.
-                Ok(_permit) if user.is_none() && requests.state.auth.read().is_enabled() => {
+                Ok(_permit) if auth_token.is_none() && requests.state.auth.read().is_enabled() => {
                     let promoting = Box::pin(own_promotions.promote(id));
                     timeout_at(question.deadline, promoting)
                         .await
                         .unwrap_or_else(|_| Err(too_late(&requests)))
                 }
                 Ok(_permit) => {
-                    Box::pin(ask_to_promote(id, user, question.deadline, &requests)).await
+                    Box::pin(ask_to_promote(id, auth_token, question.deadline, &requests)).await
                 }
                 Err(_) => Err(too_late(&requests)),
             };
@@ -217,7 +217,7 @@ type Promoted = Result<Vec<cluster::Member>, Error>;
 /// Asks the current leader until there is a conclusive answer or the deadline has passed.
 async fn ask_to_promote(
     id: u64,
-    user: Option<&str>,
+    auth_token: Option<&str>,
     deadline: Instant,
     requests: &PeerRequests,
 ) -> Promoted {
@@ -228,7 +228,7 @@ async fn ask_to_promote(
         } else {
             tokio::select! {
                 biased;
-                result = promote_there(id, user, leader, deadline, requests) => result,
+                result = promote_there(id, auth_token, leader, deadline, requests) => result,
                 () = until_replaced(leader, requests) => continue,
             }
         };
@@ -258,7 +258,7 @@ async fn promote_here(id: u64, requests: &PeerRequests) -> Option<Promoted> {
 /// Asks the leader at each of its URLs. Returns `None` if there is no conclusive answer.
 async fn promote_there(
     id: u64,
-    user: Option<&str>,
+    auth_token: Option<&str>,
     leader: u64,
     deadline: Instant,
     requests: &PeerRequests,
@@ -268,7 +268,7 @@ async fn promote_there(
         let timeout = deadline.saturating_duration_since(Instant::now());
         let mut call = Call::get(url.clone(), &format!("/members/promote/{id}"), timeout);
         call.method = http::Method::POST;
-        if let Some(Ok(mut token)) = user.map(HeaderValue::from_str) {
+        if let Some(Ok(mut token)) = auth_token.map(HeaderValue::from_str) {
             token.set_sensitive(true);
             call.headers.push((AUTHORIZATION, token));
         }

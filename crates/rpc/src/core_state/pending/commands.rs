@@ -72,7 +72,7 @@ impl Commands {
         Ok(())
     }
 
-    /// Sends a question to the leader at once. `user` is the token of the user, if the leader checks that.
+    /// Sends a question to the leader at once. `auth_token` is that of the user, if the leader checks that.
     pub(crate) fn ask_leader(
         &mut self,
         waiter: PendingCommand,
@@ -83,7 +83,7 @@ impl Commands {
     ) -> Result<(), Error> {
         let token = self.last_token.advance();
         let deadline = waiter.call.wait_deadline(&link.limits, now);
-        let question = AskLeader { token, deadline, request, user: auth_token };
+        let question = AskLeader { token, deadline, request, auth_token };
         link.leader.try_send(question).map_err(|err| match err {
             mpsc::error::TrySendError::Full(_) => Error::TooManyRequests,
             mpsc::error::TrySendError::Closed(_) => Error::Stopped,
