@@ -16,8 +16,7 @@ pub enum Failure {
     Expired,
     /// The names or addresses in the server's certificate do not include its host.
     WrongHost,
-    /// The server's certificate breaks another rule. For example, its key is too short, or the host is an IP address and
-    /// the certificate has none.
+    /// The server's certificate breaks another rule. For example, its key is too short.
     InvalidCertificate,
     /// The server wants a certificate, and the client has sent none.
     CertificateRequired,

@@ -43,7 +43,7 @@ impl Certificate {
             return Error::invalid(LEGACY);
         }
         if self.addresses().is_empty() {
-            return Error::Invalid(format!(
+            return Error::WrongHost(format!(
                 "cannot validate certificate for {address} because it doesn't contain any IP SANs"
             ));
         }

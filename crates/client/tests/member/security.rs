@@ -222,8 +222,9 @@ fn a_refusal_names_its_cause() {
         assert!(reason.contains("authentication handshake failed"), "{reason}");
 
         let other = front(sign(scratch, &authority, &["example.org"]), None).await;
-        let reason = refusal(&other.endpoint(), tls(), TlsFailure::InvalidCertificate).await;
-        assert!(reason.contains("certificate"), "{reason}");
+        let reason = refusal(&other.endpoint(), tls(), TlsFailure::WrongHost).await;
+        assert!(reason.contains("doesn't contain any IP SANs"), "{reason}");
+        assert!(reason.ends_with("a name of the server that is in its certificate"), "{reason}");
         let misnamed = tls().map(|tls| tls.server_name("example.net"));
         let reason = refusal(&other.endpoint(), misnamed, TlsFailure::WrongHost).await;
         assert!(reason.ends_with("a name of the server that is in its certificate"), "{reason}");
