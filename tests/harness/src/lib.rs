@@ -32,19 +32,48 @@ pub use testkit::{authority, wait_for};
 pub use wait::{Attempt, Wait};
 
 /// Runs a program: parses the arguments of this process, and exits with 0 if `run` returns true. An error in the
-/// arguments is printed with the usage.
+/// arguments is printed with the usage. `--help` and `-h` print only the usage.
 pub fn main<Options>(
     usage: &str,
     parse: impl FnOnce(lexopt::Parser) -> Result<Options, lexopt::Error>,
     run: impl FnOnce(Options) -> Result<bool, String>,
 ) -> ExitCode {
-    let options = parse(lexopt::Parser::from_env()).map_err(|error| format!("{error}\n{usage}"));
-    match options.and_then(run) {
+    match run_parsed(usage, parse(lexopt::Parser::from_env()), run) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(why) => {
             eprintln!("{why}");
             ExitCode::FAILURE
         }
+    }
+}
+
+fn run_parsed<Options>(
+    usage: &str,
+    parsed: Result<Options, lexopt::Error>,
+    run: impl FnOnce(Options) -> Result<bool, String>,
+) -> Result<bool, String> {
+    match parsed {
+        Ok(options) => run(options),
+        Err(lexopt::Error::UnexpectedOption(option)) if option == "--help" || option == "-h" => {
+            println!("{usage}");
+            Ok(true)
+        }
+        Err(error) => Err(format!("{error}\n{usage}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lexopt::Arg::{self, Long, Short};
+
+    use super::run_parsed;
+
+    #[test]
+    fn help_succeeds_without_a_run_and_other_unknown_options_fail() {
+        let answer = |arg: Arg<'_>| run_parsed("usage", Err(arg.unexpected()), |()| Ok(false));
+        assert_eq!(answer(Long("help")), Ok(true));
+        assert_eq!(answer(Short('h')), Ok(true));
+        assert_eq!(answer(Long("halp")), Err("invalid option '--halp'\nusage".to_owned()));
     }
 }
