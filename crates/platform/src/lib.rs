@@ -29,6 +29,7 @@ mod process;
 mod resources;
 #[cfg(unix)]
 pub mod signals;
+mod size;
 #[cfg(unix)]
 mod socket;
 mod system;
@@ -54,6 +55,7 @@ pub use process::{ProcessStart, end_with_parent, process_scope, process_state};
 #[cfg(unix)]
 pub use process::{host_name, raise_descriptor_limit};
 pub use resources::Resources;
+pub use size::parse_size;
 #[cfg(unix)]
 pub use socket::limit_unsent;
 pub use system::{go_target, is_linux, is_unix, random};

@@ -63,18 +63,14 @@ impl Resources {
     }
 }
 
-/// Parses a whole number with an optional unit, or `off`.
+/// Parses a number of bytes, a size with a unit, or `off`.
 fn parse_memory_limit(text: &str) -> Result<Option<u64>, String> {
     let text = text.trim();
-    let number = text.trim_end_matches(char::is_alphabetic);
-    let shift = match &text[number.len()..] {
-        "off" if number.is_empty() => return Ok(None),
-        "" => Some(0),
-        "Mi" | "MiB" => Some(20),
-        "Gi" | "GiB" => Some(30),
-        _ => None,
-    };
-    let bytes = shift.and_then(|shift| number.parse::<u64>().ok()?.checked_mul(1 << shift));
+    if text == "off" {
+        return Ok(None);
+    }
+    let with_unit = || crate::parse_size(text.strip_prefix('+').unwrap_or(text));
+    let bytes = text.parse::<u64>().ok().or_else(with_unit);
     match bytes.filter(|bytes| *bytes >= MEMORY_MIB_MIN << 20) {
         Some(bytes) => Ok(Some(bytes)),
         None => Err(format!(
@@ -104,7 +100,9 @@ mod tests {
             Resources::combine(1, cgroup, variable).memory_bytes
         };
         for cgroup in [None, Some(1 << 29), Some(1 << 31)] {
-            for text in ["1073741824", "1024MiB", "1024Mi", "1GiB", "1Gi\r"] {
+            for text in
+                ["1073741824", "1024MiB", "1024Mi", "1GiB", "+1GiB", "1Gi\r", "1.073741824GB"]
+            {
                 assert_eq!(memory(cgroup, (MEMORY_VARIABLE, text)), Some(1 << 30), "{text}");
             }
             assert_eq!(memory(cgroup, (MEMORY_VARIABLE, "off")), None);
@@ -115,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_limit_that_is_malformed_or_has_lost_its_unit_is_refused() {
-        for text in ["512", "0", "-1", "31MiB", "1GB", "1.5GiB", "MiB", "99999999999GiB", "1ü"] {
+        for text in ["512", "0", "-1", "31MiB", "32MB", "1,5GiB", "MiB", "99999999999GiB", "1ü"] {
             let error = parse_memory_limit(text).expect_err(text);
             assert!(error.contains(MEMORY_VARIABLE) && error.contains(text), "{error}");
         }
