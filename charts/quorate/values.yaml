@@ -85,7 +85,7 @@ backup:
   extraArgs: []
   resources: {}
 
-# The job that restores pod 0. These are only for `helm template --is-upgrade`; see "Restore" in docs/tasks/helm.md.
+# The job that restores pod 0. These are only for `helm template --is-upgrade`; see docs/tasks/restore-helm.md.
 restore:
   # Set one of these three: a point of the backup (latest, a revision or a time), the path of a snapshot within `claim`, or
   # the name of a pod that still has its data.

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/tasks/monitoring.md says what to do about each.
+# Alert rules for Prometheus. docs/tasks/alerts.md says what to do about each.
 #
 # A job with "etcd" in its name is one cluster. The job of a backup follower is named like "etcd-backup", or "backup" as in the Helm chart.
 # On Kubernetes, the labels namespace and service tell the clusters of one job apart. For another label, add it beside those two.

@@ -27,16 +27,25 @@ use reader::Reader;
 type Result<T = ()> = std::result::Result<T, String>;
 
 const USAGE: &str = "usage: cargo xtask manual [--ours PATH]";
-/// The pages in `docs` whose shell blocks must all be run, or marked.
-const PAGES: [&str; 8] = [
-    "getting-started/backup-and-restore.md",
-    "getting-started/cluster.md",
-    "tasks/runbooks.md",
-    "tasks/monitoring.md",
-    "getting-started/api.md",
-    "tasks/recipes.md",
-    "reference/activity.md",
-    "tasks/migration.md",
+/// The pages in `docs` whose shell blocks must all be run, or marked. Each group is one case.
+const PAGES: [&[&str]; 8] = [
+    &["getting-started/backup-and-restore.md"],
+    &["getting-started/cluster.md"],
+    &[
+        "tasks/runbooks.md",
+        "tasks/replace-member.md",
+        "tasks/corrupt.md",
+        "tasks/nospace.md",
+        "tasks/lost-quorum.md",
+        "tasks/restore-snapshot.md",
+        "tasks/slow-requests.md",
+        "tasks/renew-certificates.md",
+    ],
+    &["tasks/monitoring.md", "tasks/alerts.md"],
+    &["getting-started/api.md"],
+    &["tasks/recipes.md"],
+    &["reference/activity.md"],
+    &["tasks/migration.md", "tasks/back-to-etcd.md"],
 ];
 /// What the machines need of this one, besides the base system of Debian.
 const NEEDED: [&str; 5] =
@@ -98,7 +107,7 @@ fn etcd_35() -> Result<PathBuf> {
 /// Tells the story. Each chapter continues from the one before, so the first failure ends it.
 fn follow_pages(programs: &[PathBuf], outcome: &mut Outcome) -> Result {
     let machines = Machines::create(programs)?;
-    let mut reader = Reader::open(&PAGES, &machines)?;
+    let mut reader = Reader::open(&PAGES.concat(), &machines)?;
     for (name, chapter) in story::CHAPTERS {
         let begun = Instant::now();
         let result = reader.open_shell().and_then(|()| chapter(&mut reader, &machines));
@@ -109,8 +118,9 @@ fn follow_pages(programs: &[PathBuf], outcome: &mut Outcome) -> Result {
             return Ok(());
         }
     }
-    for page in PAGES {
-        outcome.case(&format!("each shell block of {page} has run"), reader.has_finished(page));
+    for group in PAGES {
+        let result = group.iter().try_for_each(|&page| reader.has_finished(page));
+        outcome.case(&format!("each shell block of {} has run", group.join(", ")), result);
     }
     Ok(())
 }

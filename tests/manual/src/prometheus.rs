@@ -27,13 +27,13 @@ pub(crate) fn test_rules(promtool: &Path) -> Result {
     }
     let rules = read(RULES)?;
     let tests = read(RULE_TESTS)?;
-    let page = read("docs/tasks/monitoring.md")?;
+    let page = read("docs/tasks/alerts.md")?;
     for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         if !tests.contains(&format!("alertname=\"{alert}\"")) {
             return Err(format!("{alert} fires in no test of {RULE_TESTS}"));
         }
         if !page.contains(&format!("`{alert}`")) {
-            return Err(format!("docs/tasks/monitoring.md does not explain {alert}"));
+            return Err(format!("docs/tasks/alerts.md does not explain {alert}"));
         }
     }
     Ok(())

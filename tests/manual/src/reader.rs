@@ -13,7 +13,7 @@ use crate::machines::{Machines, PATIENCE, PAUSE, WORKSTATION};
 /// Each block runs in a new process. These lines carry the workstation's exported and lowercase variables, and its functions, to the next.
 const RESUME_SHELL: &str = ". ~/.shell";
 const SAVE_SHELL: &str = "{ export -p; declare -f; compgen -v | { grep '^[a-z]' || true; } | while read -r V; do declare -p $V; done; } > ~/.shell";
-/// The one error after which runbooks.md tells the reader to repeat a command.
+/// The one error after which replace-member.md tells the reader to repeat a command.
 const TOO_EARLY: &str = "etcdserver: unhealthy cluster";
 
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl<'a> Reader<'a> {
 
     /// Fails if a block of commands has not run.
     pub(crate) fn has_finished(&self, page: &'static str) -> Result {
-        self.pages[page].has_finished()
+        self.pages[page].has_finished().map_err(|why| format!("{page}: {why}"))
     }
 }
 

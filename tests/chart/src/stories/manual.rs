@@ -1,4 +1,4 @@
-//! An operator follows docs/tasks/helm.md: installs, upgrades and scales a release, and restores it from its backup and from survivors.
+//! An operator follows docs/tasks/helm.md and restore-helm.md: installs, upgrades and scales a release, and restores it from its backup and from survivors.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -34,6 +34,11 @@ pub(super) fn tell(it: &Namespace, page: &mut Page, _: &Options) -> Result {
     let refusal = it.refused(&upgrade("--set=restore.at=latest"))?;
     expect_text(&refusal, "only for `helm template --is-upgrade`")?;
 
+    page.has_finished()?;
+    lose_volumes_and_restore(it, &mut Page::open(restore::PAGE)?, &access)
+}
+
+fn lose_volumes_and_restore(it: &Namespace, page: &mut Page, access: &Access) -> Result {
     it.step("two volumes are lost");
     it.shell(&format!("kubectl rollout status deployment/{BACKUP}"))?;
     let get = format!("etcdutl backup get {}/store", it.volume(BACKUP)?.display());
@@ -42,7 +47,7 @@ pub(super) fn tell(it: &Namespace, page: &mut Page, _: &Options) -> Result {
     it.lose_volumes(&[1, 2].map(pod))?;
     make_a_mistake(it, page)?;
     let cluster =
-        restore::members(it, page, "restore.at=latest,restore.timeline=1", &access, &keys)?;
+        restore::members(it, page, "restore.at=latest,restore.timeline=1", access, &keys)?;
     ensure(
         first_data_dir(it)?.join("set-aside-1/member/snap/db").exists(),
         "the old data is gone",
@@ -62,7 +67,7 @@ pub(super) fn tell(it: &Namespace, page: &mut Page, _: &Options) -> Result {
         let keys = access.keys(survivor)?;
         it.lose_volumes(&lost.map(pod))?;
         let values = format!("restore.survivor={}", pod(survivor));
-        let cluster = restore::members(it, page, &values, &access, &keys)?;
+        let cluster = restore::members(it, page, &values, access, &keys)?;
         ensure(clusters.insert(cluster), "two restores have one id, so old members would join")?;
     }
     Ok(page.has_finished()?)

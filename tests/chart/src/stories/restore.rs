@@ -1,4 +1,4 @@
-//! The steps of "Restore" in docs/tasks/helm.md, for the stories that follow them.
+//! The steps of docs/tasks/restore-helm.md, for the stories that follow them.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,7 @@ use crate::clients::Access;
 use crate::namespace::Namespace;
 use crate::{Result, ensure};
 
+pub(super) const PAGE: &str = "tasks/restore-helm.md";
 /// What the page sets, and tells its reader to change.
 const LATEST: &str = "restore.at=latest";
 pub(super) const STOP: &str = "1. Stop the pods";

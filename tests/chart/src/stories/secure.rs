@@ -13,7 +13,7 @@ use crate::clients::{Access, Writer};
 use crate::namespace::{IMAGE, Namespace, items, text};
 use crate::{Options, Result, ensure, expect_text, node, values};
 
-pub(super) fn tell(it: &Namespace, page: &mut Page, _: &Options) -> Result {
+pub(super) fn tell(it: &Namespace, _: &mut Page, _: &Options) -> Result {
     let s3 = Seaweed::start(node::ADDRESS, &it.folder.join("s3"))?;
     s3.put("bucket", &[], "")?;
     it.step("1 member");
@@ -45,7 +45,7 @@ pub(super) fn tell(it: &Namespace, page: &mut Page, _: &Options) -> Result {
     expect_text(&it.refused(&forgetful)?, "The release has users")?;
     drop(writer);
 
-    lose_all_and_restore(it, page, &root, &s3)?;
+    lose_all_and_restore(it, &mut Page::open(restore::PAGE)?, &root, &s3)?;
 
     it.step("1 member, with another password and fewer permissions");
     it.create_secret("app-2", &json!({"password": "second"}))?;

@@ -1,4 +1,4 @@
-//! The chapters for migration.md. The tutorial's cluster is founded again with etcd 3.5, which goes to our server and back.
+//! The chapters for migration.md and back-to-etcd.md. The tutorial's cluster is founded again with etcd 3.5, which goes to our server and back.
 
 use super::{check_whole, found_cluster};
 use crate::Result;
@@ -6,6 +6,7 @@ use crate::machines::{MEMBERS, Machines, WORKSTATION, contains};
 use crate::reader::Reader;
 
 const PAGE: &str = "tasks/migration.md";
+const BACK: &str = "tasks/back-to-etcd.md";
 const OURS: &str = "/usr/bin/etcd";
 const ETCD_35: &str = "/usr/bin/etcd-3.5";
 
@@ -53,11 +54,11 @@ pub(super) fn there_and_back(reader: &mut Reader<'_>, machines: &Machines) -> Re
     replace_all(reader, machines)?;
 
     for _ in MEMBERS {
-        let name = next_member(&reader.follow(PAGE, "Go back")?)?;
+        let name = next_member(&reader.follow(BACK, "Go back to etcd")?)?;
         choose_program(machines, name, ETCD_35)?;
         machines.run(name, "sudo systemctl restart etcd")?;
     }
-    contains(&reader.follow(PAGE, "Go back")?, "Done: all members run etcd")?;
+    contains(&reader.follow(BACK, "Go back to etcd")?, "Done: all members run etcd")?;
     check_whole(machines)
 }
 

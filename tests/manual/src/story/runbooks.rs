@@ -6,7 +6,14 @@ use crate::machines::{MEMBERS, Machines, contains};
 use crate::prometheus::{await_alert, await_no_alert};
 use crate::reader::Reader;
 
-const PAGE: &str = "tasks/runbooks.md";
+const RUNBOOKS: &str = "tasks/runbooks.md";
+const REPLACE: &str = "tasks/replace-member.md";
+const CORRUPT: &str = "tasks/corrupt.md";
+const QUOTA: &str = "tasks/nospace.md";
+const QUORUM: &str = "tasks/lost-quorum.md";
+const RESTORE: &str = "tasks/restore-snapshot.md";
+const SLOW: &str = "tasks/slow-requests.md";
+const RENEW: &str = "tasks/renew-certificates.md";
 const BEGIN: &str = "Before you begin";
 /// The steps that bring a member into the cluster.
 const JOIN: [&str; 3] = ["2. Prepare the machine", "3. Add it as a learner", "4. Promote it"];
@@ -20,14 +27,14 @@ pub(super) fn replace_member(reader: &mut Reader<'_>, machines: &Machines) -> Re
     machines.exchange("m3")?;
     await_alert(machines, "EtcdMemberDown")?;
 
-    reader.follow(PAGE, BEGIN)?;
-    reader.follow(PAGE, "1. Remove the old member")?;
+    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(REPLACE, "1. Remove the old member")?;
     machines.install_package("m3")?;
     let only_m3 = [("< members", "< <(grep m3 members)"), ("m1, m2, m3", "m3")];
     reader.follow_with("getting-started/cluster.md", "5. Install the files", &only_m3)?;
     for step in JOIN {
         machines.eventually("etcdctl put /written meanwhile")?;
-        reader.follow(PAGE, step)?;
+        reader.follow(REPLACE, step)?;
     }
 
     check_whole(machines)?;
@@ -47,13 +54,13 @@ pub(super) fn corrupt(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     machines.expect("etcdctl put /written refused", "corrupt cluster")?;
     await_alert(machines, "EtcdCorrupt")?;
 
-    reader.follow(PAGE, BEGIN)?;
-    reader.follow(PAGE, "1. Remove the member that differs")?;
-    reader.follow(PAGE, "1. Remove the old member")?;
-    reader.follow(PAGE, "2. Let the others serve")?;
+    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(CORRUPT, "1. Remove the member that differs")?;
+    reader.follow(REPLACE, "1. Remove the old member")?;
+    reader.follow(CORRUPT, "2. Let the others serve")?;
     machines.eventually("etcdctl put /written meanwhile")?;
     for step in JOIN {
-        reader.follow(PAGE, step)?;
+        reader.follow(REPLACE, step)?;
     }
 
     check_whole(machines)?;
@@ -73,9 +80,9 @@ fn fill(machines: &Machines, key: &str) -> Result {
 /// Step 1 is enough, and the quota stays.
 pub(super) fn nospace_from_history(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     fill(machines, "/large/one")?;
-    reader.follow(PAGE, BEGIN)?;
-    reader.follow(PAGE, "1. Drop the history")?;
-    reader.follow(PAGE, "3. Clear the alarm")?;
+    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(QUOTA, "1. Drop the history")?;
+    reader.follow(QUOTA, "3. Clear the alarm")?;
     check_whole(machines)?;
     machines.admin(&format!("{LARGE}; large | etcdctl put /large/one"))?;
     await_no_alert(machines, "EtcdNoSpace|EtcdQuotaNearlyFull")
@@ -83,8 +90,8 @@ pub(super) fn nospace_from_history(reader: &mut Reader<'_>, machines: &Machines)
 
 pub(super) fn nospace_from_keys(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     fill(machines, "/large/$n")?;
-    reader.follow(PAGE, BEGIN)?;
-    reader.follow(PAGE, "NOSPACE")?;
+    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(QUOTA, "NOSPACE")?;
     machines
         .admin(&format!("{LARGE}; for n in a b c d; do large | etcdctl put /large/$n; done"))?;
     machines.run("m2", "sudo systemctl restart etcd")?;
@@ -103,12 +110,12 @@ pub(super) fn lost_quorum(reader: &mut Reader<'_>, machines: &Machines) -> Resul
     machines.admin("curl -sS --fail http://10.0.0.1:2381/livez")?;
     machines.expect("curl -sS http://10.0.0.1:2381/health", "RAFT NO LEADER")?;
 
-    reader.follow(PAGE, BEGIN)?;
-    reader.follow(PAGE, "A lost quorum")?;
+    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(QUORUM, "A lost quorum")?;
     machines.eventually("etcdctl put /written alone")?;
     for changes in [&[("m3", "m2"), ("10.0.0.3", "10.0.0.2")][..], &[]] {
         for step in JOIN {
-            reader.follow_with(PAGE, step, changes)?;
+            reader.follow_with(REPLACE, step, changes)?;
         }
     }
 
@@ -119,13 +126,13 @@ pub(super) fn lost_quorum(reader: &mut Reader<'_>, machines: &Machines) -> Resul
 }
 
 pub(super) fn restore(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    reader.follow(PAGE, BEGIN)?;
-    reader.follow(PAGE, "Save a snapshot")?;
+    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(RUNBOOKS, "Save a snapshot")?;
     machines.admin("etcdctl del /kept/ --prefix; etcdctl put /later value")?;
     let revision = machines.admin("etcdctl get /later -w json | jq .header.revision")?;
     let revision = revision.trim();
 
-    reader.follow(PAGE, "Restore a cluster")?;
+    reader.follow(RESTORE, "Restore a snapshot")?;
 
     check_whole(machines)?;
     machines.admin(&format!(
@@ -150,13 +157,13 @@ pub(super) fn slow_requests(reader: &mut Reader<'_>, machines: &Machines) -> Res
     done";
     machines.run("m3", reads)?;
 
-    reader.follow(PAGE, BEGIN)?;
-    let clients = reader.follow(PAGE, "2. Find the client")?;
+    reader.follow(RUNBOOKS, BEGIN)?;
+    let clients = reader.follow(SLOW, "2. Find the client")?;
     let first_row = clients.lines().skip_while(|line| !line.contains("CLIENT")).nth(1);
     contains(first_row.unwrap_or(&clients), "10.0.0.3")?;
     contains(&clients, "/reports/daily/")?;
-    contains(&reader.follow(PAGE, "1. Find the slow part")?, "/reports/daily/")?;
-    contains(&reader.follow(PAGE, "3. Move the leadership away")?, "Leadership transferred")?;
+    contains(&reader.follow(SLOW, "1. Find the slow part")?, "/reports/daily/")?;
+    contains(&reader.follow(SLOW, "3. Move the leadership away")?, "Leadership transferred")?;
 
     machines
         .eventually("curl -sS http://10.0.0.2:2381/metrics | grep -x 'etcd_server_is_leader 1'")?;
@@ -168,12 +175,12 @@ pub(super) fn renew_certificates(reader: &mut Reader<'_>, machines: &Machines) -
     let processes = || MEMBERS.map(|name| machines.run(name, "cat /run/etcd.pid"));
     let before = processes();
     reader.follow_with("getting-started/cluster.md", FILES, &[("-days 365", "-days 1")])?;
-    reader.follow(PAGE, "Renew certificates")?;
+    reader.follow(RENEW, "Renew certificates")?;
     await_alert(machines, "EtcdCertificateExpires")?;
 
     reader.follow("getting-started/cluster.md", FILES)?;
     reader.follow("getting-started/cluster.md", "A client certificate")?;
-    reader.follow(PAGE, "Renew certificates")?;
+    reader.follow(RENEW, "Renew certificates")?;
 
     machines.admin(
         "for n in 1 2 3; do
