@@ -1,6 +1,6 @@
 # Alert rules for Prometheus. docs/tasks/alerts.md says what to do about each.
 #
-# A job with "etcd" in its name is one cluster. The job of a backup follower is named like "etcd-backup", or "backup" as in the Helm chart.
+# A job with "etcd" in its name is one cluster. The job of the backup process is named like "etcd-backup", or "backup" as in the Helm chart.
 # On Kubernetes, the labels namespace and service tell the clusters of one job apart. For another label, add it beside those two.
 #
 # A pod that is deleted or pending is no target, so its series end. The rules miss it for a day after it was last seen.
@@ -203,7 +203,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "The backup of {{ or $labels.instance $labels.service }} is behind, or its follower is down. Its /health and its log have the reason."
+          summary: "The backup of {{ or $labels.instance $labels.service }} is behind, or the backup process is down. Its /health and its log have the reason."
 
       # The window covers two of the hourly prunes.
       - alert: EtcdBackupFailures
@@ -211,9 +211,9 @@ groups:
         for: 2h
         labels: {severity: warning}
         annotations:
-          summary: "The backup follower {{ $labels.instance }} keeps having failures of the kind {{ $labels.kind }}. Read its log."
+          summary: "The backup process {{ $labels.instance }} keeps having failures of the kind {{ $labels.kind }}. Read its log."
 
-      # The number is 0 until a follower that starts has found its timeline.
+      # The number is 0 until a backup process that starts has found its timeline.
       - alert: EtcdBackupNewTimeline
         expr: etcd_backup_timeline > min_over_time((etcd_backup_timeline > 0)[1h:1m])
         labels: {severity: warning}

@@ -297,7 +297,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="EtcdBackupBehind"}', value: 1}
 
-  - name: the backup follower is down, which is no lost quorum
+  - name: the backup process is down, which is no lost quorum
     interval: 1m
     input_series:
       - {series: 'up{job="etcd-backup", instance="b"}', values: 0x20}
@@ -319,7 +319,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="EtcdBackupFailures"}', value: 1}
 
-  - name: the follower starts, and later begins a timeline
+  - name: the backup process starts, and later begins a timeline
     interval: 1m
     input_series:
       - {series: 'etcd_backup_timeline{job="etcd-backup", instance="b"}', values: 0 0 1x17 2x80}

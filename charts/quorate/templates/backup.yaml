@@ -6,7 +6,7 @@ metadata:
   {{- include "quorate.metadata" (list . "backup" "-backup") | nindent 2 }}
 spec:
   replicas: 1
-  # A store has one follower.
+  # A store has one backup process.
   strategy: {type: Recreate}
   selector:
     matchLabels:

@@ -80,7 +80,7 @@ spec:
             - --skip-hash-check
             {{- end }}
             {{- if $isS3 }}
-            {{- /* The follower's flags for the store, each with its value if that is a word of its own. */}}
+            {{- /* The backup process's flags for the store, each with its value if that is a word of its own. */}}
             {{- $isForStore := false }}
             {{- range $backup.extraArgs }}
             {{- if hasPrefix "-" . }}{{ $isForStore = regexMatch "^--(s3|store)-" . }}{{ end }}

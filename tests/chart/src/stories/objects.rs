@@ -39,7 +39,10 @@ pub(super) fn tell(it: &Namespace, page: &mut Page, _: &Options) -> Result {
     ] {
         expect_text(&job, part)?;
     }
-    ensure(!job.contains("flush-interval"), "the job has a flag that only the follower takes")?;
+    ensure(
+        !job.contains("flush-interval"),
+        "the job has a flag that only the backup process takes",
+    )?;
     start_as_subchart(it, page)
 }
 
