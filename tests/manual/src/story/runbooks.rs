@@ -171,15 +171,11 @@ pub(super) fn slow_requests(reader: &mut Reader<'_>, machines: &Machines) -> Res
 }
 
 pub(super) fn renew_certificates(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    const FILES: &str = "4. Make each member's files";
     let processes = || MEMBERS.map(|name| machines.run(name, "cat /run/etcd.pid"));
     let before = processes();
-    reader.follow_with("getting-started/cluster.md", FILES, &[("-days 365", "-days 1")])?;
-    reader.follow(RENEW, "Renew certificates")?;
+    reader.follow_with(RENEW, "Renew certificates", &[("-days 365", "-days 1")])?;
     await_alert(machines, "EtcdCertificateExpires")?;
 
-    reader.follow("getting-started/cluster.md", FILES)?;
-    reader.follow("getting-started/cluster.md", "A client certificate")?;
     reader.follow(RENEW, "Renew certificates")?;
 
     machines.admin(
