@@ -43,10 +43,6 @@ type Result<T = ()> = std::result::Result<T, String>;
 
 fn main() -> ExitCode {
     harness::main(USAGE, Options::parse, |options| {
-        if options.help {
-            println!("{USAGE}");
-            return Ok(true);
-        }
         let begun = Instant::now();
         let mut outcome = Outcome::default();
         let release = Release::new(&options)?;

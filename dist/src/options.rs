@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use lexopt::Arg::{Long, Short, Value};
+use lexopt::Arg::{Long, Value};
 use lexopt::ValueExt;
 
 use crate::binaries::Arch;
@@ -52,7 +52,6 @@ impl Part {
 #[derive(Debug, Default)]
 pub(crate) struct Options {
     parts: Vec<Part>,
-    pub(crate) help: bool,
     pub(crate) check: bool,
     pub(crate) pgo: bool,
     pub(crate) arch: Option<Arch>,
@@ -67,7 +66,6 @@ impl Options {
         let mut options = Self { suite: "trixie".to_owned(), ..Self::default() };
         while let Some(arg) = parser.next()? {
             match arg {
-                Long("help") | Short('h') => options.help = true,
                 Long("check") => options.check = true,
                 Long("pgo") => options.pgo = true,
                 Long("arch") => options.arch = Some(parser.value()?.parse_with(Arch::parse)?),
