@@ -211,7 +211,7 @@ fn check_mentions(krate: &str, source: &Source, complain: &mut impl FnMut(usize,
         }
         // Tests may count allocations, and `testkit` has their allocator.
         if path == "unsafe" && !matches!(krate, "platform" | "bolt" | "testkit") {
-            complain(*line, "unsafe belongs into platform and bolt only".to_owned());
+            complain(*line, "unsafe belongs into platform, bolt and testkit only".to_owned());
         }
         if !is_deterministic {
             continue;
@@ -369,7 +369,7 @@ mod tests {
         assert_eq!(check("server", "use a::*;"), "a.rs:1: a::*: name what you import\n");
         assert_eq!(
             check("server", "unsafe { f() }"),
-            "a.rs:1: unsafe belongs into platform and bolt only\n"
+            "a.rs:1: unsafe belongs into platform, bolt and testkit only\n"
         );
         let long = "x;\n".repeat(1001);
         assert_eq!(check("server", &long), "a.rs:1: 1001 lines of code; 1000 is the most\n");
