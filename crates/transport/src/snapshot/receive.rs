@@ -28,7 +28,7 @@ pub(crate) enum ReceiveError {
     #[error("wrong raft message type")]
     WrongType,
     #[error("failed to save KV snapshot ({0})")]
-    Save(SaveError),
+    Save(Box<SaveError>),
     #[error("failed to process raft message ({0})")]
     Refused(Refused),
     #[error("failed to process raft message (receiving buffer is full)")]
@@ -102,7 +102,7 @@ pub(crate) async fn receive(
             if matches!(err, SaveError::DiskFull(_)) {
                 tokio::time::sleep(DISK_FULL_PAUSE).await;
             }
-            return Err(ReceiveError::Save(err));
+            return Err(ReceiveError::Save(Box::new(err)));
         }
     };
     received.inc_by(bytes);
