@@ -84,6 +84,8 @@ pub struct Backend {
     consistent_index: ConsistentIndex,
     /// The consistent index in the batch that was frozen last, or in the file if there was none.
     consistent_index_frozen: ConsistentIndex,
+    /// See [`Backend::set_leaves`].
+    leaves: Option<Box<bolt::Leaves>>,
 }
 
 /// Makes several writes under one lock: a single call of a reader sees all of them or none.
@@ -139,8 +141,15 @@ impl Backend {
             batches: 0,
             consistent_index,
             consistent_index_frozen: consistent_index,
+            leaves: None,
         };
         Ok((backend, Committer::new(disk, db)))
+    }
+
+    /// Sends the result of [`Reader::scan_at_start`] along with the next batch. The first commit must find the free pages, and then
+    /// need not read these leaves.
+    pub fn set_leaves(&mut self, leaves: Option<Box<bolt::Leaves>>) {
+        self.leaves = leaves;
     }
 
     /// Sets a row.
@@ -282,7 +291,7 @@ impl Backend {
         self.frozen_bytes = std::mem::take(&mut self.pending_bytes);
         self.batches += 1;
         self.in_flight = Some(self.batches);
-        Some(Batch { id: self.batches, rows })
+        Some(Batch { id: self.batches, rows, leaves: self.leaves.take() })
     }
 
     /// Takes the result of a commit or of a defragmentation. From then on, readers see the new

@@ -21,6 +21,8 @@ const SEAL_SPARE_BYTES: u64 = 64 << 10;
 pub struct Batch {
     pub(crate) id: u64,
     pub(crate) rows: Arc<Overlay>,
+    /// See [`Backend::set_leaves`].
+    pub(crate) leaves: Option<Box<bolt::Leaves>>,
 }
 
 /// The result of a commit or of a defragmentation, for
@@ -108,6 +110,9 @@ impl<D: Disk> Committer<D> {
         batch: Batch,
         mut reached: impl FnMut(CommitStep),
     ) -> Result<Committed, Error> {
+        if let Some(leaves) = &batch.leaves {
+            self.db.find_free_pages(leaves)?;
+        }
         let mut tx = self.db.begin_write()?;
         for bucket in Bucket::ALL {
             if self.has_buckets && batch.rows.rows(bucket).iter_from(b"").next().is_none() {

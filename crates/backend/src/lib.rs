@@ -31,7 +31,7 @@ pub use backend::{
     BATCH_BYTES_MAX, Backend, CONSISTENT_INDEX_KEY, ConsistentIndex, Options, REWRITTEN_BYTES_MAX,
     TERM_KEY, Writer,
 };
-pub use bolt::Hole;
+pub use bolt::{Hole, Leaves};
 pub use bucket::Bucket;
 pub use committer::{Batch, CommitStep, Committed, Committer, DefragProgress};
 pub use hash::{hash, skip_local};

@@ -106,7 +106,7 @@ impl Reader {
         limit: usize,
         visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Error> {
-        self.scan_with(bucket, (from, to), limit, false, visit)
+        self.scan_with(bucket, (from, to), limit, Scan::Plain, visit).map(drop)
     }
 
     /// Like [`Reader::scan`] without a limit, and without filling the system's cache; see [`bolt::Cursor::in_bulk`].
@@ -117,7 +117,23 @@ impl Reader {
         to: &[u8],
         visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Error> {
-        self.scan_with(bucket, (from, to), 0, true, visit)
+        self.scan_with(bucket, (from, to), 0, Scan::Bulk, visit).map(drop)
+    }
+
+    /// Like [`Reader::scan`] to the end of a bucket, which the disk reads ahead. Returns the leaves that it has read, for
+    /// [`Backend::set_leaves`](crate::Backend::set_leaves).
+    pub fn scan_at_start(
+        &self,
+        bucket: Bucket,
+        from: &[u8],
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<Option<Box<bolt::Leaves>>, Error> {
+        let file = self.snapshot();
+        let mut readahead = file.readahead(bucket.name());
+        self.scan_with(bucket, (from, b""), 0, Scan::Start, |key, value| {
+            readahead.next_row();
+            visit(key, value)
+        })
     }
 
     fn scan_with(
@@ -125,9 +141,9 @@ impl Reader {
         bucket: Bucket,
         (from, to): (&[u8], &[u8]),
         limit: usize,
-        is_bulk: bool,
+        kind: Scan,
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<Box<bolt::Leaves>>, Error> {
         let limit = if limit == 0 { usize::MAX } else { limit };
         let layers = self.layers.read();
         let open = layers.open.rows(bucket).clone_range(from, to, limit);
@@ -144,7 +160,11 @@ impl Reader {
             .take_while(|(key, _)| is_below(key, to))
             .peekable();
         let cursor = below.file.cursor(bucket.name())?;
-        let cursor = if is_bulk { cursor.map(bolt::Cursor::in_bulk) } else { cursor };
+        let cursor = match kind {
+            Scan::Plain => cursor,
+            Scan::Bulk => cursor.map(bolt::Cursor::in_bulk),
+            Scan::Start => cursor.map(bolt::Cursor::with_leaves),
+        };
         let mut file = FileRows::seek(cursor, from, to)?;
         let mut left = limit;
         while left > 0 {
@@ -167,7 +187,7 @@ impl Reader {
                 break;
             }
         }
-        Ok(())
+        Ok(file.cursor.and_then(bolt::Cursor::into_leaves))
     }
 
     /// Returns a separate read transaction on the file as of the last commit, without the rows that are still in memory.
@@ -186,6 +206,14 @@ impl Reader {
     pub(crate) fn file(&self) -> Arc<bolt::ReadTx> {
         Arc::clone(&self.layers.read().file)
     }
+}
+
+/// How a scan reads the file.
+#[derive(Clone, Copy, Debug)]
+enum Scan {
+    Plain,
+    Bulk,
+    Start,
 }
 
 /// The frozen batch and the file at one moment. They never change, so reading them needs no lock.

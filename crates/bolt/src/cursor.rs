@@ -1,9 +1,9 @@
 //! Walking a bucket in order.
 
-use crate::Error;
 use crate::bulk::{BulkRead, Order};
 use crate::layout::Page;
 use crate::pages::{DEPTH_MAX, Pages};
+use crate::{Error, Leaves};
 
 /// A row that a cursor returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +29,7 @@ pub struct Cursor<'tx> {
     /// If `stack` is empty: whether the cursor is after the last row, and not before the first one.
     behind: bool,
     bulk: Option<Box<BulkRead>>,
+    leaves: Option<Box<Leaves>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +46,7 @@ enum Direction {
 
 impl<'tx> Cursor<'tx> {
     pub(crate) fn new(pages: &'tx Pages, root: Page<'tx>) -> Self {
-        Self { pages, root, stack: Vec::new(), behind: false, bulk: None }
+        Self { pages, root, stack: Vec::new(), behind: false, bulk: None, leaves: None }
     }
 
     /// Makes this a cursor for one pass over many rows in ascending order. If the file is too large for the system's cache,
@@ -53,6 +54,18 @@ impl<'tx> Cursor<'tx> {
     #[must_use]
     pub fn in_bulk(self) -> Self {
         Self { bulk: BulkRead::new(self.pages, Order::Ascending).map(Box::new), ..self }
+    }
+
+    /// Makes this cursor remember the leaves that it reads, for [`Cursor::into_leaves`].
+    #[must_use]
+    pub fn with_leaves(self) -> Self {
+        Self { leaves: Some(Box::new(Leaves::new(self.pages))), ..self }
+    }
+
+    /// The leaves that were read since [`Cursor::with_leaves`], for [`Db::find_free_pages`](crate::Db::find_free_pages).
+    #[must_use]
+    pub fn into_leaves(self) -> Option<Box<Leaves>> {
+        self.leaves
     }
 
     /// Goes to the first row.
@@ -202,7 +215,11 @@ impl<'tx> Cursor<'tx> {
         if let Some(bulk) = &mut self.bulk {
             bulk.before_child(page, index, self.stack.len() - 1);
         }
-        self.pages.page(self.pages.child(page, index)?.1)
+        let child = self.pages.page(self.pages.child(page, index)?.1)?;
+        if let Some(leaves) = &mut self.leaves {
+            leaves.add(self.pages, child);
+        }
+        Ok(child)
     }
 
     /// The row that the cursor is on.

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use known_bugs::known_bug;
 use platform::{Disk, File, Open};
 
-use crate::Error;
 use crate::freelist::Freelist;
 use crate::layout::{
     FLAG_FREELIST, FLAG_LEAF, Meta, PAGE_BYTES_MAX, PAGE_BYTES_MIN, PageHeader, Pointer,
@@ -17,6 +16,7 @@ use crate::layout::{
 use crate::pages::{Mapped, Pages};
 use crate::read::{ReadTx, Snapshot};
 use crate::write::WriteTx;
+use crate::{Error, Leaves};
 
 /// How many bytes are copied together for a single write, when pages are adjacent in the file but not in memory.
 const GATHER_BYTES_MAX: usize = 1 << 20;
@@ -108,6 +108,16 @@ impl<D: Disk> Db<D> {
         ReadTx::new(Arc::clone(self.last()), Arc::clone(&self.readers))
     }
 
+    /// Finds the free pages without reading `leaves` again, which spares the first [`Db::begin_write`] its walk. Does nothing if the
+    /// free pages are known, or if the leaves are of another state. Fails if the tree is damaged.
+    pub fn find_free_pages(&mut self, leaves: &Leaves) -> Result<(), Error> {
+        let pages = &self.last().pages;
+        if self.freelist.is_none() && leaves.belong_to(pages) {
+            self.freelist = Some(Freelist::rebuild(pages, Some(leaves))?);
+        }
+        Ok(())
+    }
+
     /// Begins the transaction that can change the database. The first one after opening walks the
     /// whole tree to find the free pages, and fails if the tree is damaged.
     pub fn begin_write(&mut self) -> Result<WriteTx<'_, D>, Error> {
@@ -126,7 +136,7 @@ impl<D: Disk> Db<D> {
         let readers: Vec<u64> = self.snapshots.iter().map(|s| s.pages.meta.txid).collect();
         let freelist = match &mut self.freelist {
             Some(freelist) => freelist,
-            none => none.insert(Freelist::rebuild(&last.pages)?),
+            none => none.insert(Freelist::rebuild(&last.pages, None)?),
         };
         freelist.release(&readers);
         freelist.set_withheld(self.has_former_readers);

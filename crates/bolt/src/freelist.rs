@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::layout::{FREELIST_NONE, Pointer, freelist_ids};
 use crate::pages::Pages;
 use crate::walk::{PageSet, walk};
-use crate::{Error, ReadTx};
+use crate::{Error, Leaves, ReadTx};
 
 /// The free pages in ascending order: those in the file's list, or those that no bucket reaches if it has no list.
 pub fn free_pages(tx: &ReadTx) -> Result<Vec<u64>, Error> {
     let pages = tx.pages();
     let list = pages.meta.freelist;
     if list == FREELIST_NONE {
-        let runs = Freelist::rebuild(pages)?.runs;
+        let runs = Freelist::rebuild(pages, None)?.runs;
         return Ok(runs.into_iter().flat_map(|(id, length)| id..id + length).collect());
     }
     let (_, bytes) = pages.raw(Pointer::unchecked(list))?;
@@ -49,7 +49,7 @@ struct Freed {
 
 impl Freelist {
     /// Finds the free pages of a file by walking the tree: all pages that the tree does not reach.
-    pub(crate) fn rebuild(pages: &Pages) -> Result<Self, Error> {
+    pub(crate) fn rebuild(pages: &Pages, known: Option<&Leaves>) -> Result<Self, Error> {
         let high_water = pages.meta.high_water;
         let mut used = PageSet::new(high_water);
         let mut claim = |id: u64, count: u64| {
@@ -61,7 +61,7 @@ impl Freelist {
             let (header, _) = pages.raw(Pointer::unchecked(pages.meta.freelist))?;
             claim(pages.meta.freelist, u64::from(header.overflow) + 1)?;
         }
-        walk(pages, pages.meta.root.root, claim)?;
+        walk(pages, pages.meta.root.root, known, claim)?;
         let mut list = Self::empty();
         let mut start = None;
         for id in 2..=high_water {

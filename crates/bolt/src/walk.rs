@@ -1,10 +1,10 @@
 //! Visits every page that a bucket uses, and detects damaged ones.
 
-use crate::Error;
 use crate::bulk::{BulkRead, Order};
 use crate::layout::{Page, Pointer};
 use crate::pages::Pages;
 use crate::readahead::prefetch_pages;
+use crate::{Error, Leaves};
 
 /// A set of page ids.
 #[derive(Clone, Debug)]
@@ -38,10 +38,11 @@ impl PageSet {
 
 /// Calls `visit` with the id and the length in pages of every page in the tree under `root`,
 /// including those of nested buckets; a page comes before its children. If a tree has a cycle, the
-/// walk only ends if `visit` fails for a page that it has already seen.
+/// walk only ends if `visit` fails for a page that it has already seen. The leaves in `known` are visited without being read.
 pub(crate) fn walk(
     pages: &Pages,
     root: Pointer,
+    known: Option<&Leaves>,
     mut visit: impl FnMut(u64, u64) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let mut bulk = BulkRead::new(pages, Order::Descending);
@@ -56,11 +57,15 @@ pub(crate) fn walk(
         visit(id, u64::from(header.overflow) + 1)?;
         let page = Page::new(id, bytes).map_err(|what| pages.damaged(id, what))?;
         children(pages, page, &mut found)?;
-        if bulk.is_none() {
-            prefetch_pages(pages, found.iter().map(|child| child.id));
-        }
+        let first_unread = ahead.len();
         for (index, child) in found.drain(..).enumerate() {
-            ahead.push((child, depth + 1, (!page.is_leaf()).then_some((page, index))));
+            match known.and_then(|leaves| leaves.length(child.id)) {
+                Some(length) => visit(child.id, length)?,
+                None => ahead.push((child, depth + 1, (!page.is_leaf()).then_some((page, index)))),
+            }
+        }
+        if bulk.is_none() {
+            prefetch_pages(pages, ahead[first_unread..].iter().map(|(child, ..)| child.id));
         }
     }
     Ok(())

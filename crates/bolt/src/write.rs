@@ -308,7 +308,7 @@ impl<'tx> BucketMut<'tx> {
         let root = pages.stored_bucket(pages.meta.root.root.id, value)?.root;
         if root.id != 0 {
             // Buckets inside it may have been removed earlier in this transaction: their pages are visited again here.
-            walk(pages, root, |id, count| {
+            walk(pages, root, None, |id, count| {
                 freed.insert(id, count);
                 Ok(())
             })?;

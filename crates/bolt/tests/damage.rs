@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::LazyLock;
 
-use bolt::{Db, Error, Options, ReadTx};
+use bolt::{Db, Error, Leaves, Options, ReadTx};
 use platform::{Disk, Fault, File, MemDisk, Open};
 use proptest::prelude::*;
 
@@ -78,6 +78,11 @@ fn exercise(bytes: &[u8]) -> Result<(), Error> {
     let _ = copy(&tx);
     drop(tx);
     let result = change(&disk);
+    for name in [&b"key"[..], b"outer"] {
+        let scanned = disk_with(bytes);
+        assert_eq!(scan_and_change(&scanned, name).is_ok(), result.is_ok());
+        assert!(read_file(&scanned) == read_file(&disk), "known leaves change what is written");
+    }
     if problems == 0 {
         // If the checker found no problems, it must find none after the changes either.
         result?;
@@ -117,8 +122,48 @@ fn copy(tx: &ReadTx) -> Result<(), Error> {
     bolt::compact(tx, &mut dst, 10_000)
 }
 
-fn change(disk: &MemDisk) -> Result<(), Error> {
+/// The leaves of a bucket, as far as its damage allows.
+fn leaves_of(tx: &ReadTx, name: &[u8]) -> Option<Box<Leaves>> {
+    let mut cursor = tx.cursor(name).ok()??.with_leaves();
+    while let Ok(Some(_)) = cursor.next() {}
+    cursor.into_leaves()
+}
+
+fn scan_and_change(disk: &MemDisk, name: &[u8]) -> Result<(), Error> {
     let mut db = Db::open(disk.clone(), Path::new(PATH), options(1024))?;
+    if let Some(leaves) = leaves_of(&db.begin_read(), name) {
+        db.find_free_pages(&leaves)?;
+    }
+    change_rows(db)
+}
+
+#[test]
+fn known_leaves_change_nothing_in_a_sound_file() {
+    exercise(&small_sample()).expect("no damage");
+}
+
+#[test]
+fn the_leaves_of_another_file_are_ignored() {
+    let sound = small_sample();
+    let leaves = leaves_of(&open_bytes(&sound).expect("open"), b"key").expect("leaves");
+    let mut damaged = sound;
+    let wanted = key(1000);
+    for page in damaged.chunks_mut(1024) {
+        let is_leaf = page[8] == 2;
+        if is_leaf && page.windows(wanted.len()).any(|it| it == wanted) {
+            page.fill(0);
+        }
+    }
+    let mut db = Db::open(disk_with(&damaged), Path::new(PATH), options(1024)).expect("open");
+    db.find_free_pages(&leaves).expect("nothing is read");
+    assert!(matches!(db.begin_write(), Err(Error::Damaged(_))));
+}
+
+fn change(disk: &MemDisk) -> Result<(), Error> {
+    change_rows(Db::open(disk.clone(), Path::new(PATH), options(1024))?)
+}
+
+fn change_rows(mut db: Db<MemDisk>) -> Result<(), Error> {
     for round in 0..2 {
         let mut tx = db.begin_write()?;
         let mut bucket = tx.create_bucket_if_missing(b"key")?;

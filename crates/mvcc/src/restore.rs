@@ -10,7 +10,7 @@ mod run;
 
 use std::ops::ControlFlow;
 
-use backend::Bucket;
+use backend::{Bucket, Leaves};
 use bytes::Bytes;
 
 use self::batch::Batch;
@@ -31,13 +31,15 @@ pub(crate) struct Restored {
     pub(crate) revision: i64,
     /// The existing keys that have a lease, in ascending order.
     pub(crate) leases: Vec<(Bytes, i64)>,
+    /// The file's leaves that were read.
+    pub(crate) leaves: Option<Box<Leaves>>,
 }
 
 pub(crate) fn restore(backend: &backend::Reader) -> Result<Restored, Error> {
     let mut batch = Batch::default();
     let mut runs = Vec::new();
     let mut revision = 1;
-    scan(backend, |key, row| {
+    let leaves = scan(backend, |key, row| {
         revision = row.change.rev().main;
         batch.push(key, row);
         if batch.bytes() >= BATCH_BYTES {
@@ -50,20 +52,20 @@ pub(crate) fn restore(backend: &backend::Reader) -> Result<Restored, Error> {
     if index.is_large() {
         platform::trim_heap();
     }
-    Ok(Restored { index, revision, leases })
+    Ok(Restored { index, revision, leases, leaves })
 }
 
 /// Calls `visit` with each row and its key, in revision order.
-fn scan(backend: &backend::Reader, mut visit: impl FnMut(&[u8], Row)) -> Result<(), Error> {
-    let file = backend.snapshot();
-    let mut readahead = file.readahead(Bucket::Key.name());
+fn scan(
+    backend: &backend::Reader,
+    mut visit: impl FnMut(&[u8], Row),
+) -> Result<Option<Box<Leaves>>, Error> {
     let mut read = Ok(());
-    backend.scan(Bucket::Key, &Rev::first_of(1).to_key(), b"", 0, |key, value| {
-        readahead.next_row();
+    let leaves = backend.scan_at_start(Bucket::Key, &Rev::first_of(1).to_key(), |key, value| {
         read = read_row(key, value).map(|(key, row)| visit(key, row));
         if read.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    read
+    read.map(|()| leaves)
 }
 
 fn read_row<'a>(key: &[u8], value: &'a [u8]) -> Result<(&'a [u8], Row), Error> {

@@ -7,6 +7,8 @@ use backend::{Backend, Bucket};
 use bytes::Bytes;
 
 use crate::compact::Compactor;
+use crate::index::Index;
+use crate::restore::Restored;
 use crate::shared::Shared;
 use crate::{CompactionProgress, Error, Reader, Rev, WriteTxn, restore};
 
@@ -34,7 +36,10 @@ impl Store {
     /// # Errors
     /// If the backend fails or is damaged.
     pub fn restore(backend: &mut Backend) -> Result<(Self, Vec<(Bytes, i64)>), Error> {
-        Self::load(backend.reader())
+        let rows = backend.reader();
+        let Restored { index, revision, leases, leaves } = restore::restore(&rows)?;
+        backend.set_leaves(leaves);
+        Ok((Self::load(rows, index, revision)?, leases))
     }
 
     /// Builds the index of a database that is only read.
@@ -42,29 +47,30 @@ impl Store {
     /// # Errors
     /// If the backend fails or is damaged.
     pub fn read_only(rows: backend::Reader) -> Result<Reader, Error> {
-        Ok(Self::load(rows)?.0.reader)
+        let Restored { index, revision, .. } = restore::restore(&rows)?;
+        Ok(Self::load(rows, index, revision)?.reader)
     }
 
-    fn load(rows: backend::Reader) -> Result<(Self, Vec<(Bytes, i64)>), Error> {
+    /// `revision` is that of the newest row.
+    fn load(rows: backend::Reader, index: Index, revision: i64) -> Result<Self, Error> {
         let scheduled = compact_mark(&rows, SCHEDULED_COMPACT_KEY)?;
         let finished = compact_mark(&rows, FINISHED_COMPACT_KEY)?;
-        let restored = restore::restore(&rows)?;
         // A compaction may have removed all rows up to its revision, including those of the newest
         // one, so the store must not start below it.
         let marks = finished.into_iter().chain(scheduled).max();
-        let current = marks.map_or(restored.revision, |mark| mark.max(restored.revision));
+        let current = marks.map_or(revision, |mark| mark.max(revision));
         if current > REVISION_MAX {
             return Err(Error::Damaged { bucket: "key", what: "an implausibly large revision" });
         }
         let compact = finished.unwrap_or(-1);
-        let shared = Arc::new(Shared::new(restored.index, current, compact));
+        let shared = Arc::new(Shared::new(index, current, compact));
         let mut compactor = Compactor::new(scheduled, finished);
         if let Some(scheduled) = scheduled.filter(|scheduled| *scheduled > compact) {
             shared.set_compact(scheduled);
             compactor.schedule(scheduled, compact);
         }
         let reader = Reader { shared, backend: rows, retired: Arc::default() };
-        Ok((Self { reader, compactor }, restored.leases))
+        Ok(Self { reader, compactor })
     }
 
     /// Prepares the store for being replaced by a snapshot; it must not be written any more. A large index is freed at

@@ -1,9 +1,11 @@
 //! Restoring the store refuses rows that no writer produces.
 
+use std::path::Path;
+
 use backend::Bucket;
 use bytes::Bytes;
 use mvcc::{Error, Rev, Store};
-use platform::MemDisk;
+use platform::{Disk as _, File as _, MemDisk, Open};
 
 use crate::harness::Member;
 
@@ -27,6 +29,39 @@ fn damaged_rows_are_refused() {
         let restored = Store::restore(&mut member.backend);
         assert!(matches!(restored, Err(Error::Damaged { .. })), "{bucket:?} {key:?}");
     }
+}
+
+/// All writes would wait for a second pass over a large file. Such a pass would meet the pages that are wiped after the start.
+#[test]
+fn the_first_commit_does_not_read_again_what_the_start_has_read() {
+    const PAGE_BYTES: usize = 4096;
+    let put = |member: &mut Member, value: &[u8]| {
+        let mut txn = member.store.begin(&mut member.backend, false);
+        txn.put(b"k", value, 0, false).expect("well");
+        let _ = txn.finish();
+    };
+    let mut member = Member::open(MemDisk::new());
+    for byte in [b'a', b'b'] {
+        for len in [100, 10_000].repeat(100) {
+            put(&mut member, &vec![byte; len]);
+        }
+    }
+    member.commit();
+
+    let mut member = member.restart();
+    let file = member.disk.open(Path::new("db"), Open::ReadWrite).expect("the file");
+    let mut page = [0; PAGE_BYTES];
+    let mut wiped = 0;
+    for offset in (0..member.backend.size()).step_by(PAGE_BYTES) {
+        file.read_exact_at(&mut page, offset).expect("a page");
+        if page.windows(100).any(|it| it == [b'a'; 100]) {
+            file.write_all_at(&[0; PAGE_BYTES], offset).expect("a page");
+            wiped += 1;
+        }
+    }
+    assert!(wiped >= 300, "{wiped}");
+    put(&mut member, b"new");
+    member.commit();
 }
 
 /// Extreme numbers in a row are accepted, and the store does not overflow when it continues from

@@ -1,0 +1,57 @@
+//! Remembers the leaves that a cursor has verified, so that the search for free pages need not read them again.
+//!
+//! Only a leaf's own header says how many pages it takes. Without this, the first commit after a start would read the whole file
+//! a second time, and all writes would wait for it.
+
+use std::sync::{Arc, Weak};
+
+use crate::layout::Page;
+use crate::pages::{Pages, Source};
+use crate::walk::PageSet;
+
+/// Some verified leaves of one state of one file, none of which holds a bucket. It takes two bits for each page of the file.
+#[derive(Clone, Debug)]
+pub struct Leaves {
+    source: Weak<dyn Source>,
+    txid: u64,
+    high_water: u64,
+    /// The first page of each leaf, and its last one.
+    firsts: PageSet,
+    lasts: PageSet,
+}
+
+impl Leaves {
+    pub(crate) fn new(pages: &Pages) -> Self {
+        let high_water = pages.meta.high_water;
+        Self {
+            source: Arc::downgrade(&pages.source),
+            txid: pages.meta.txid,
+            high_water,
+            firsts: PageSet::new(high_water),
+            lasts: PageSet::new(high_water),
+        }
+    }
+
+    /// Whether the leaves are those of this state.
+    pub(crate) fn belong_to(&self, pages: &Pages) -> bool {
+        self.txid == pages.meta.txid && self.source.ptr_eq(&Arc::downgrade(&pages.source))
+    }
+
+    /// Adds a verified page of the map, if it is a leaf that refers to no other page.
+    pub(crate) fn add(&mut self, pages: &Pages, page: Page<'_>) {
+        let is_value = |index| page.leaf_row(index).is_some_and(|row| !row.bucket);
+        if page.is_leaf() && (0..page.count()).all(is_value) {
+            let (id, count) = pages.extent(page);
+            self.firsts.insert(id);
+            self.lasts.insert(id + count - 1);
+        }
+    }
+
+    /// The length in pages of the leaf `id`, if it was added. Leaves that overlap can get too short a length, but still overlap.
+    pub(crate) fn length(&self, id: u64) -> Option<u64> {
+        if id >= self.high_water || !self.firsts.contains(id) {
+            return None;
+        }
+        (id..self.high_water).find(|page| self.lasts.contains(*page)).map(|last| last - id + 1)
+    }
+}
