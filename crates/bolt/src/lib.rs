@@ -17,6 +17,7 @@
 //! The list of free pages is not kept in the file (bbolt's `NoFreelistSync`, which etcd sets): the
 //! first write transaction finds them by walking the tree, also in a file that has such a list.
 //! That walk also protects the writer from a damaged tree, as it fails if a page is used twice.
+//! [`Db::find_free_pages`] does it without reading the [`Leaves`] that a cursor has verified.
 //!
 //! [`Db::seal`] gives each page a checksum, which is kept with the pointer to the page. So it also shows a page whose last
 //! write was lost or went elsewhere. bbolt still opens such a file. [`Scrub`] verifies the pages that no one reads,
