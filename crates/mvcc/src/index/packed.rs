@@ -67,14 +67,22 @@ impl Histories {
         change: Change,
         out: &mut Vec<u8>,
     ) -> Option<Found> {
-        self.change(packed, out, |history| history.push(change))
+        let Some(found) = self.get(packed, i64::MAX) else {
+            return self.change(packed, out, |history| history.push(change));
+        };
+        self.replace(packed, found.modified, change, out);
+        Some(found)
     }
 
-    /// Like [`Histories::push`] for a tombstone, if the key exists. A deletion can have millions of keys, so a history that stays
-    /// short is not unpacked.
+    /// Like [`Histories::push`] for a tombstone, if the key exists.
     pub(super) fn delete(&mut self, packed: &[u8], rev: Rev, out: &mut Vec<u8>) -> Option<Found> {
         let found = self.get(packed, i64::MAX)?;
-        let tombstone = Change::new(rev, Mark::Tombstone);
+        self.replace(packed, found.modified, Change::new(rev, Mark::Tombstone), out);
+        Some(found)
+    }
+
+    /// Adds a change after the put at revision `last`. A history that stays short is not unpacked.
+    fn replace(&mut self, packed: &[u8], last: Rev, change: Change, out: &mut Vec<u8>) {
         let stays_short = match Packed::parse(packed) {
             // A change takes at least two bytes, so most histories need not be counted.
             Packed::Short(_, changes) => {
@@ -82,13 +90,13 @@ impl Histories {
             }
             Packed::Long(_) => false,
         };
-        if !stays_short {
-            return self.push(packed, tombstone, out);
+        if stays_short {
+            assert!(last < change.rev(), "the revisions of a key ascend");
+            packed.clone_into(out);
+            change.pack(last.main, out);
+        } else {
+            self.change(packed, out, |history| history.push(change));
         }
-        assert!(found.modified < rev, "the revisions of a key ascend");
-        packed.clone_into(out);
-        tombstone.pack(found.modified.main, out);
-        Some(found)
     }
 
     /// Does [`History::compact`] to `packed`, and writes the result to `out`.
