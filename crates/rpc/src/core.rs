@@ -163,14 +163,17 @@ impl EventLoop {
 
     /// Handles the messages of other threads: replies, read indexes, watch responses, new connections.
     fn take_messages(&mut self, cx: &Context<'_>) {
-        let mut messages = std::mem::take(&mut self.messages);
-        self.inbox.take(&mut messages, cx.waker());
+        self.inbox.take(&mut self.messages, cx.waker());
         // This comes after the inbox was emptied and before the messages are handled: a client that learns from one
         // of them that a permission was revoked must find it revoked on this core.
         self.core.users.refresh(self.core.now);
         if self.reporter.has_news() {
             self.core.load.others = self.reporter.read(&self.core.link.limits);
         }
+        if self.messages.is_empty() {
+            return;
+        }
+        let mut messages = std::mem::take(&mut self.messages);
         for message in messages.drain(..) {
             self.on_message(message);
         }

@@ -33,6 +33,8 @@ pub(crate) struct CoreState {
     pub(crate) number: u8,
     /// The time at which the turn began.
     pub(crate) now: Instant,
+    /// The same time in milliseconds since `origin`.
+    pub(crate) now_ms: u64,
     /// The time at which the core began.
     origin: Instant,
     /// Whether the cluster's version is known, without which no call is served.
@@ -58,6 +60,7 @@ impl CoreState {
         Self {
             number,
             now,
+            now_ms: 0,
             origin: now,
             is_capable: false,
             has_alarm: false,
@@ -76,6 +79,8 @@ impl CoreState {
     #[inline]
     pub(crate) fn begin_turn(&mut self, now: Instant) {
         self.now = now;
+        let elapsed = now.saturating_duration_since(self.origin);
+        self.now_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
         self.has_alarm = !self.link.state.alarms.read().is_empty();
         self.observer.begin_turn(now);
     }
@@ -84,12 +89,6 @@ impl CoreState {
     pub(crate) fn set_limits(&mut self, limits: Arc<Limits>) {
         self.observer.set_limits(Arc::clone(&limits));
         self.link.limits = limits;
-    }
-
-    /// The turn's time in milliseconds since the core began.
-    pub(crate) fn now_ms(&self) -> u64 {
-        let elapsed = self.now.saturating_duration_since(self.origin);
-        u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
     }
 
     /// The header of a response at `revision`.

@@ -18,7 +18,7 @@ use crate::task::page_part::PagePart;
 impl Http2 {
     /// Handles `input`, and events that have waited for output to be written.
     pub(super) fn handle_events(&mut self, mut input: &[u8], core: &mut CoreState) {
-        let now_ms = core.now_ms();
+        let now_ms = core.now_ms;
         loop {
             let event = match self.engine.receive(now_ms, &mut input) {
                 Ok(Some(event)) => event,
