@@ -72,7 +72,7 @@
 {{- end }}
 {{- end }}
 {{- if hasKey (.Values.settings | default dict) "force-new-cluster" }}
-{{- fail "settings.force-new-cluster would make a cluster of each pod. See \"Restore\" in docs/tasks/helm.md." }}
+{{- fail "settings.force-new-cluster would make a cluster of each pod. See docs/tasks/restore-helm.md." }}
 {{- end }}
 {{- range $name, $_ := .Values.settings }}
 {{- if regexMatch "^(name|data-dir|config-file|self-heal.*|join.*|discovery.*|initial-cluster(-state)?|.*-urls)$" $name }}
