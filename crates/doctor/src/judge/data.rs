@@ -42,7 +42,7 @@ pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             }
             "CORRUPT" => {
                 let named = cluster.members.iter().filter(|it| ids.contains(&it.entry.id));
-                let advice = "# The check of the hashes shows which member differs. Disarm only after it was replaced.";
+                let advice = "# The check of the hashes shows which member differs. Disarm only after it was removed.";
                 let steps = named.flat_map(|member| cluster.replacement(member));
                 ("the cluster refuses requests", steps.chain([advice.to_owned()]).collect())
             }
@@ -67,7 +67,7 @@ fn damaged_pages(
             !other.member.entry.is_learner && damaged.unwrap_or(0) == 0
         });
         let last_resort = match others.count() > cluster.voters().count() / 2 {
-            true => format!("# If that fails, replace {}, as the section 'Replace a member' in docs/tasks/runbooks.md says.", seen.name()),
+            true => format!("# If that fails, replace {}, as docs/tasks/replace-member.md says.", seen.name()),
             false => "# If that fails, stop it and run etcdutl backup repair, or see docs/tasks/checksums.md. Remove no member: too few sound ones would be left.".to_owned(),
         };
         sheet.find(
