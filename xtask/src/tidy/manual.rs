@@ -50,12 +50,13 @@ pub(super) fn check(texts: &[Text], findings: &mut Vec<Finding>) {
 
 /// The anchors that GitHub makes of a page's headings.
 fn anchors(page: &str) -> Vec<String> {
-    let anchor = |heading: &str| {
-        let is_kept = |c: &char| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_');
-        let kept: String = heading.trim_start_matches('#').trim().chars().filter(is_kept).collect();
-        kept.to_lowercase().replace(' ', "-")
-    };
     prose(page).filter(|(_, line)| line.starts_with('#')).map(|(_, line)| anchor(line)).collect()
+}
+
+fn anchor(heading: &str) -> String {
+    let is_kept = |c: &char| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_');
+    let kept: String = heading.trim_start_matches('#').trim().chars().filter(is_kept).collect();
+    kept.to_lowercase().replace(' ', "-")
 }
 
 /// Checks that each link to a heading leads to one.
@@ -91,7 +92,7 @@ fn resolve(from: &str, file: &str) -> String {
     parts.join("/")
 }
 
-/// Checks that each page which a message, an alert or a comment names exists.
+/// Checks that each page which a message, an alert or a comment names exists, and has the section that is quoted before it.
 fn check_messages(
     text: &Text,
     pages: &BTreeMap<&str, Vec<String>>,
@@ -106,11 +107,26 @@ fn check_messages(
         for word in line.split(|c| !is_in_path(c)).map(|word| word.trim_end_matches('.')) {
             let is_page =
                 word.starts_with("docs/") && Path::new(word).extension() == Some("md".as_ref());
-            if is_page && !pages.contains_key(word) {
-                complain(number, format!("there is no {word}"));
+            if !is_page {
+                continue;
+            }
+            match (pages.get(word), quoted_section(line, word)) {
+                (None, _) => complain(number, format!("there is no {word}")),
+                (Some(anchors), Some(section)) if !anchors.contains(&anchor(section)) => {
+                    complain(number, format!("{word} has no section {section:?}"));
+                }
+                _ => {}
             }
         }
     }
+}
+
+/// The section in a line that says `"SECTION" in PAGE`, with single, double or escaped quotation marks.
+fn quoted_section<'a>(line: &'a str, page: &str) -> Option<&'a str> {
+    let (before, _) = line.split_once(&format!(" in {page}"))?;
+    let mark = before.chars().next_back().filter(|mark| matches!(mark, '"' | '\''))?;
+    let (_, section) = before.strip_suffix(mark)?.rsplit_once(mark)?;
+    Some(section.trim_end_matches('\\'))
 }
 
 /// Checks that a page has no insiders' words outside its code.
@@ -150,12 +166,18 @@ mod tests {
             ),
             ("docs/tasks/b.md", "# B\n[top](#b)\n"),
             ("a.rs", "\"see docs/tasks/a.md.\"\n\"see docs/a.md\"\n"),
+            (
+                "b.rs",
+                "'B' in docs/tasks/b.md\n'C' in docs/tasks/b.md\n\\\"D\\\" in docs/tasks/b.md\n",
+            ),
         ]);
         let expected = [
             "docs/README.md:2: the link leads to no heading: tasks/a.md#on-m1",
             "docs/tasks/a.md:5: the link leads to no heading: ../README.md#gone",
             "docs/tasks/b.md:1: docs/README.md does not lead to this page",
             "a.rs:2: there is no docs/a.md",
+            "b.rs:2: docs/tasks/b.md has no section \"C\"",
+            "b.rs:3: docs/tasks/b.md has no section \"D\"",
         ];
         assert_eq!(found, expected);
     }
