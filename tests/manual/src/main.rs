@@ -38,6 +38,7 @@ const PAGES: [&[&str]; 8] = [
         "tasks/nospace.md",
         "tasks/lost-quorum.md",
         "tasks/restore-snapshot.md",
+        "tasks/restore-backup.md",
         "tasks/slow-requests.md",
         "tasks/renew-certificates.md",
     ],

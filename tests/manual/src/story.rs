@@ -12,7 +12,7 @@ use crate::{Result, prometheus};
 type Chapter = fn(&mut Reader<'_>, &Machines) -> Result;
 
 /// Each chapter begins in a new shell, with the cluster that the one before has left.
-pub(crate) const CHAPTERS: [(&str, Chapter); 22] = [
+pub(crate) const CHAPTERS: [(&str, Chapter); 23] = [
     ("back up, break and restore one member", backup::walk),
     ("three machines with TLS", set_up),
     ("the ports admit only whom the page says", check_ports),
@@ -24,6 +24,7 @@ pub(crate) const CHAPTERS: [(&str, Chapter); 22] = [
     ("NOSPACE from current keys", runbooks::nospace_from_keys),
     ("a lost quorum", runbooks::lost_quorum),
     ("restore a cluster", runbooks::restore),
+    ("restore it again, from the backup", runbooks::restore_backup),
     ("slow requests", runbooks::slow_requests),
     ("renew certificates", runbooks::renew_certificates),
     ("the sample configuration file", examples::sample_file),

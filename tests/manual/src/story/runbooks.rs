@@ -12,11 +12,14 @@ const CORRUPT: &str = "tasks/corrupt.md";
 const QUOTA: &str = "tasks/nospace.md";
 const QUORUM: &str = "tasks/lost-quorum.md";
 const RESTORE: &str = "tasks/restore-snapshot.md";
+const RESTORE_BACKUP: &str = "tasks/restore-backup.md";
 const SLOW: &str = "tasks/slow-requests.md";
 const RENEW: &str = "tasks/renew-certificates.md";
 const BEGIN: &str = "Before you begin";
 /// The steps that bring a member into the cluster.
 const JOIN: [&str; 3] = ["2. Prepare the machine", "3. Add it as a learner", "4. Promote it"];
+/// Expands to the name of the snapshot from before the damage.
+const FIRST_SNAPSHOT: &str = "$(ls snapshot-*.db | head -n 1)";
 const NO_SPACE: &str = "mvcc: database space exceeded";
 /// Defines the command `large`, which prints a value of 500 kB.
 const LARGE: &str = "large() { openssl rand -hex 250000; }";
@@ -132,7 +135,20 @@ pub(super) fn restore(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     let revision = machines.admin("etcdctl get /later -w json | jq .header.revision")?;
     let revision = revision.trim();
 
-    reader.follow(RESTORE, "Restore a snapshot")?;
+    // The reader saves the damaged data, too. That must not replace the first snapshot.
+    machines.eventually("test ! -e snapshot-$(date +%F-%H%M%S).db")?;
+    reader.follow(RUNBOOKS, "Save a snapshot")?;
+
+    reader.follow_with(RESTORE, "1. Stop all members", &[("snapshot-TIME.db", FIRST_SNAPSHOT)])?;
+    // An operator's shell goes on after a restore that has failed. It must not reach the start.
+    let mistyped = [
+        (". /etc/default/etcd", "set +e; . /etc/default/etcd"),
+        ("restore.db", "restore.bd"),
+        ("sudo systemctl --no-block start etcd", "exit 1\ntrue"),
+    ];
+    reader.follow_with(RESTORE, "2. Restore and start each member", &mistyped)?;
+    reader.follow(RESTORE, "2. Restore and start each member")?;
+    reader.follow(RESTORE, "3. Check the result")?;
 
     check_whole(machines)?;
     machines.admin(&format!(
@@ -141,6 +157,42 @@ pub(super) fn restore(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     machines.expect(&format!("etcdctl get /later --rev {revision}"), "has been compacted")?;
     machines.eventually("grep -e --accept-cluster-id backup.log")?;
     await_alert(machines, "EtcdBackupBehind")
+}
+
+/// The point is that of the snapshot in [`restore`], so this restore needs the larger bump.
+pub(super) fn restore_backup(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    let status = format!("etcdutl snapshot status {FIRST_SNAPSHOT} -w json | jq .revision");
+    let point = format!("--at {}", machines.admin(&status)?.trim());
+    let seen = machines.admin("etcdctl put /later value -w json | jq .header.revision")?;
+    machines.admin(
+        "tar -cf backups.tar backups; for n in 1 2 3; do scp backups.tar 10.0.0.$n:; done",
+    )?;
+    for name in MEMBERS {
+        machines.run(name, "sudo systemctl stop etcd; tar -xf backups.tar")?;
+    }
+
+    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(RESTORE_BACKUP, "If the cluster has lost its data")?;
+    let mut restore = |names, point: &str| {
+        let changes = [
+            ("# on m1", names),
+            ("--at 14:29", point),
+            ("restored-1", "restored-2"),
+            ("1000000000", "2000000000"),
+        ];
+        reader.follow_with(RESTORE_BACKUP, "Restore each member", &changes)
+    };
+    let printed = restore("# on m1", &point)?;
+    let flags = printed.lines().find(|line| line.starts_with("--timeline"));
+    restore("# on m2, m3", flags.ok_or("the restore has printed no flags")?)?;
+    for name in MEMBERS {
+        machines.run(name, "sudo systemctl --no-block start etcd")?;
+    }
+    reader.follow(RESTORE, "3. Check the result")?;
+
+    check_whole(machines)?;
+    let is_restored = format!(".kvs == null and .header.revision > {}", seen.trim());
+    machines.admin(&format!("etcdctl get /later -w json | jq -e '{is_restored}'")).map(drop)
 }
 
 pub(super) fn slow_requests(reader: &mut Reader<'_>, machines: &Machines) -> Result {
