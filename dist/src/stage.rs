@@ -119,9 +119,14 @@ fn remove_tests(manifest: &mut Table, package: &Package) {
     set(about, "autobenches", false);
     manifest.remove("test");
     manifest.remove("bench");
-    for ours in package.dependencies.iter().filter(|it| it.path.is_some()) {
-        section(manifest, "dev-dependencies").remove(&ours.name);
-    }
+    let remove_ours = |table: &mut Table| {
+        for ours in package.dependencies.iter().filter(|it| it.path.is_some()) {
+            section(table, "dev-dependencies").remove(&ours.name);
+        }
+    };
+    remove_ours(manifest);
+    let targets = manifest.get_mut("target").and_then(Value::as_table_mut).into_iter().flatten();
+    targets.filter_map(|(_, target)| target.as_table_mut()).for_each(remove_ours);
 }
 
 fn readme(package: &Package, listing: Option<&Listing>) -> Result<String> {
@@ -147,4 +152,25 @@ pub(crate) fn section<'a>(table: &'a mut Table, key: &str) -> &'a mut Table {
 
 pub(crate) fn set(table: &mut Table, key: &str, value: impl Into<Value>) {
     table.insert(key.to_owned(), value.into());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_published_crate_names_one_that_is_not_published() -> Result {
+        let published = published_crates()?;
+        let is_published = |name: &str| published.iter().any(|package| package.name == name);
+        for package in &published {
+            let mut manifest = files::read_toml(&package.manifest_path)?;
+            remove_tests(&mut manifest, package);
+            let text = manifest.to_string();
+            for ours in package.dependencies.iter().filter(|it| it.path.is_some()) {
+                let is_named = text.contains(&format!("dependencies.{}]", ours.name));
+                assert!(is_published(&ours.name) || !is_named, "{} in:\n{text}", ours.name);
+            }
+        }
+        Ok(())
+    }
 }
