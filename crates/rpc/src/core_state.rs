@@ -21,7 +21,8 @@ use crate::{Limits, Link, RequestIds};
 use load::Load;
 use pending::Pending;
 pub(crate) use pending::{
-    Attachment, Downgrade, Failure, PendingCommand, PendingProposal, PendingRead, ReadBatch, ReadOp,
+    Attachment, Downgrade, Failure, NoSpace, PendingCommand, PendingProposal, PendingRead,
+    ReadBatch, ReadOp,
 };
 
 /// What all calls of a core share. Handlers write responses into `frame`, and leave requests to other threads in `pending`.

@@ -28,6 +28,7 @@ fn one_member_over_its_quota_stops_writes_on_all() {
         client.put(key.as_bytes(), &value).err()
     });
     assert_eq!(refused, Some(full()));
+    assert!(cluster.server(small).page_with("/health", 503).contains("ALARM NOSPACE"));
     for through in 0..3 {
         eventually("alarm", || (alarms(&cluster, through) == [(id, NOSPACE)]).then_some(()));
         let server = cluster.server(through);

@@ -2,6 +2,7 @@
 
 use api::service::Rpc;
 use api::{Error, Status};
+use apply::SideEffect;
 
 use super::EventLoop;
 use super::call_owner::{CallEvent, CallOwner as _};
@@ -72,9 +73,16 @@ impl EventLoop {
                     Err((*error).into())
                 }
             };
+            let is_over_quota = matches!(side_effect.as_deref(), Some(SideEffect::OverQuota(_)));
             let reply = Reply { outcome: result.ok(), side_effect, is_answered: next.is_ok() };
             self.core.observer.end_proposal(&call, &proposal.data, reply, &self.core.frame);
-            self.complete(call.key, next, Some(KeptMessage::Entry(proposal.data)));
+            let request = Some(KeptMessage::Entry(proposal.data));
+            if is_over_quota {
+                // Apply has proposed the alarm.
+                self.core.pending.no_space.add(&call, request, &self.core.link, self.core.now);
+            } else {
+                self.complete(call.key, next, request);
+            }
         }
         self.core.link.metrics.server_proposals_pending.sub(counted);
         self.core.pending.proposals.forget_orphans();

@@ -4,6 +4,7 @@
 
 mod commands;
 mod leader;
+mod no_space;
 mod proposals;
 mod reads;
 mod watches;
@@ -17,6 +18,7 @@ use crate::{Link, RequestIds, State};
 use commands::Commands;
 pub(crate) use commands::PendingCommand;
 use leader::Leader;
+pub(crate) use no_space::NoSpace;
 use proposals::Proposals;
 pub(crate) use proposals::{Attachment, PendingProposal};
 use reads::Reads;
@@ -49,6 +51,7 @@ pub(crate) struct Pending {
     pub(crate) commands: Commands,
     pub(crate) watches: Watches,
     pub(crate) leader: Leader,
+    pub(crate) no_space: NoSpace,
     failures: Vec<Failure>,
 }
 
@@ -61,6 +64,7 @@ impl Pending {
             commands: Commands::new(core),
             watches: Watches::new(core),
             leader: Leader::new(state, now),
+            no_space: NoSpace::default(),
             failures: Vec::new(),
         }
     }
@@ -98,6 +102,7 @@ impl Pending {
             || self.leader.has_transfers()
             || self.commands.has_unsent()
             || self.watches.has_unsent()
+            || self.no_space.is_waiting()
     }
 
     /// Whether no call waits for another part of the member.
@@ -105,11 +110,12 @@ impl Pending {
         !self.is_waiting() && !self.commands.is_waiting()
     }
 
-    /// Notes whether the leader has changed, and fails the calls that have timed out.
+    /// Notes whether the leader has changed, and fails the calls that have timed out or have got their alarm.
     pub(crate) fn tick(&mut self, link: &Link, now: Instant, observer: &mut Observer) {
         self.leader.refresh(&link.state, now);
         self.proposals.expire(&self.leader, link, now, observer, &mut self.failures);
         self.reads.expire(now, observer, &mut self.failures);
+        self.no_space.release(&link.state, now, &mut self.failures);
         self.watches.tick();
         self.leader.expire_transfers(now, &mut self.failures);
     }

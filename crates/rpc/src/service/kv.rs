@@ -1,7 +1,5 @@
 //! `etcdserverpb.KV`, except for `Txn` and `RangeStream`.
 
-use std::sync::atomic::Ordering;
-
 use api::error::transport;
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
@@ -15,7 +13,7 @@ use platform::Yielder;
 use tokio::time::Instant;
 
 use super::{
-    Next, Result, ask, decode_for_voter, refuse_learner, spawn, store_error, unary_too_large,
+    Next, Result, ask, decode_for_voter, quota, refuse_learner, spawn, store_error, unary_too_large,
 };
 use crate::call::CallInfo;
 use crate::core_state::{Attachment, CoreState, ReadOp};
@@ -158,7 +156,9 @@ fn read(
 pub(crate) fn put(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let put = PutRequestRef::decode(request).map_err(undecodable)?;
     refuse_learner(core)?;
-    check_quota(core, apply::quota::put_cost(put.key, put.value))?;
+    if !quota::has_room(core, apply::quota::put_cost(put.key, put.value)) {
+        return quota::refuse(core, call);
+    }
     check_put(&put)?;
     core.observer.begin_request(call, || operation::put(put.key));
     ask::propose(core, call, OpRef::Put(request))
@@ -205,17 +205,6 @@ pub(crate) fn check_put(put: &PutRequestRef<'_>) -> Result<()> {
         return Err(Error::LeaseProvided.into());
     }
     Ok(())
-}
-
-/// Refuses a write for which the backend's quota has no room, and raises the alarm.
-pub(crate) fn check_quota(core: &mut CoreState, cost: u64) -> Result<()> {
-    let quota = u64::try_from(core.link.limits.quota_bytes).ok().filter(|quota| *quota > 0);
-    let size = core.link.state.db_size.load(Ordering::Relaxed);
-    if apply::quota::has_room(quota, u64::try_from(size).unwrap_or(0), cost) {
-        return Ok(());
-    }
-    super::maintenance::raise_no_space(core);
-    Err(Error::NoSpace.into())
 }
 
 fn range_args<'a>(range: &RangeRequestRef<'a>) -> Result<RangeArgs<'a>> {

@@ -6,7 +6,7 @@ use api::internal::OpRef;
 use auth::Access;
 use prost::Message as _;
 
-use super::{Next, Result, answer, ask, decode_for_voter, kv};
+use super::{Next, Result, answer, ask, decode_for_voter, quota};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
 use crate::core_state::{Attachment, CoreState, PendingCommand, ReadOp};
@@ -16,7 +16,9 @@ use crate::observe::operation;
 /// when the entry is applied, as in etcd, so that the raft index grows in the same way.
 pub(crate) fn grant(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let mut grant: pb::LeaseGrantRequest = decode_for_voter(core, request)?;
-    kv::check_quota(core, apply::quota::LEASE_COST)?;
+    if !quota::has_room(core, apply::quota::LEASE_COST) {
+        return quota::refuse(core, call);
+    }
     while grant.id == 0 {
         grant.id = core.pending.proposals.next_lease_id();
     }

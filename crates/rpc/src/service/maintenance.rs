@@ -8,7 +8,6 @@ use api::internal::OpRef;
 use api::{Code, Error, Status};
 use bytes::Bytes;
 use pb::alarm_request::AlarmAction;
-use prost::Message as _;
 use tokio::time::Instant;
 
 use super::{
@@ -41,21 +40,6 @@ pub(crate) fn alarm(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Re
         return Err(Status::fixed(Code::InvalidArgument, text));
     }
     ask::propose(core, call, OpRef::Alarm(request))
-}
-
-/// Raises the alarm that this member has no space left, unless it is raised already.
-pub(crate) fn raise_no_space(core: &mut CoreState) {
-    let member_id = core.link.state.member_id;
-    let raised = apply::Alarm { member_id, alarm: pb::AlarmType::Nospace.into() };
-    if core.link.state.alarms.read().contains(&raised) {
-        return;
-    }
-    let request = pb::AlarmRequest {
-        action: AlarmAction::Activate.into(),
-        member_id,
-        alarm: pb::AlarmType::Nospace.into(),
-    };
-    core.pending.proposals.add_silently(OpRef::Alarm(&request.encode_to_vec()), &core.link);
 }
 
 /// `Status`: the state as this member sees it.

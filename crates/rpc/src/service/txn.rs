@@ -17,7 +17,7 @@ use platform::Yielder;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::{Next, Result, ask, kv, refuse_learner, unary_too_large};
+use super::{Next, Result, ask, kv, quota, refuse_learner, unary_too_large};
 use crate::call::CallInfo;
 use crate::core_state::{Attachment, CoreState, ReadOp};
 use crate::observe::{ReadEnd, operation};
@@ -32,7 +32,9 @@ pub(crate) fn txn(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Resu
         _ => transport::error_unmarshalling_request(),
     })?;
     refuse_learner(core)?;
-    kv::check_quota(core, apply::quota::txn_cost(&txn))?;
+    if !quota::has_room(core, apply::quota::txn_cost(&txn)) {
+        return quota::refuse(core, call);
+    }
     check(&txn, max_ops)?;
     core.observer.begin_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {

@@ -197,24 +197,6 @@ fn ends_of_streams(mut bytes: &[u8]) -> usize {
 }
 
 #[tokio::test]
-async fn a_full_backend_raises_the_alarm() {
-    let limits = Limits { quota_bytes: 1000, ..Limits::default() };
-    let member = Member::with_limits(limits);
-    let client = Client::connect(member.address).await;
-    member.state.db_size.store(1000, std::sync::atomic::Ordering::Relaxed);
-    let answer = client.call(PUT, &put(1)).await;
-    assert_eq!(answer.error(), "8 etcdserver: mvcc: database space exceeded");
-    let list = pb::AlarmRequest::default();
-    let response: pb::AlarmResponse =
-        client.call("/etcdserverpb.Maintenance/Alarm", &list).await.ok();
-    assert_eq!(response.alarms, [pb::AlarmMember { member_id: 1, alarm: 1 }]);
-    let delete = pb::DeleteRangeRequest { key: "k".into(), ..Default::default() };
-    assert_eq!(client.call("/etcdserverpb.KV/DeleteRange", &delete).await.code, 0);
-    // No call has waited for the proposal of the alarm, so it must not stay pending.
-    crate::deadlines::settle(&member).await;
-}
-
-#[tokio::test]
 async fn learners_serve_little() {
     let (member, client) = Member::start_with_client().await;
     member.state.is_learner.store(true, std::sync::atomic::Ordering::Relaxed);

@@ -18,6 +18,7 @@ mod member;
 mod members;
 mod pages;
 mod pings;
+mod quota;
 mod range_memory;
 mod reflection;
 mod renewals;

@@ -451,6 +451,13 @@ impl Machine {
         self.lock().change(&change, inbox);
     }
 
+    /// Gives apply a quota of its own.
+    pub(crate) fn set_quota(&self, bytes: u64) {
+        let settings = apply::Settings { quota: Some(bytes), ..apply::Settings::default() };
+        let input = Input::Reconfigure(settings);
+        self.lock().applier.handle(input, Duration::ZERO, &mut Output::default());
+    }
+
     /// Sets what raft says when a learner is to be promoted.
     pub(crate) fn set_learner(&self, learner: Result<(), Error>) {
         self.lock().learner = learner;

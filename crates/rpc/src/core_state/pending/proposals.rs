@@ -197,15 +197,12 @@ impl Proposals {
         self.admission.add_change(proposal, proposed)
     }
 
-    /// Proposes a change that no call waits for. Without a leader it is dropped, because the condition that causes it
-    /// will cause it again.
-    pub(crate) fn add_silently(&mut self, op: OpRef<'_>, link: &Link) {
-        if link.state.has_leader() {
-            let id = self.ids.next_id();
-            let data = encode(id, &auth::Identity::default(), op);
-            self.admission.add_unawaited(replica::Proposal { id, data });
-            self.silent += 1;
-        }
+    /// Proposes a change that no call waits for.
+    pub(crate) fn add_silently(&mut self, op: OpRef<'_>) {
+        let id = self.ids.next_id();
+        let data = encode(id, &auth::Identity::default(), op);
+        self.admission.add_unawaited(replica::Proposal { id, data });
+        self.silent += 1;
     }
 
     /// Removes and returns the call that waits for the reply to this proposal.

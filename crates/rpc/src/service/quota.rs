@@ -1,0 +1,36 @@
+//! Refuses writes for which the backend's quota has no room.
+
+use std::sync::atomic::Ordering;
+
+use api::Error;
+use api::etcdserverpb as pb;
+use api::internal::OpRef;
+use prost::Message as _;
+
+use super::{Next, Result};
+use crate::call::CallInfo;
+use crate::core_state::{CoreState, NoSpace};
+
+/// Whether the backend has room for so many more bytes.
+#[inline]
+pub(super) fn has_room(core: &CoreState, cost: u64) -> bool {
+    let quota = u64::try_from(core.link.limits.quota_bytes).ok().filter(|quota| *quota > 0);
+    let size = core.link.state.db_size.load(Ordering::Relaxed);
+    apply::quota::has_room(quota, u64::try_from(size).unwrap_or(0), cost)
+}
+
+/// Raises the alarm that this member has no space left, unless it is raised already, and then fails the call.
+#[cold]
+pub(super) fn refuse(core: &mut CoreState, call: &CallInfo) -> Result<Next> {
+    if !NoSpace::is_alarm_due(&core.link.state) {
+        return Err(Error::NoSpace.into());
+    }
+    let request = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Activate.into(),
+        member_id: core.link.state.member_id,
+        alarm: pb::AlarmType::Nospace.into(),
+    };
+    core.pending.proposals.add_silently(OpRef::Alarm(&request.encode_to_vec()));
+    core.pending.no_space.add(call, None, &core.link, core.now);
+    Ok(Next::Wait)
+}

@@ -1,0 +1,106 @@
+//! Tests of writes that exceed the quota. The member shows its alarm only when a test lets it.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use bytes::Bytes;
+use rpc::Limits;
+
+use crate::client::{Call, Client, PUT, TXN, frame};
+use crate::deadlines::{settle, sum};
+use crate::member::Member;
+
+const FULL: &str = "8 etcdserver: mvcc: database space exceeded";
+const REFUSED: &str = "grpc_server_handled_total{grpc_code=\"ResourceExhausted\"";
+/// No test waits for so long.
+const NEVER: Duration = Duration::from_secs(3600);
+
+/// Who finds that a write exceeds the quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Finder {
+    FrontDoor,
+    Apply,
+}
+
+fn writes() -> [(&'static str, Bytes); 3] {
+    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+    let request = Some(pb::request_op::Request::RequestPut(put.clone()));
+    let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
+    let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
+    [(PUT, frame(&put)), (TXN, frame(&txn)), ("/etcdserverpb.Lease/LeaseGrant", frame(&grant))]
+}
+
+async fn full_member(finder: Finder, disk_timeout: Duration) -> (Member, Client) {
+    let member = Member::with_limits(Limits {
+        quota_bytes: (finder == Finder::FrontDoor).into(),
+        election_timeout: Duration::ZERO,
+        drain_timeout: Duration::ZERO,
+        disk_timeout,
+        ..Limits::default()
+    });
+    if finder == Finder::Apply {
+        member.machine.set_quota(1);
+    }
+    let client = Client::connect(member.address).await;
+    (member, client)
+}
+
+async fn begin(client: &Client, path: &str, request: Bytes) -> Call {
+    let mut call = client.open(path, &[]).await;
+    call.send_bytes(request, true);
+    call
+}
+
+/// Deletes a key twice. Afterwards, the member has handled the earlier writes of this client.
+async fn catch_up(client: &Client) {
+    let delete = pb::DeleteRangeRequest { key: "other".into(), ..Default::default() };
+    for _ in 0..2 {
+        assert_eq!(client.call("/etcdserverpb.KV/DeleteRange", &delete).await.code, 0);
+    }
+}
+
+#[tokio::test]
+async fn a_client_gets_its_error_only_when_the_alarm_is_raised() {
+    for finder in [Finder::FrontDoor, Finder::Apply] {
+        for (path, request) in writes() {
+            let (member, client) = full_member(finder, NEVER).await;
+            let call = begin(&client, path, request).await;
+            catch_up(&client).await;
+            assert_eq!(sum(&member, REFUSED), 0.0, "{finder:?} {path}");
+
+            member.state.alarms.write().push(apply::Alarm { member_id: 1, alarm: 1 });
+            assert_eq!(call.answer().await.error(), FULL, "{finder:?} {path}");
+            // No call has waited for the proposal of the alarm, so it must not stay pending.
+            settle(&member).await;
+            assert_eq!(sum(&member, REFUSED), 1.0, "{finder:?} {path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_full_backend_raises_the_alarm() {
+    let (member, client) = full_member(Finder::FrontDoor, NEVER).await;
+    let [(path, request), ..] = writes();
+    let _call = begin(&client, path, request).await;
+    catch_up(&client).await;
+    let list = pb::AlarmRequest::default();
+    let response: pb::AlarmResponse =
+        client.call("/etcdserverpb.Maintenance/Alarm", &list).await.ok();
+    assert_eq!(response.alarms, [pb::AlarmMember { member_id: member.state.member_id, alarm: 1 }]);
+}
+
+#[tokio::test]
+async fn the_error_is_the_same_if_the_alarm_does_not_come() {
+    let [(path, request), ..] = writes();
+    let (_member, client) = full_member(Finder::FrontDoor, Duration::from_millis(1)).await;
+    assert_eq!(begin(&client, path, request.clone()).await.answer().await.error(), FULL);
+
+    for finder in [Finder::FrontDoor, Finder::Apply] {
+        let (member, client) = full_member(finder, NEVER).await;
+        let call = begin(&client, path, request.clone()).await;
+        catch_up(&client).await;
+        member.state.leader.store(0, Ordering::Relaxed);
+        assert_eq!(call.answer().await.error(), FULL, "{finder:?}");
+    }
+}
