@@ -1,6 +1,7 @@
 //! A member in this process, and `etcdutl backup` as a child process.
 
 use std::fs::{self, File};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 use client::{Client, Config};
 use rustix::process::{Pid, Signal, kill_process};
 use server::{Member, Url};
-use testkit::{Host, Scratch};
+use testkit::{Host, Scratch, eventually};
 use tokio::runtime::{Builder, Runtime};
 
 /// A wait that takes longer than this hangs.
@@ -91,7 +92,10 @@ impl Setup {
     }
 
     pub(crate) fn stop(&mut self) {
-        self.member.take().into_iter().for_each(Member::stop);
+        let Some(member) = self.member.take() else { return };
+        member.stop();
+        // A child that another test starts has copies of this process's sockets until it runs its program.
+        eventually("a free port", || TcpStream::connect(&self.endpoint).err());
     }
 
     pub(crate) fn call<T>(&self, calls: impl AsyncFnOnce(Client) -> client::Result<T>) -> T {
