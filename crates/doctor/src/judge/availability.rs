@@ -11,7 +11,7 @@ const DESCRIPTORS_CRITICAL: i64 = 95;
 
 const LOST_QUORUM: [&str; 2] = [
     "# Start the stopped members with their data directories, or repair the network between the peer URLs.",
-    "# Only if a majority is lost for good, follow docs/tasks/lost-quorum.md. A member that is left has later writes than a snapshot.",
+    "# Only if a majority is lost for good, follow docs/tasks/lost-quorum.md. A surviving member may have writes that a snapshot lacks.",
 ];
 
 pub(super) fn reachability(cluster: &Cluster<'_>, sheet: &mut Sheet) {

@@ -1,4 +1,4 @@
-//! Tests of writes that exceed the quota. The member shows its alarm only when a test lets it.
+//! Tests of writes that exceed the quota. The member does not publish alarms by itself, so each test chooses when one appears.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use crate::member::Member;
 
 const FULL: &str = "8 etcdserver: mvcc: database space exceeded";
 const REFUSED: &str = "grpc_server_handled_total{grpc_code=\"ResourceExhausted\"";
-/// No test waits for so long.
+/// A timeout that no test reaches.
 const NEVER: Duration = Duration::from_secs(3600);
 
-/// Who finds that a write exceeds the quota.
+/// The part of the member that refuses a write: the front door before it proposes, or apply afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Finder {
+enum Stage {
     FrontDoor,
     Apply,
 }
@@ -31,16 +31,17 @@ fn writes() -> [(&'static str, Bytes); 3] {
     [(PUT, frame(&put)), (TXN, frame(&txn)), ("/etcdserverpb.Lease/LeaseGrant", frame(&grant))]
 }
 
-async fn full_member(finder: Finder, disk_timeout: Duration) -> (Member, Client) {
+async fn full_member(stage: Stage, disk_timeout: Duration) -> (Member, Client) {
     let member = Member::with_limits(Limits {
-        quota_bytes: (finder == Finder::FrontDoor).into(),
+        quota_bytes: if stage == Stage::FrontDoor { 1000 } else { 0 },
         election_timeout: Duration::ZERO,
         drain_timeout: Duration::ZERO,
         disk_timeout,
         ..Limits::default()
     });
-    if finder == Finder::Apply {
-        member.machine.set_quota(1);
+    match stage {
+        Stage::FrontDoor => member.state.db_size.store(1000, Ordering::Relaxed),
+        Stage::Apply => member.machine.set_quota(1),
     }
     let client = Client::connect(member.address).await;
     (member, client)
@@ -52,7 +53,7 @@ async fn begin(client: &Client, path: &str, request: Bytes) -> Call {
     call
 }
 
-/// Deletes a key twice. Afterwards, the member has handled the earlier writes of this client.
+/// Waits until the member has handled this client's earlier writes. Deletions serve for that, because a full member accepts them.
 async fn catch_up(client: &Client) {
     let delete = pb::DeleteRangeRequest { key: "other".into(), ..Default::default() };
     for _ in 0..2 {
@@ -62,45 +63,45 @@ async fn catch_up(client: &Client) {
 
 #[tokio::test]
 async fn a_client_gets_its_error_only_when_the_alarm_is_raised() {
-    for finder in [Finder::FrontDoor, Finder::Apply] {
+    for stage in [Stage::FrontDoor, Stage::Apply] {
         for (path, request) in writes() {
-            let (member, client) = full_member(finder, NEVER).await;
+            let (member, client) = full_member(stage, NEVER).await;
             let call = begin(&client, path, request).await;
             catch_up(&client).await;
-            assert_eq!(sum(&member, REFUSED), 0.0, "{finder:?} {path}");
+            assert_eq!(sum(&member, REFUSED), 0.0, "{stage:?} {path}");
 
             member.state.alarms.write().push(apply::Alarm { member_id: 1, alarm: 1 });
-            assert_eq!(call.answer().await.error(), FULL, "{finder:?} {path}");
+            assert_eq!(call.answer().await.error(), FULL, "{stage:?} {path}");
             // No call has waited for the proposal of the alarm, so it must not stay pending.
             settle(&member).await;
-            assert_eq!(sum(&member, REFUSED), 1.0, "{finder:?} {path}");
+            assert_eq!(sum(&member, REFUSED), 1.0, "{stage:?} {path}");
         }
     }
 }
 
 #[tokio::test]
 async fn a_full_backend_raises_the_alarm() {
-    let (member, client) = full_member(Finder::FrontDoor, NEVER).await;
+    let (_member, client) = full_member(Stage::FrontDoor, NEVER).await;
     let [(path, request), ..] = writes();
     let _call = begin(&client, path, request).await;
     catch_up(&client).await;
     let list = pb::AlarmRequest::default();
     let response: pb::AlarmResponse =
         client.call("/etcdserverpb.Maintenance/Alarm", &list).await.ok();
-    assert_eq!(response.alarms, [pb::AlarmMember { member_id: member.state.member_id, alarm: 1 }]);
+    assert_eq!(response.alarms, [pb::AlarmMember { member_id: 1, alarm: 1 }]);
 }
 
 #[tokio::test]
 async fn the_error_is_the_same_if_the_alarm_does_not_come() {
     let [(path, request), ..] = writes();
-    let (_member, client) = full_member(Finder::FrontDoor, Duration::from_millis(1)).await;
+    let (_member, client) = full_member(Stage::FrontDoor, Duration::from_millis(1)).await;
     assert_eq!(begin(&client, path, request.clone()).await.answer().await.error(), FULL);
 
-    for finder in [Finder::FrontDoor, Finder::Apply] {
-        let (member, client) = full_member(finder, NEVER).await;
+    for stage in [Stage::FrontDoor, Stage::Apply] {
+        let (member, client) = full_member(stage, NEVER).await;
         let call = begin(&client, path, request.clone()).await;
         catch_up(&client).await;
         member.state.leader.store(0, Ordering::Relaxed);
-        assert_eq!(call.answer().await.error(), FULL, "{finder:?}");
+        assert_eq!(call.answer().await.error(), FULL, "{stage:?}");
     }
 }

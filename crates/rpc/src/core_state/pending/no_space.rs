@@ -1,4 +1,4 @@
-//! Writes that exceed the quota, and wait for the alarm before they fail.
+//! Holds back the error of a write that exceeds the quota until the alarm NOSPACE is raised.
 //!
 //! As in etcd, a client that gets "database space exceeded" finds the alarm raised. Otherwise it could disarm too early.
 
