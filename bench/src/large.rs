@@ -1,20 +1,22 @@
 //! `--only large`: the load of Kubernetes on one member with a large database, through compactions, a restart and a snapshot.
 //!
 //! The member is first filled with objects of the size of pods, of which a fifth are old revisions. The load's first compaction
-//! removes those, from all over the file.
+//! removes those, from all over the file. After the restart, each round runs the load without a snapshot and then with one.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
+use aws_lc_rs::digest::{Context, SHA256};
+use bytes::Bytes;
 use client::{Client, Put};
 use harness::Outcome;
-use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
 
 use crate::cluster::MeasuredCluster;
 use crate::memory::Sampler;
 use crate::pace::block_on;
-use crate::rounds::{Figure, Result, Setup, figure};
+use crate::rounds::{Figure, Result, Setup, figure, our_medians};
 use crate::values::Values;
 use crate::{Row, Side, kubernetes};
 
@@ -34,10 +36,20 @@ struct Ballast {
 }
 
 pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
-    setup.ours_alone("large database", |side| measure(setup, side, outcome))
+    let mut rounds = Vec::new();
+    let mut rows =
+        setup.ours_alone("large database", |side| measure(setup, side, &mut rounds, outcome))?;
+    rows.extend(our_medians(rounds));
+    Ok(rows)
 }
 
-fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figure>> {
+/// Returns the figures that are measured once, and adds those of each round to `rounds`.
+fn measure(
+    setup: &Setup,
+    side: &Side,
+    rounds: &mut Vec<Vec<Figure>>,
+    outcome: &mut Outcome,
+) -> Result<Vec<Figure>> {
     let mut cluster =
         MeasuredCluster::secured(side, &setup.work, 1, &["--quota-backend-bytes=-1"])?;
     let disk = rustix::fs::statvfs(&setup.work)?;
@@ -59,7 +71,9 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
 
     let mut drive = |cluster: &MeasuredCluster, title: &str| {
         eprintln!("bench: Kubernetes with {} nodes, {title}", setup.nodes);
+        block_on(async { kubernetes::clear(&cluster.connect(0).await?).await })?;
         let run = kubernetes::drive(setup, cluster, setup.nodes, title)?;
+        eprintln!("bench:   p99 of writes [ms]: {:.1}", run.write_p99_ms);
         outcome.case(&format!("{title}: all work is done"), run.verified);
         outcome.case(&format!("{title}: all requests are answered"), run.answered);
         Result::Ok(run.figures)
@@ -67,14 +81,27 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
     figures.extend(drive(&cluster, "while compacting")?);
     eprintln!("bench: restarting");
     figures.push(figure("SIGKILL to healthy", "s", cluster.restart()?.as_secs_f64()));
-    block_on(async { kubernetes::clear(&cluster.connect(0).await?).await })?;
-    thread::scope(|scope| {
-        let download = || block_on(async { download(&cluster.connect(0).await?).await });
-        let snapshot = scope.spawn(move || download().map_err(|err| err.to_string()));
-        figures.extend(drive(&cluster, "during a snapshot")?);
-        figures.extend(snapshot.join().expect("the download does not panic")?);
-        Result::Ok(())
-    })?;
+    for round in 1..=setup.rounds {
+        eprintln!("bench: round {round} of {}", setup.rounds);
+        let mut measured = drive(&cluster, "without a snapshot")?;
+        let cancel = AtomicBool::new(false);
+        thread::scope(|scope| {
+            let download =
+                || block_on(async { download(&cluster.connect(0).await?, &cancel).await });
+            let snapshot = scope.spawn(move || download().map_err(|err| err.to_string()));
+            let run = drive(&cluster, "during a snapshot");
+            // A whole snapshot can take much longer than the load, so only the last is read to its end.
+            cancel.store(run.is_err() || round < setup.rounds, Ordering::Relaxed);
+            let downloaded = snapshot.join().expect("the download does not panic");
+            measured.extend(run?);
+            let downloaded = downloaded?;
+            if round == setup.rounds {
+                figures.extend(downloaded);
+            }
+            Result::Ok(())
+        })?;
+        rounds.push(measured);
+    }
     let checked = block_on(async { ballast.check(&cluster.connect(0).await?).await });
     outcome.case("the objects are all there", checked.map_err(|err| err.to_string()));
     Ok(figures)
@@ -125,18 +152,21 @@ impl Ballast {
     }
 }
 
-/// Reads a snapshot, and checks it against its last part, which is the hash.
-async fn download(client: &Client) -> Result<Vec<Figure>> {
+/// Reads a snapshot, and checks it against its last part, which is the hash. A canceled download has no figures.
+async fn download(client: &Client, cancel: &AtomicBool) -> Result<Vec<Figure>> {
     let begun = Instant::now();
     let mut parts = client.snapshot().await?;
-    let mut hash = Sha256::new();
-    let mut last = Default::default();
+    let mut hash = Context::new(&SHA256);
+    let mut last = Bytes::new();
     let mut bytes = 0;
     while let Some(part) = parts.next().await? {
+        if cancel.load(Ordering::Relaxed) {
+            return Ok(Vec::new());
+        }
         bytes += part.len();
-        hash.update(std::mem::replace(&mut last, part));
+        hash.update(&std::mem::replace(&mut last, part));
     }
-    if hash.finalize()[..] != last[..] {
+    if hash.finish().as_ref() != &last[..] {
         return Err("the snapshot does not match its hash".into());
     }
     Ok(vec![

@@ -59,7 +59,7 @@ with --only kubernetes or nodes:
   --nodes N    the size of the Kubernetes cluster, or where the search begins (3000)
   --seconds N  the length of a run (45)
 with --only overload, jumps or large, which run only our server and take --seconds, too (300, 45, 45):
-  --gigabytes N  the size of the large database (30)
+  --gigabytes N  the size of the large database (30), which also takes --rounds (3)
 with --only leases, which takes --rounds (1) and --seconds (300), too:
   --leases N   the number of leases (100000)";
 /// The profile of `Cargo.toml` with which our programs are measured: that of the packages.
@@ -634,7 +634,10 @@ fn markdown(rows: &[Row], quick: bool) -> String {
 
 /// The cells for the spread of etcd and of ours.
 fn spread(row: &Row) -> [String; 2] {
-    let text = |ends: [f64; 2]| ends.map(|value| cell(value, row.unit)).join(" to ");
+    let text = |ends: [f64; 2]| match ends {
+        [lowest, _] if lowest.is_nan() => String::new(),
+        _ => ends.map(|value| cell(value, row.unit)).join(" to "),
+    };
     row.spread.map(|spread| spread.map(text)).unwrap_or_default()
 }
 

@@ -75,6 +75,13 @@ pub(crate) fn figure(what: impl Into<String>, unit: &'static str, value: f64) ->
     (what.into(), unit, value)
 }
 
+/// The rows for rounds that only our server has run.
+pub(crate) fn our_medians(ours: Vec<Vec<Figure>>) -> Vec<Row> {
+    let mut unmeasured = ours.clone();
+    unmeasured.iter_mut().flatten().for_each(|(_, _, value)| *value = f64::NAN);
+    medians(&[unmeasured, ours])
+}
+
 fn medians([etcd, ours]: &[Vec<Vec<Figure>>; 2]) -> Vec<Row> {
     let names = etcd.first().into_iter().flatten().enumerate();
     let row = |(at, (what, unit, _)): (usize, &Figure)| {
@@ -99,5 +106,13 @@ mod tests {
         let rows = medians(&[runs([f64::NAN, 1.0, 2.0]), runs([9.0, 3.0, 4.0])]);
         assert_eq!((rows[0].etcd, rows[0].ours), (2.0, 4.0));
         assert_eq!(crate::spread(&rows[0]), ["1.00 to -", "3.00 to 9.00"]);
+    }
+
+    #[test]
+    fn rounds_of_our_server_alone_leave_the_cells_of_etcd_empty() {
+        let rows = our_medians([9.0, 3.0, 4.0].map(|value| vec![figure("a", "s", value)]).to_vec());
+        assert!(rows[0].etcd.is_nan());
+        assert_eq!(rows[0].ours, 4.0);
+        assert_eq!(crate::spread(&rows[0]), ["", "3.00 to 9.00"]);
     }
 }

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use platform::{Disk, File, Open, OsDisk, OsFile};
-use sha2::{Digest, Sha256};
 
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
@@ -80,15 +80,16 @@ impl<'a> Source<'a> {
         }
         let mut expected = [0; HASH_BYTES as usize];
         self.read_at(&mut expected, self.database_bytes)?;
-        let mut hasher = Sha256::new();
+        let mut hasher = Context::new(&SHA256);
         self.read_database("verifying the hash of the backup", |chunk, _| {
             hasher.update(chunk);
             Ok(())
         })?;
-        let found = hasher.finalize();
+        let found = hasher.finish();
+        let found = found.as_ref();
         let list = |bytes: &[u8]| format!("{bytes:?}").replace(',', "");
-        Ok((found[..] != expected)
-            .then(|| format!("expected sha256 {}, got {}", list(&expected), list(&found))))
+        Ok((found != expected)
+            .then(|| format!("expected sha256 {}, got {}", list(&expected), list(found))))
     }
 
     /// Calls `visit` with each chunk of the database and its offset.

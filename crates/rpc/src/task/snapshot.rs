@@ -1,12 +1,13 @@
 //! Reads a snapshot of the backend in pieces. The cursor goes back and forth between a worker thread and the core.
 
+use std::fmt;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::{Code, Status};
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use platform::Yielder;
-use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 /// The bytes of a snapshot that one message contains, as in etcd.
@@ -15,16 +16,22 @@ const BLOB_BYTES: usize = 32 << 10;
 const BLOBS_AHEAD: usize = 8;
 
 /// The position up to which a snapshot was read.
-#[derive(Debug)]
 pub(crate) struct SnapshotCursor {
     image: bolt::Image,
     offset: u64,
-    sha: Sha256,
+    /// On a processor without instructions for SHA-256, aws-lc hashes twice as fast as the crate `sha2`.
+    sha: Context,
     version: String,
     begun: Instant,
     /// Pieces that were read but not sent, each with the number of bytes that remain after it.
     blobs: Vec<(Bytes, u64)>,
     is_done: bool,
+}
+
+impl fmt::Debug for SnapshotCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SnapshotCursor").field("offset", &self.offset).finish_non_exhaustive()
+    }
 }
 
 impl SnapshotCursor {
@@ -33,7 +40,7 @@ impl SnapshotCursor {
         Box::new(Self {
             image: tx.image(),
             offset: 0,
-            sha: Sha256::new(),
+            sha: Context::new(&SHA256),
             version,
             begun: now,
             blobs: Vec::new(),
@@ -64,8 +71,8 @@ impl SnapshotCursor {
             self.blobs.push((blob.into(), size.saturating_sub(self.offset)));
         }
         if self.offset >= size && self.blobs.len() < BLOBS_AHEAD {
-            let sum = std::mem::take(&mut self.sha).finalize();
-            self.blobs.push((Bytes::copy_from_slice(&sum), 0));
+            let sum = self.sha.clone().finish();
+            self.blobs.push((Bytes::copy_from_slice(sum.as_ref()), 0));
             self.is_done = true;
         }
         Ok(())

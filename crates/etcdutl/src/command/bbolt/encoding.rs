@@ -1,8 +1,8 @@
 //! The ways in which keys and values are printed.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use cobra::Input;
 use data_encoding::HEXLOWER;
-use sha2::{Digest, Sha256};
 
 use crate::command::{Out, write_line};
 use crate::failure::{Failure, Result};
@@ -39,7 +39,7 @@ impl Encoding {
             Self::Quoted => gotext::quote(bytes),
             Self::Hex => HEXLOWER.encode(bytes),
             Self::Redacted => {
-                let hash = HEXLOWER.encode(&Sha256::digest(bytes));
+                let hash = HEXLOWER.encode(digest(&SHA256, bytes).as_ref());
                 format!("<redacted len:{} sha256:{hash}>", bytes.len())
             }
         };

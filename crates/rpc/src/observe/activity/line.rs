@@ -10,10 +10,10 @@ use std::time::Duration;
 use api::request::PutRequestRef;
 use api::service::Rpc;
 use api::{Code, Status};
+use aws_lc_rs::digest::{SHA256, digest};
 use gotext::json::{self, Style};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use sha2::{Digest as _, Sha256};
 
 use super::fields::{self, Format, Recorded};
 use super::text;
@@ -235,7 +235,7 @@ impl<'a> Line<'a> {
         let _ = write!(self.out, ",\"{name}_bytes\":{}", bytes.len());
         if !self.is_brief {
             let _ = write!(self.out, ",\"{name}_sha256\":\"");
-            for byte in Sha256::digest(bytes) {
+            for byte in digest(&SHA256, bytes).as_ref() {
                 let _ = write!(self.out, "{byte:02x}");
             }
             self.out.push('"');
