@@ -18,6 +18,7 @@ use crate::frames::{
     message, reset, settings, window_update,
 };
 use crate::measure::{be_honest, calls, usage, wait_until};
+use crate::processors::Processor;
 
 /// The number of calls that the honest client makes during each attack.
 const HONEST_CALLS: usize = 6;
@@ -168,6 +169,7 @@ pub(crate) fn start_with_large_rows(scratch: &Scratch, rows: u64) -> Server {
 }
 
 fn withstand_all(name: &str, attacks: &[Attack]) {
+    let _processor = Processor::reserve();
     let scratch = Scratch::new(name);
     let server = Launch::new(&scratch.data()).start();
     server.client().put(b"large", &vec![b'x'; LARGE_BYTES]).expect("a put");
@@ -365,9 +367,8 @@ fn windows_that_overflow_or_stay_shut() {
                     let message = message(stream, &range(&[b'k'; 48_000]), 0);
                     // The same bytes behind the frame's head, in frames of the size that is allowed.
                     let parts = message[9..].chunks(16_000);
-                    let parts: Vec<u8> =
-                        parts.flat_map(|part| frame(DATA, 0, stream, part)).collect();
-                    [call(stream, "KV/Range"), parts, reset(stream)].concat()
+                    let parts: Vec<_> = parts.map(|part| frame(DATA, 0, stream, part)).collect();
+                    [call(stream, "KV/Range"), parts.concat(), reset(stream)].concat()
                 });
                 attacker
             }),
@@ -545,6 +546,7 @@ macro_rules! all_of_it {
 
 #[test]
 fn calls_that_go_through_all_of_the_database() {
+    let _processor = Processor::reserve();
     let scratch = Scratch::new("all");
     let server = Launch::new(&scratch.data()).start();
     let client = server.client();
@@ -582,6 +584,7 @@ fn calls_that_go_through_all_of_the_database() {
 fn a_small_answer_does_not_wait_for_a_large_one() {
     const ROWS: usize = 100;
     const WINDOW: usize = 65_535;
+    let _processor = Processor::reserve();
     let scratch = Scratch::new("fair");
     let server = start_with_large_rows(&scratch, ROWS as u64);
     let mut asker = Attacker::deaf(&server.address, &[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]);
@@ -636,6 +639,7 @@ fn frames_that_arrive_with_the_end_of_the_input_are_answered() {
 /// The server runs for ten milliseconds out of every two hundred.
 #[test]
 fn a_twentieth_of_a_processor_is_enough() {
+    let _processor = Processor::reserve();
     let scratch = Scratch::new("starved");
     // With so little time, requests may take long.
     let times = ["--heartbeat-interval", "5000", "--election-timeout", "50000"];

@@ -13,6 +13,7 @@ use testkit::{KillOnDrop, Port, Scratch, http};
 
 use crate::frames::{PREFACE, settings};
 use crate::measure::{be_honest, usage, wait_until};
+use crate::processors::Processor;
 
 /// The number of connections to open, if the machine permits it.
 const CROWD: usize = 20_000;
@@ -116,6 +117,7 @@ fn a_part_of_the_crowd() {
 
 #[test]
 fn twenty_thousand_connections() {
+    let _processor = Processor::reserve();
     let limit = descriptors();
     let room = limit - RESERVED;
     if room < CROWD {
@@ -150,6 +152,7 @@ fn twenty_thousand_connections() {
 /// Stalled handshakes must cost little memory, must not delay others, and must be ended.
 #[test]
 fn ten_thousand_handshakes_that_stall() {
+    let _processor = Processor::reserve();
     let count = HANDSHAKES.min(descriptors() - RESERVED - 10);
     let scratch = Scratch::new("handshakes");
     let authority = Authority::new(&scratch);

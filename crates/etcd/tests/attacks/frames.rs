@@ -207,8 +207,8 @@ impl Attacker {
         const AT_ONCE: u32 = 64;
         for begin in (0..times).step_by(AT_ONCE as usize) {
             let end = times.min(begin + AT_ONCE);
-            let many: Vec<u8> = (begin..end).flat_map(&mut bytes).collect();
-            self.say(&many);
+            let many: Vec<Vec<u8>> = (begin..end).map(&mut bytes).collect();
+            self.say(&many.concat());
             self.frames += u64::from(end - begin - 1);
             if self.is_over {
                 return;

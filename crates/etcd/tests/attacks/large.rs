@@ -15,6 +15,7 @@ use crate::frames::{
     Attacker, DATA, END_STREAM, INITIAL_WINDOW_SIZE, call, message, window_update,
 };
 use crate::measure::{be_honest, calls, usage, wait_until};
+use crate::processors::Processor;
 
 /// What an attack has cost while an honest client was served.
 struct Cost {
@@ -74,6 +75,7 @@ fn open_wide(address: &str) -> Attacker {
 fn answers_of_large_rows() {
     const ROWS: u64 = 64;
     const ASKERS: u64 = 4;
+    let _processor = Processor::reserve();
     let scratch = Scratch::new("rows");
     let server = start_with_large_rows(&scratch, ROWS);
     let all = pb::RangeRequest { range_end: "largf".into(), ..range(b"large") };
@@ -107,6 +109,7 @@ fn answers_of_large_rows() {
 fn answers_of_many_rows() {
     const ROWS: usize = 3000;
     const CLIENTS: usize = 100;
+    let _processor = Processor::reserve();
     /// Memory for a row in the answer, and for the copy of the row from which the answer is made.
     const BYTES_PER_ROW: usize = 300;
     const CPU_PER_ROW: Duration = Duration::from_micros(30);
@@ -157,6 +160,7 @@ fn watch(address: &str, streams: u32, watches: u32) -> Attacker {
 #[test]
 fn watches_by_the_hundred_thousand() {
     const CPU_PER_WATCH: Duration = Duration::from_micros(60);
+    let _processor = Processor::reserve();
     let scratch = Scratch::new("watches");
     let server = Launch::new(&scratch.data()).start();
     for (name, streams, watches, bytes_each) in

@@ -9,3 +9,4 @@ mod crowd;
 mod frames;
 mod large;
 mod measure;
+mod processors;
