@@ -8,13 +8,23 @@ cp "$(dirname "$0")/run" "$folder/.ci"
 cd "$folder"
 unset CARGO_TARGET_DIR
 
+mkfifo pipe
 printf '%s\n' 'counted 5' 'few 5' 'some-fail 0' >.ci/floor
 cat >.ci/steps.sh <<'STEPS'
 DEFAULT_MINUTES_MAX=30
 CHECKS=(check bad-check)
 QUICK=(check)
-DEFAULT=(check build counted)
+DEFAULT=(check build beside partner counted)
+BACKGROUND=beside BACKGROUND_UNTIL=counted
 ALL=(check bad build counted)
+step beside 1m 'ends only if a later step runs meanwhile'
+step_beside() { exec 3>lock; flock 3; nice; [[ $(<pipe) == pass ]]; }
+step partner 1m 'tells the step beside it how to end'
+step_partner() {
+    exec 4>pipe
+    if [[ $BESIDE == interrupt ]]; then kill -INT "$(<runner)"; sleep 600; fi
+    echo "$BESIDE" >&4
+}
 step check 1m 'passes'
 step_check() { echo '!! a warning'; }
 step bad-check 1m 'fails'
@@ -69,7 +79,8 @@ expect() {
 # shellcheck disable=SC2053,SC2317 # The second argument is a pattern, and `record` calls the function.
 matches() { [[ $1 == $2 ]]; }
 
-expect '' 0 '*== check*== build*== counted*total*!! a warning?7 passed, 0 failed'
+BESIDE=pass expect '' 0 '*== check*== build*== partner*== beside?19?*== counted*total*!! a warning?9 passed, 0 failed'
+BESIDE=fail expect '' 1 '*== failures in beside*?8 passed, 1 failed'
 expect --quick 0 '*?1 passed, 0 failed'
 expect --all 1 '*== bad*FAILED: exit code 1*== counted*?7 passed, 1 failed'
 expect --list 0 '*check *quick default all *1m  passes*bad *all *1m  fails*'
@@ -87,6 +98,8 @@ expect untidy 0 '*'
 record 'no process outlives its step' flock --wait 120 lock true
 expect interrupted 130 '*'
 record 'no process outlives an interrupted run' flock --wait 120 lock true
+BESIDE=interrupt expect '' 130 '*'
+record 'the step in the background ends with an interrupted run' flock --wait 120 lock true
 
 echo "runner: $passed passed, $failed failed"
 ((failed == 0))

@@ -1,18 +1,20 @@
 # shellcheck shell=bash disable=SC2034 # .ci/run reads the lists.
 # The steps of .ci/run. They need Rust, a C compiler, Go, Python, Node and a JDK with Maven, and install the smaller tools.
 #
-# No step runs beside another, since many tests have deadlines. A step's time limit is about three times what it takes on a
+# Steps with servers run one at a time, since many tests have deadlines. A step's time limit is about three times what it takes on a
 # fresh machine with two cores, downloads included. A line of output that begins with "!! " or "skipped: " is repeated at the
 # end of the run.
 
 readonly DEFAULT_MINUTES_MAX=30
 # The cheapest come first.
-readonly CHECKS=(toolchain fmt tidy runner workflow deny lint clippy doc)
+readonly CHECKS=(toolchain fmt tidy runner workflow deny lint)
 readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # The default run has no time for an optimised build. Its samples of the long suites use the programs that the tests have built.
-readonly DEFAULT=("${CHECKS[@]}" build tests raft-scripts peers manual chart-sample conformance-sample cases-sample suite-sample faults-sample)
+readonly DEFAULT=("${CHECKS[@]}" build clippy raft-scripts peers manual chart-sample conformance-sample cases-sample suite-sample faults-sample tests)
+# The samples mostly wait for their servers, so clippy runs beside them. The tests need its lock on the target folder.
+readonly BACKGROUND=clippy BACKGROUND_UNTIL=tests
 readonly ALL=(
-    "${CHECKS[@]}" portable clippy-plain oldest-rust build tests tests-threads client-features raft-scripts peers manual
+    "${CHECKS[@]}" clippy doc portable clippy-plain oldest-rust build tests tests-threads client-features raft-scripts peers manual
     release chart cost dist conformance cases suite faults robustness
     sim sim-heal sim-mistakes sim-twice sim-found sim-quiet crash semver
 )
@@ -121,7 +123,7 @@ step_lint() {
     bash .ci/lint
 }
 
-step clippy 15m 'clippy, with the features for tests'
+step clippy 40m 'clippy, with the features for tests'
 step_clippy() { cargo clippy --locked --workspace --all-targets --all-features -- -D warnings; }
 
 step clippy-plain 15m 'clippy without features, which "portable" also covers'
@@ -166,7 +168,8 @@ install_for_tests() {
 step tests 40m "the README's test command" --needs build --totals "$TEST_TOTALS"
 step_tests() {
     install_for_tests
-    ETCD_FRONT_DOOR_THREADS=1 cargo test --workspace --locked --no-fail-fast
+    # Many tests wait for elections and leases, so one thread for each processor would leave these idle half of the time.
+    RUST_TEST_THREADS=$((2 * $(nproc))) ETCD_FRONT_DOOR_THREADS=1 cargo test --workspace --locked --no-fail-fast
 }
 
 step tests-threads 15m 'whole members with 32 front-door threads' --needs build --totals "$TEST_TOTALS"
