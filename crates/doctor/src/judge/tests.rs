@@ -180,6 +180,23 @@ fn a_member_with_damaged_pages_is_to_be_replaced_only_beside_a_sound_majority() 
 }
 
 #[test]
+fn without_a_quorum_the_advice_begins_with_the_members_and_restores_no_snapshot() {
+    let mut without_leader = healthy();
+    without_leader.endpoints[0].lacks_leader = true;
+    let mut alone = changed(|it| it.last.status.leader = 0);
+    for id in [1, 2] {
+        member(&mut alone, id).observation = Err(Failure::new("refused"));
+    }
+    for facts in [without_leader, alone] {
+        let findings = report(&facts).findings;
+        let remedy = &findings.iter().find(|it| it.check == "quorum").expect("a finding").remedy;
+        assert!(remedy.starts_with("# Start the stopped members"), "{remedy}");
+        assert!(remedy.contains("docs/tasks/lost-quorum.md"), "{remedy}");
+        assert!(findings.iter().all(|it| !it.remedy.contains("snapshot restore")));
+    }
+}
+
+#[test]
 fn among_different_releases_no_member_is_to_be_removed_for_its_data() {
     let mut facts = changed(|it| "3.7.1".clone_into(&mut it.last.status.version));
     facts.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
