@@ -47,14 +47,20 @@ fn ten_busiest(zipf: &Zipf, cost: Cost, rate: u32, seed: u64) -> Vec<Vec<u8>> {
     summary.keys.ranking(Measure::Requests).iter().take(10).map(|(key, _)| key.to_vec()).collect()
 }
 
-#[test]
-fn the_ten_busiest_of_a_million_keys_are_in_order_in_99_of_100_runs() {
+fn assert_ten_busiest_in_order_in_99_of_100_runs(cost: Cost, rate: u32) {
     let zipf = Zipf::new();
     let expected: Vec<_> = (0..10_usize).map(|rank| rank.to_be_bytes().to_vec()).collect();
-    // Both loads need about as much CPU time.
-    for (cost, rate) in [(Cost::High, 50_000), (Cost::Low, 150_000)] {
-        let right =
-            (0..100).filter(|seed| ten_busiest(&zipf, cost, rate, *seed) == expected).count();
-        assert!(right >= 99, "{cost:?}: {right} of 100");
-    }
+    let right = (0..100).filter(|seed| ten_busiest(&zipf, cost, rate, *seed) == expected).count();
+    assert!(right >= 99, "{right} of 100");
+}
+
+#[test]
+fn the_ten_busiest_of_a_million_written_keys_are_found() {
+    assert_ten_busiest_in_order_in_99_of_100_runs(Cost::High, 50_000);
+}
+
+/// These reads need about as much CPU time as those writes.
+#[test]
+fn the_ten_busiest_of_a_million_read_keys_are_found() {
+    assert_ten_busiest_in_order_in_99_of_100_runs(Cost::Low, 150_000);
 }
