@@ -59,7 +59,8 @@ with --only kubernetes or nodes:
   --nodes N    the size of the Kubernetes cluster, or where the search begins (3000)
   --seconds N  the length of a run (45)
 with --only overload, jumps or large, which run only our server and take --seconds, too (300, 45, 45):
-  --gigabytes N  the size of the large database (30), which also takes --rounds (3)
+  --gigabytes N  the size of the large database (30)
+  --rounds N     how often large runs its load without a snapshot and with one (3)
 with --only leases, which takes --rounds (1) and --seconds (300), too:
   --leases N   the number of leases (100000)";
 /// The profile of `Cargo.toml` with which our programs are measured: that of the packages.

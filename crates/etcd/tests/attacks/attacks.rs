@@ -26,7 +26,7 @@ const HONEST_CALLS: usize = 6;
 const ATTACKERS: usize = 2;
 /// The processor time that the server may need for honest calls, new connections and the pages.
 pub(crate) const CPU_BASE: Duration = Duration::from_secs(2);
-/// The processor time for each frame of an attacker, in a build without optimisation.
+/// The processor time for each frame of an attacker, in a debug build.
 const CPU_PER_FRAME: Duration = Duration::from_micros(150);
 /// The processor time for a call that goes through a whole database of 4 MiB.
 const CPU_PER_PASS: Duration = Duration::from_millis(100);

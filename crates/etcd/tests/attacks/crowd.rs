@@ -17,7 +17,7 @@ use crate::processors::Processor;
 
 /// The number of connections to open, if the machine permits it.
 const CROWD: usize = 20_000;
-/// The memory that a server may hold for each idle connection, in a build without optimisation.
+/// The memory that a server may hold for each idle connection, in a debug build.
 const BYTES_EACH: usize = 12 << 10;
 /// The number of handshakes that are begun at the same time.
 const HANDSHAKES: usize = 10_000;
