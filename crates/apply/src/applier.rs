@@ -3,6 +3,7 @@
 mod commands;
 mod own_proposals;
 mod restore;
+mod space;
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -57,7 +58,7 @@ pub struct Options {
 }
 
 /// The options that [`Input::Reconfigure`] replaces.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Settings {
     /// The size in bytes at which the backend counts as full; `None` means no limit.
     pub quota: Option<u64>,
@@ -69,6 +70,10 @@ pub struct Settings {
     pub auto_compaction: Option<AutoCompaction>,
     /// The share of free space at which the database is defragmented automatically.
     pub auto_defrag_ratio: DefragRatio,
+    /// The history that stays when the member frees space by itself; `None` if it does not.
+    pub auto_free_retention: Option<Duration>,
+    /// The quotas by prefix.
+    pub prefix_quotas: mvcc::quota::Rules,
     /// The applier's owner, which has the clock, logs an entry that takes longer.
     pub warning_duration: Duration,
 }
@@ -82,6 +87,8 @@ impl Default for Settings {
             compaction_sleep_interval: Duration::from_millis(10),
             auto_compaction: None,
             auto_defrag_ratio: DefragRatio::default(),
+            auto_free_retention: None,
+            prefix_quotas: mvcc::quota::Rules::default(),
             warning_duration: Duration::from_millis(100),
         }
     }
@@ -127,6 +134,7 @@ pub struct Applier {
     pub(crate) deleting: Option<Box<Deleting>>,
     compactor: Compactor,
     auto_defrag: AutoDefrag,
+    space: Option<Box<space::Space>>,
     pub(crate) conf_state: raft::ConfState,
     /// The last applied entry.
     pub(crate) applied: EntryId,
@@ -143,6 +151,8 @@ pub struct Applier {
     /// The term in which this member is the leader; `None` if it is not.
     pub(crate) leads: Option<u64>,
     has_leader: bool,
+    /// Whether entries may be old: from the start or the loss of a leader until this member applies its own publication.
+    is_catching_up: bool,
     /// When this member last proposed its name and client URLs.
     published_at: Option<Duration>,
     next_request_id: u64,
@@ -188,6 +198,12 @@ impl Applier {
     #[must_use]
     pub fn auth(&self) -> &auth::Reader {
         self.auth.reader()
+    }
+
+    /// The current settings.
+    #[must_use]
+    pub fn settings(&self) -> &Settings {
+        &self.options.settings
     }
 
     /// Counts for the metrics.
@@ -257,6 +273,10 @@ impl Applier {
             Input::Defragmented(result) => {
                 let result = result.map(|done| self.backend.handle_committed(done));
                 self.auto_defrag.handle_finished(now, result.is_ok());
+                if let Some(space) = &mut self.space {
+                    let size = result.is_ok().then(|| self.backend.size());
+                    space.auto_free.handle_defragmented(now, size);
+                }
                 self.commits.handle_defragmented(result, out);
             }
             Input::LeaderChanged { term, leader } => {
@@ -270,6 +290,7 @@ impl Applier {
             Input::Installed(backend) => return self.handle_installed(backend, now, out),
             Input::SendSnapshot(message) => self.commits.wait_for_send(message),
             Input::Reconfigure(settings) => self.reconfigure(&settings, now),
+            Input::DiskFree(bytes) => self.space.iter_mut().for_each(|it| it.disk_free = bytes),
             Input::Stop => self.complete_deletion(out),
         }
         self.settle(now, out);
@@ -281,7 +302,8 @@ impl Applier {
             self.compactor = Compactor::new(settings.auto_compaction);
             self.compactor.restart(now);
         }
-        self.options.settings = *settings;
+        self.options.settings = settings.clone();
+        self.configure_space(now);
         self.auto_defrag.ratio = settings.auto_defrag_ratio;
         // A compaction must not sit out a long pause that was just shortened.
         self.compaction_batch_at =
@@ -298,6 +320,8 @@ impl Applier {
         if self.leads.is_some() {
             self.propose_compaction(now, out);
         }
+        self.store.tick_quotas(now);
+        self.tick_space(now, out);
         let is_due = now >= self.next_compaction_step() || self.commits.is_compaction_awaited();
         if self.is_deleting() {
             self.step_deletion(out);
@@ -334,6 +358,8 @@ impl Applier {
             self.next_publication(),
             self.leads.and_then(|_| self.compactor.next_due()),
             self.auto_defrag.pause_end(),
+            self.store.quotas_due_at(),
+            self.space.as_ref().map(|space| space.next_tick()),
         ];
         times.into_iter().flatten().min()
     }
@@ -364,7 +390,7 @@ impl Applier {
     /// Whether the database needs an automatic defragmentation, which [`crate::Command::DefragmentIfDue`] begins.
     #[must_use]
     pub fn defrag_state(&self, now: Duration) -> DefragState {
-        if self.auto_defrag.ratio == DefragRatio::default() {
+        if self.auto_defrag.ratio == DefragRatio::default() && self.space.is_none() {
             return DefragState::default();
         }
         let need = if self.commits.has_defragment() {
@@ -381,6 +407,7 @@ impl Applier {
 
     fn is_defrag_due(&self, now: Duration) -> bool {
         self.auto_defrag.is_due(now, self.backend.size(), self.backend.size_in_use())
+            || self.space.as_ref().is_some_and(|space| space.auto_free.is_defrag_due())
     }
 
     /// Returns the last batch, which must be written before the process ends. `None` if nothing is
@@ -465,6 +492,7 @@ impl Applier {
             // The open batch is about to be replaced, so there is no point in committing it.
             return;
         }
+        self.store.take_reached_quotas(&mut out.reached_quotas);
         self.release(out);
         if self.is_deleting() && !known_bug!("deletion-committed") {
             // The open batch has only part of the deletion's revision.

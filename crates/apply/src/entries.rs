@@ -117,6 +117,7 @@ impl Applier {
             Some(OpRef::ClusterVersionSet(_)) => self.keep_from_replay(),
             // A member publishes its attributes at each start, after all entries that an earlier release has left in its log.
             Some(OpRef::ClusterMemberAttrSet(_)) if self.is_local(request.id) => {
+                self.handle_published(request.id);
                 self.keep_from_replay();
             }
             _ => {}

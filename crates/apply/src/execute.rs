@@ -469,12 +469,8 @@ impl Applier {
     #[cold]
     fn over_quota(&mut self, outcome: Outcome, out: &mut Output) -> api::Error {
         self.side_effect = Some(Box::new(SideEffect::OverQuota(outcome)));
-        let request = pb::AlarmRequest {
-            action: pb::alarm_request::AlarmAction::Activate as i32,
-            member_id: self.options.member_id,
-            alarm: NOSPACE,
-        };
-        self.propose(OpRef::Alarm(&request.encode_to_vec()), out);
+        let action = pb::alarm_request::AlarmAction::Activate;
+        self.propose_no_space(action, self.options.member_id, out);
         api::Error::NoSpace
     }
 }

@@ -14,6 +14,7 @@
 
 mod applier;
 mod auto_defrag;
+mod auto_free;
 mod commit;
 mod compactor;
 mod defrag_turns;
@@ -37,6 +38,7 @@ mod txn;
 
 pub use applier::{Applier, Options, RestoreError, Settings};
 pub use auto_defrag::{DefragNeed, DefragRatio, DefragState};
+pub use auto_free::{Room, SpaceEvent};
 pub use compactor::AutoCompaction;
 pub use defrag_turns::{DefragTurns, TurnAnswer, TurnReport, TurnStep};
 pub use entries::Observer;

@@ -40,6 +40,8 @@ pub enum Input {
     SendSnapshot(raft::Message),
     /// The member's settings have changed.
     Reconfigure(crate::Settings),
+    /// The bytes that are free on the database's disk; see [`crate::Applier::is_space_check_due`].
+    DiskFree(Option<u64>),
     /// No more entries will be applied; see [`crate::Applier::close`].
     Stop,
 }
@@ -174,6 +176,10 @@ pub struct Output {
     pub tokens: Vec<auth::TokenChange>,
     /// Messages about users and roles for the log.
     pub notes: Vec<auth::LogMessage>,
+    /// What the member has done or found to free space, for the log.
+    pub space_events: Vec<crate::SpaceEvent>,
+    /// The prefixes that have reached their quotas, for the log.
+    pub reached_quotas: Vec<mvcc::quota::Usage>,
 }
 
 /// A committed entry that was skipped.

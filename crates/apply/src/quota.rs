@@ -51,6 +51,20 @@ fn branch_cost(ops: &[pb::RequestOp]) -> u64 {
         .sum()
 }
 
+/// The keys that a transaction may put, in any branch. The quotas by prefix must admit all of them.
+#[must_use]
+pub fn put_keys(request: &pb::TxnRequest) -> Vec<&[u8]> {
+    let mut keys = Vec::new();
+    for op in request.success.iter().chain(&request.failure) {
+        match &op.request {
+            Some(Request::RequestPut(put)) => keys.push(&put.key[..]),
+            Some(Request::RequestTxn(nested)) => keys.extend(put_keys(nested)),
+            _ => {}
+        }
+    }
+    keys
+}
+
 /// Whether a backend of `size` bytes has room for `cost` more. A request without cost always fits.
 #[must_use]
 pub fn has_room(quota: Option<u64>, size: u64, cost: u64) -> bool {

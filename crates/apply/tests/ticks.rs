@@ -144,3 +144,21 @@ fn the_last_snapshot_that_is_due_needs_no_further_input() {
     member.wait(HOUR);
     assert_eq!(member.snapshot_index, member.applier.applied_index());
 }
+
+#[test]
+fn the_writes_with_which_a_member_catches_up_do_not_count_for_the_period() {
+    let prefix_quotas = mvcc::quota::Rules::parse(&["k written=1MB/24h"]).expect("a rule");
+    let settings = Settings { prefix_quotas, ..Settings::default() };
+    let options = Options { settings, first_request_id: 1 << 48, ..Options::default() };
+    let mut member = Member::with(options);
+    let written = |it: &Member| it.applier.reader().quotas().expect("quotas").usages[0].written;
+    member.put();
+    assert_eq!(written(&member), 1);
+    member.handle(Input::LeaderChanged { term: 1, leader: 0 });
+    member.handle(Input::LeaderChanged { term: 2, leader: 2 });
+    member.put();
+    assert_eq!(written(&member), 1);
+    member.wait(HOUR);
+    member.put();
+    assert_eq!(written(&member), 2);
+}

@@ -90,6 +90,14 @@ impl Reader {
         self.checks_of(identity).keys(Access::Read, key, range_end)
     }
 
+    /// Whether the user may write this key.
+    ///
+    /// # Errors
+    /// As [`Reader::check_range`].
+    pub fn check_write(&self, identity: &Identity, key: &[u8]) -> Result<(), Error> {
+        self.checks_of(identity).keys(Access::Write, key, &[])
+    }
+
     /// Whether the user may read everything that a read-only transaction compares and reads, in both branches.
     ///
     /// # Errors

@@ -15,6 +15,12 @@ use crate::overlay::Overlay;
 /// disk that is nearly full it leaves a quarter of what was free, because that is when a defragmentation is needed most.
 const RESERVE_BYTES: u64 = 256 << 20;
 
+/// The free space with which a file that has `in_use` bytes in use can be defragmented.
+#[must_use]
+pub fn defrag_space(in_use: u64) -> u64 {
+    in_use + RESERVE_BYTES.min(in_use / 3)
+}
+
 /// A defragmentation that has begun.
 #[derive(Debug)]
 pub(crate) struct Defrag<D: Disk> {

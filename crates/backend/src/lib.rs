@@ -34,6 +34,7 @@ pub use backend::{
 pub use bolt::{Hole, Leaves};
 pub use bucket::Bucket;
 pub use committer::{Batch, CommitStep, Committed, Committer, DefragProgress};
+pub use defrag::defrag_space;
 pub use hash::{hash, skip_local};
 pub use mender::Mender;
 pub use reader::{Reader, Row};

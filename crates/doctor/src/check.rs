@@ -15,7 +15,7 @@ pub enum Check {
     Alarms,
     /// The voters have the same keys.
     Hashes,
-    /// The databases are well below their quotas.
+    /// The databases and the prefixes are well below their quotas.
     Quota,
     /// The databases will not reach their quotas soon.
     Forecast,

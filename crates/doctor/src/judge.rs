@@ -4,6 +4,7 @@ mod availability;
 mod certificates;
 mod data;
 mod members;
+mod quotas;
 mod sheet;
 mod space;
 mod speed;

@@ -1,6 +1,6 @@
 //! The series of a member's page `/metrics`.
 
-use metrics::text::{self, Line, Series};
+use metrics::text::{self, Series};
 
 /// Series that no check reads begin with this. They are most of a page.
 const UNUSED: &str = "grpc_";
@@ -26,19 +26,17 @@ impl Tail {
 
 impl Metrics {
     pub(crate) fn parse(page: &str) -> Self {
-        let samples = text::lines(page).filter_map(|line| match line {
-            Line::Sample { series, value } if !series.0.starts_with(UNUSED) => {
-                Some((series.0.to_owned(), value))
-            }
-            _ => None,
-        });
-        Self(samples.collect())
+        let samples = text::samples(page).filter(|(series, _)| !series.0.starts_with(UNUSED));
+        Self(samples.map(|(series, value)| (series.0.to_owned(), value)).collect())
+    }
+
+    pub(crate) fn samples(&self) -> impl Iterator<Item = (Series<'_>, f64)> {
+        self.0.iter().map(|(series, value)| (Series(series), *value))
     }
 
     /// The series with this name.
     pub(crate) fn series<'a>(&'a self, name: &str) -> impl Iterator<Item = (Series<'a>, f64)> {
-        let all = self.0.iter().map(|(series, value)| (Series(series), *value));
-        all.filter(move |(series, _)| series.name() == name)
+        self.samples().filter(move |(series, _)| series.name() == name)
     }
 
     /// The value of a metric without labels, rounded towards zero.

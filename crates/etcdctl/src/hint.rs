@@ -22,7 +22,7 @@ const PROBED_MAX: usize = 3;
 /// Parts of etcd's error texts, and the hints for them.
 #[rustfmt::skip]
 const KNOWN: [(&str, &str); 6] = [
-    ("database space exceeded", "the quota is used up: `etcdctl compaction REVISION`, `etcdctl defrag`, then `etcdctl alarm disarm`"),
+    ("database space exceeded", "if `etcdctl alarm list` shows NOSPACE: `etcdctl compaction REVISION`, `etcdctl defrag`, then `etcdctl alarm disarm`; otherwise `etcdctl usage` shows the prefix that is full"),
     ("user name is empty", "authentication is on: give --user NAME[:PASSWORD]"),
     ("permission denied", "`etcdctl user get NAME` and `etcdctl role get ROLE` show the permissions"),
     ("no leader", "`etcdctl endpoint status --cluster` shows which members are up; a majority is required"),

@@ -10,6 +10,7 @@ mod family;
 mod go;
 mod member;
 mod process;
+pub mod quotas;
 mod scrub;
 pub mod text;
 

@@ -3,5 +3,5 @@
 mod read;
 mod write;
 
-pub use read::{Line, Series, lines};
+pub use read::{Line, Series, lines, samples};
 pub use write::encode;

@@ -13,8 +13,10 @@ mod event;
 mod hash;
 mod hole;
 mod index;
+mod live_keys;
 #[cfg(test)]
 mod meter;
+pub mod quota;
 mod range;
 mod reader;
 mod restore;
@@ -22,6 +24,7 @@ mod rev;
 mod shared;
 mod sort;
 mod store;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod txn;
@@ -39,6 +42,7 @@ pub use range::{RangeArgs, RangeChunk, RangeResult, SortOrder, SortTarget};
 pub use reader::{Pinned, Reader};
 pub use rev::Rev;
 pub use store::{FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY, Store};
+pub use survey::{PrefixSize, Survey};
 pub use txn::{DeleteRange, KeyMeta, Put, WriteTxn};
 
 /// Why a read, a compaction or a hash was refused or failed.

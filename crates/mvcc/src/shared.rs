@@ -7,6 +7,7 @@ use parking_lot::RwLock;
 
 use crate::KvHash;
 use crate::index::Index;
+use crate::quota::SharedLedger;
 
 /// The number of keys visited before the index lock is released: about 100 us.
 pub(crate) const WALK_KEYS: usize = 256;
@@ -20,6 +21,7 @@ pub(crate) const WALK_KEYS: usize = 256;
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) index: RwLock<Index>,
+    pub(crate) quotas: SharedLedger,
     /// The hashes of the last compactions, oldest first.
     pub(crate) hashes: RwLock<Vec<KvHash>>,
     /// Whether a read has failed at a damaged page or row.
@@ -65,6 +67,7 @@ impl Shared {
     pub(crate) fn new(index: Index, current: i64, compact: i64) -> Self {
         Self {
             index: RwLock::new(index),
+            quotas: SharedLedger::default(),
             hashes: RwLock::default(),
             has_met_damage: AtomicBool::new(false),
             current: AtomicI64::new(current),

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::compact::Compactor;
 use crate::index::Index;
+use crate::quota::Upkeep;
 use crate::restore::Restored;
 use crate::shared::Shared;
 use crate::{CompactionProgress, Error, Reader, Rev, WriteTxn, restore};
@@ -26,6 +27,7 @@ pub(crate) const REVISION_MAX: i64 = i64::MAX / 2;
 pub struct Store {
     pub(crate) reader: Reader,
     compactor: Compactor,
+    pub(crate) quota_upkeep: Upkeep,
 }
 
 impl Store {
@@ -70,7 +72,7 @@ impl Store {
             compactor.schedule(scheduled, compact);
         }
         let reader = Reader { shared, backend: rows, retired: Arc::default() };
-        Ok(Self { reader, compactor })
+        Ok(Self { reader, compactor, quota_upkeep: Upkeep::default() })
     }
 
     /// Prepares the store for being replaced by a snapshot; it must not be written any more. A large index is freed at

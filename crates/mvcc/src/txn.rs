@@ -109,6 +109,10 @@ impl<'a> WriteTxn<'a> {
     ) -> Result<Put, Error> {
         let rev = self.next_rev();
         let found = self.reader.shared.index.write().put(key, rev, lease != 0);
+        let quotas = &self.reader.shared.quotas;
+        if quotas.has_rules() {
+            quotas.on_put(key, value, rev, found.map(|found| found.modified));
+        }
         let prev = match &found {
             Some(found) if prev_kv || self.want_prev || found.leased => {
                 Some(self.view().row(found.modified)?)
@@ -181,6 +185,11 @@ impl<'a> WriteTxn<'a> {
             let kv = start..encoded.len();
             changes.push(Tombstone { rev, found, key, kv, prev_kv: None });
         });
+        let quotas = &self.reader.shared.quotas;
+        if quotas.has_rules() {
+            let rows = changes.iter().map(|it| (&self.encoded[it.key.clone()], it.found.modified));
+            quotas.on_delete(rows);
+        }
         self.fetch_prev(changes, prev_kv)?;
         self.write_deletes(changes, prev_kv, deleted)
     }

@@ -147,6 +147,7 @@ impl Member {
             config.advertise_client_urls.clear();
         }
         config.check_join(&options.extra)?;
+        options::apply_settings(&config, &options.extra)?;
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);
         let pipes = StartPipes::find(&config);

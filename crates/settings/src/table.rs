@@ -96,6 +96,14 @@ declare! {
         /// Raise alarms when backend size exceeds the given quota (0 defaults to 2 GiB, negative disables).
         QUOTA_BACKEND_BYTES: Int<i64> = flag("quota-backend-bytes", "0").changeable(5) => config(quota_backend_bytes);
 
+        /// Near the quota or a full disk, compact all history older than this, defragment, and clear NOSPACE. 0 turns this off.
+        AUTO_FREE_RETENTION: Duration = flag("auto-free-retention", "0s").changeable(23).not_in_etcd()
+            => extra(auto_free_retention, with_auto_free_retention);
+
+        /// Comma-separated quotas by prefix, such as '/tenants/* bytes=1GiB keys=100000 written=50MiB/1m report-only'.
+        PREFIX_QUOTAS: List = flag("prefix-quotas", "").changeable(24).not_in_etcd()
+            => extra(prefix_quotas, with_prefix_quotas);
+
         /// Type of the free list of the backend ('array' or 'map').
         BACKEND_BBOLT_FREELIST_TYPE: Text = flag("backend-bbolt-freelist-type", "map") => nowhere(ONE_FREELIST);
 

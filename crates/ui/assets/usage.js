@@ -116,9 +116,31 @@ function report(usage) {
   return [
     usage.restricted && note('plain', 'Only the keys that you may read are counted.'),
     tiles(usage),
+    usage.quotas?.prefixes.length > 0 && quotaCard(usage.quotas),
     usage.total.keys > 0 &&
       card('Largest folders and keys', order, element, h('p.aside', null, hint)),
   ];
+}
+
+function quotaCard({ prefixes, counting }) {
+  const share = ({ bytes, keys, written }) =>
+    Math.max(...[bytes, keys, written].map(({ used, limit }) => (limit ? used / limit : 0)));
+  const amount = ({ used, limit }, show) => (limit ? `${show(used)} of ${show(limit)}` : '');
+  const state = (row) => (!row.enforced ? 'Reports only' : share(row) >= 1 ? 'Full' : '');
+  const columns = [
+    ['Prefix', (row) => row.prefix.slice(0, NAME_MAX)],
+    [h('span.unseen', null, 'Share'), (row) => bar('accent', share(row)), 'share'],
+    ['Size', (row) => amount(row.bytes, bytes), 'number tight'],
+    ['Keys', (row) => amount(row.keys, number), 'number tight'],
+    ['Written', (row) => amount(row.written, bytes), 'number tight'],
+    ['State', state, 'tight'],
+  ];
+  return card(
+    'Fullest quotas',
+    null,
+    h('div.usage', null, table('Fullest quotas', columns, prefixes)),
+    counting && note('plain', 'The member still counts the stored keys.'),
+  );
 }
 
 function tiles({ total, file }) {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::Client;
 use futures_util::future::select_ok;
+pub use metrics::quotas::{Amount, PrefixQuota, Quotas};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -98,6 +99,8 @@ pub struct Usage {
     pub total: Sums,
     /// `None` if no member has reported its status.
     pub file: Option<File>,
+    /// The fullest quotas by prefix that concern these keys; `None` if the member has none, or does not give its metrics.
+    pub quotas: Option<Quotas>,
     /// The folders and keys with the most bytes.
     pub by_bytes: Vec<Row>,
     /// Those with the most keys.
@@ -162,6 +165,7 @@ async fn read(
     progress(0, count);
     // The file is measured before the scan, so that it is as old as the revision.
     let file = file(store).await;
+    let quotas = quotas(store, &spans, request.rows).await;
 
     let mut largest = Largest::new(request);
     let mut scan = Scan::new(store, spans, Fields::All, revision);
@@ -178,7 +182,7 @@ async fn read(
         let rest = (file.size - file.free).saturating_sub(total.bytes);
         File { history_and_overhead: has_all_keys.then_some(rest), ..file }
     });
-    Ok(Usage { revision, restricted, total, file, by_bytes, by_keys, by_writes })
+    Ok(Usage { revision, restricted, total, file, quotas, by_bytes, by_keys, by_writes })
 }
 
 /// Returns the current revision, and the number of keys in the spans at that revision.
@@ -213,6 +217,25 @@ async fn file(store: &Store) -> Option<File> {
         free: bytes(status.db_size).saturating_sub(bytes(status.db_size_in_use)),
         history_and_overhead: None,
     })
+}
+
+/// The quotas of the member that answers first, as far as they overlap `spans`.
+async fn quotas(store: &Store, spans: &[Span], rows: usize) -> Option<Quotas> {
+    let ask = |endpoint: String| {
+        Box::pin(async move { store.client.http(&endpoint, "/metrics", None).await })
+    };
+    let calls: Vec<_> = store.client.endpoints().into_iter().map(ask).collect();
+    if calls.is_empty() {
+        return None;
+    }
+    let (page, _) = select_ok(calls).await.ok()?;
+    let mut quotas = Quotas::read(metrics::text::samples(&String::from_utf8_lossy(&page.body)))?;
+    quotas.prefixes.retain(|quota| {
+        let own = Span::of_prefix(&quota.prefix_bytes().into());
+        spans.iter().any(|span| span.intersection(&own).is_some())
+    });
+    quotas.prefixes.truncate(rows);
+    Some(quotas)
 }
 
 fn explain_compaction(error: Error) -> Error {

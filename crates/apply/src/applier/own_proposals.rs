@@ -24,7 +24,10 @@ impl Applier {
         out: &mut Output,
     ) {
         self.has_leader = leader != 0;
-        if !self.is_name_known() {
+        if !self.has_leader {
+            self.begin_catching_up();
+        }
+        if self.awaits_publication() {
             // The former leader may have lost the proposal.
             self.published_at = None;
         }
@@ -46,6 +49,26 @@ impl Applier {
         }
     }
 
+    /// Stops counting written bytes. The entries that this member has missed would all count for one period.
+    pub(super) fn begin_catching_up(&mut self) {
+        if self.store.limits_writes() {
+            self.is_catching_up = true;
+            self.store.count_writes(false);
+        }
+    }
+
+    /// Handles the publication with this request id. One of this process follows all entries that it had missed.
+    pub(crate) fn handle_published(&mut self, id: u64) {
+        if self.is_own(id) {
+            self.is_catching_up = false;
+            self.store.count_writes(true);
+        }
+    }
+
+    fn awaits_publication(&self) -> bool {
+        !self.is_name_known() || (self.is_catching_up && self.store.limits_writes())
+    }
+
     /// Whether the cluster shows this member's name and client URLs, or does not have this member.
     fn is_name_known(&self) -> bool {
         let own = &self.options.attributes;
@@ -58,7 +81,7 @@ impl Applier {
         match self.published_at {
             _ if !self.has_leader => None,
             None => Some(Duration::ZERO),
-            Some(_) if self.is_name_known() => None,
+            Some(_) if !self.awaits_publication() => None,
             Some(at) => Some(at + PUBLISH_RETRY_INTERVAL),
         }
     }

@@ -54,7 +54,7 @@ impl Applier {
         let auth = auth::Store::restore(&mut backend)?;
         let hub = Hub::new(options.watch.clone(), store.reader());
         let ConsistentIndex { index, term } = backend.consistent_index();
-        let applier = Self {
+        let mut applier = Self {
             want_prev: hub.want_prev(),
             commits: Commits::new(index),
             stats: Stats::default(),
@@ -63,6 +63,7 @@ impl Applier {
             deleting: None,
             compactor: Compactor::new(options.settings.auto_compaction),
             auto_defrag: AutoDefrag::new(options.settings.auto_defrag_ratio),
+            space: None,
             next_request_id: options.first_request_id,
             options,
             backend,
@@ -81,10 +82,12 @@ impl Applier {
             compaction_paused_until: now,
             leads: None,
             has_leader: false,
+            is_catching_up: true,
             published_at: None,
             installing: None,
             is_snapshot_forced: false,
         };
+        applier.configure_space(now);
         Ok((applier, hub))
     }
 
@@ -115,6 +118,12 @@ impl Applier {
         self.tables_changed_at = metadata.index;
         self.snapshot_index = metadata.index;
         self.commits.handle_installed(metadata.index);
+        self.configure_space(now);
+        self.begin_catching_up();
+        if let Some(space) = &mut self.space {
+            space.survey = None;
+            space.auto_free.handle_installed(now);
+        }
         out.is_removed |= self.cluster.is_removed(self.options.member_id);
         out.restored = Some(self.store.reader());
         self.settle(now, out);

@@ -88,6 +88,7 @@ pub(super) fn quota(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             [format!("# Give each member --quota-backend-bytes={largest}.")],
         );
     }
+    super::quotas::check(cluster, sheet);
 }
 
 pub(super) fn forecast(cluster: &Cluster<'_>, sheet: &mut Sheet) {

@@ -119,6 +119,40 @@ fn a_healthy_cluster_passes_all_checks_that_apply() {
 }
 
 #[test]
+fn quotas_by_prefix_and_tight_disks_are_judged_and_settings_compared() {
+    let tenant = |used: u64, enforced: u8| {
+        let lines = [
+            "rules_checksum 7".to_owned(),
+            format!(r#"used{{prefix="/a/",resource="keys"}} {used}"#),
+            r#"limit{prefix="/a/",resource="keys"} 100"#.to_owned(),
+            format!(r#"enforced{{prefix="/a/"}} {enforced}"#),
+        ];
+        lines.map(|line| format!("etcd_server_prefix_quota_{line}\n")).concat()
+    };
+    let disk = |free: u64| {
+        let lines = [
+            "retention_seconds 300",
+            "disk_needed_bytes 100",
+            &format!("disk_available_bytes {free}"),
+        ];
+        lines.map(|line| format!("etcd_server_auto_free_{line}\n")).concat()
+    };
+    // Only one member has the setting, which is the first warning of each case.
+    for (lines, expected) in [
+        (tenant(79, 1), &[Warning][..]),
+        (tenant(80, 1), &[Warning, Info]),
+        (tenant(500, 0), &[Warning, Info]),
+        (tenant(100, 1), &[Warning, Warning]),
+        (disk(150), &[Warning]),
+        (disk(149), &[Warning, Warning]),
+        (disk(99), &[Critical, Warning]),
+    ] {
+        let expected: Vec<_> = expected.iter().map(|severity| ("quota", *severity)).collect();
+        assert_eq!(found(&changed(|it| it.last.metrics = page(&lines))), expected, "{lines}");
+    }
+}
+
+#[test]
 fn no_check_passes_without_the_facts_that_it_needs() {
     let mut facts = healthy();
     member(&mut facts, 2).observation = Err(Failure::new("refused"));

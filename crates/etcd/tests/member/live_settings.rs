@@ -12,11 +12,11 @@ use testkit::{Scratch, eventually};
 
 use crate::activity::{access_lines, logging, request};
 
-fn post(server: &Server, body: &Value) -> (u16, String) {
+pub(crate) fn post(server: &Server, body: &Value) -> (u16, String) {
     request(server, "POST /debug/settings", "", &body.to_string())
 }
 
-fn set(server: &Server, values: &Value) {
+pub(crate) fn set(server: &Server, values: &Value) {
     let (status, answer) = post(server, &json!({"set": values}));
     assert_eq!(status, 200, "{answer}");
 }

@@ -3,6 +3,7 @@
 mod activity;
 mod advice;
 mod auth;
+mod auto_free;
 mod beside_etcd;
 mod checksums;
 mod corruption;
@@ -28,6 +29,7 @@ mod observed;
 mod old_entries;
 mod portable;
 mod ports;
+mod prefix_quotas;
 mod process;
 mod quota;
 mod redundancy;

@@ -165,16 +165,8 @@ fn compact_until_defragmented(cluster: &Cluster, numbers: &[usize]) {
 #[test]
 fn a_defragmentation_gives_up_before_it_fills_the_disk() {
     let scratch = Scratch::new("full-disk");
-    std::fs::create_dir(scratch.data()).expect("a mount point");
-    let data = scratch.data().display().to_string();
-    // Two segments of the log take 122 MiB.
-    let mount = r#"mount -t tmpfs -o size=200m,mode=700 tmpfs "$0" && exec "$@""#;
-    let wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", mount, &data];
-    let trial = std::process::Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").status();
-    if !trial.is_ok_and(|status| status.success()) {
-        return testkit::skip("this user can't mount a small file system");
-    }
-    let server = Launch::new(&scratch.data()).under(&wrapper).start();
+    let Some(launch) = on_small_disk(&scratch, 200) else { return };
+    let server = launch.start();
     let client = server.client();
     let defragment = || {
         client.call::<pb::DefragmentResponse>("Maintenance/Defragment", &pb::DefragmentRequest {})
@@ -197,4 +189,18 @@ fn status(client: &Client) -> (pb::ResponseHeader, i64) {
     let status: pb::StatusResponse =
         client.call("Maintenance/Status", &pb::StatusRequest {}).expect("a status");
     (status.header.expect("a header"), status.db_size)
+}
+
+/// A member whose disk has so many MiB, of which two segments of the log take 122. `None` if the test must be skipped.
+pub(crate) fn on_small_disk(scratch: &Scratch, mib: u64) -> Option<Launch> {
+    std::fs::create_dir(scratch.data()).expect("a mount point");
+    let data = scratch.data().display().to_string();
+    let mount = format!(r#"mount -t tmpfs -o size={mib}m,mode=700 tmpfs "$0" && exec "$@""#);
+    let wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", &mount, &data];
+    let trial = std::process::Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").status();
+    if !trial.is_ok_and(|status| status.success()) {
+        testkit::skip("this user can't mount a small file system");
+        return None;
+    }
+    Some(Launch::new(&scratch.data()).under(&wrapper))
 }

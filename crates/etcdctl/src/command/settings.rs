@@ -27,7 +27,8 @@ pub(crate) const CHANGE_FLAGS: &[Flag] = &[Flag::switch(
 
 const PAGE: DebugPage = DebugPage {
     path: "/debug/settings",
-    bytes_max: 256 << 10,
+    // A change of the quotas by prefix repeats all old and new rules.
+    bytes_max: 4 << 20,
     alternative: "change its flags and restart it",
 };
 

@@ -2,7 +2,7 @@
 //!
 //! etcd's tool does not have this command.
 
-use ::ui::usage::{self, DEPTH_MAX, File, ROWS_MAX, Request, Row, Sums, Usage};
+use ::ui::usage::{self, Amount, DEPTH_MAX, File, Quotas, ROWS_MAX, Request, Row, Sums, Usage};
 use cobra::{Command, Flag, Kind};
 use gotext::size;
 use serde_json::json;
@@ -84,8 +84,8 @@ fn count(session: &Session, flag: &str, max: usize) -> Result<usize, Exit> {
 }
 
 fn as_json(usage: &Usage, rows: &[Row]) -> String {
-    let Usage { revision, restricted, total, file, .. } = usage;
-    json!({ "revision": revision, "restricted": restricted, "total": total, "file": file, "rows": rows })
+    let Usage { revision, restricted, total, file, quotas, .. } = usage;
+    json!({ "revision": revision, "restricted": restricted, "total": total, "file": file, "quotas": quotas, "rows": rows })
         .to_string()
 }
 
@@ -107,10 +107,39 @@ fn as_text(usage: &Usage, rows: &[Row]) -> String {
         out += "Only the keys that this user may read are counted.\n";
     }
     out += "\n";
+    if let Some(quotas) = usage.quotas.as_ref().filter(|quotas| !quotas.prefixes.is_empty()) {
+        out += &quota_lines(quotas);
+    }
     match &usage.file {
         Some(file) => out + &file_lines(file),
         None => out + "The size of the file is unknown: no member gives this user its status.\n",
     }
+}
+
+fn quota_lines(quotas: &Quotas) -> String {
+    let line = |[used, bytes, keys, written]: [&str; 4], name: &str| {
+        format!("{used:>7}  {bytes:>16}  {keys:>16}  {written:>16}  {name}\n")
+    };
+    let amount = |amount: Amount, show: fn(u64) -> String| match amount.limit {
+        Some(limit) => format!("{} of {}", show(amount.used), show(limit)),
+        None => "-".to_owned(),
+    };
+    let mut out = line(["QUOTA", "BYTES", "KEYS", "WRITTEN"], "PREFIX");
+    for quota in &quotas.prefixes {
+        let remark = match quota.percent() {
+            _ if !quota.enforced => " (report-only)",
+            100.. => " (full)",
+            _ => "",
+        };
+        let used = format!("{}%", quota.percent());
+        let keys = amount(quota.keys, |keys| keys.to_string());
+        let figures = [&*used, &amount(quota.bytes, size), &keys, &amount(quota.written, size)];
+        out += &line(figures, &(escape(&quota.prefix) + remark));
+    }
+    if quotas.counting {
+        out += "The member still counts the stored keys, so these figures may be too low.\n";
+    }
+    out + "\n"
 }
 
 fn file_lines(file: &File) -> String {

@@ -35,6 +35,14 @@ pub fn lines(page: &str) -> impl Iterator<Item = Line<'_>> {
     page.split('\n').map(Line::parse)
 }
 
+/// The series of a page, each with its value.
+pub fn samples(page: &str) -> impl Iterator<Item = (Series<'_>, f64)> {
+    lines(page).filter_map(|line| match line {
+        Line::Sample { series, value } => Some((series, value)),
+        _ => None,
+    })
+}
+
 impl<'a> Line<'a> {
     fn parse(line: &'a str) -> Self {
         let first_word = |text: &'a str| text.split_once(' ').unwrap_or((text, ""));

@@ -256,6 +256,14 @@ impl Users {
         self.check_with(id, |reader, user| reader.check_txn(user, txn))
     }
 
+    /// Refuses a call whose user may not write this key. For a call that is proposed, apply decides that.
+    pub(crate) fn check_write(&mut self, id: CredentialsId, key: &[u8]) -> Result<(), Error> {
+        if !self.is_enabled() {
+            return Ok(());
+        }
+        self.check_with(id, |reader, user| reader.check_write(user, key))
+    }
+
     fn check_with(
         &mut self,
         id: CredentialsId,

@@ -160,6 +160,9 @@ pub(crate) fn put(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Resu
         return quota::refuse(core, call);
     }
     check_put(&put)?;
+    if core.link.reader.has_full_prefix() {
+        quota::check_prefixes(core, call, &[put.key])?;
+    }
     core.observer.begin_request(call, || operation::put(put.key));
     ask::propose(core, call, OpRef::Put(request))
 }

@@ -1,4 +1,4 @@
-//! Refuses writes for which the backend's quota has no room.
+//! Refuses writes for which the backend's quota, or that of a prefix, has no room.
 
 use std::sync::atomic::Ordering;
 
@@ -33,4 +33,15 @@ pub(super) fn refuse(core: &mut CoreState, call: &CallInfo) -> Result<Next> {
     core.pending.proposals.add_silently(OpRef::Alarm(&request.encode_to_vec()));
     core.pending.no_space.add(call, None, &core.link, core.now);
     Ok(Next::Wait)
+}
+
+/// Refuses a request that may put these keys if the quota of a prefix does not admit one of them. No alarm is raised.
+pub(super) fn check_prefixes(core: &mut CoreState, call: &CallInfo, keys: &[&[u8]]) -> Result<()> {
+    let Some(refused) = keys.iter().find(|key| !core.link.reader.admits(key)) else {
+        return Ok(());
+    };
+    // Otherwise the error would tell another tenant that the key does not exist.
+    keys.iter().try_for_each(|key| core.users.check_write(call.credentials, key))?;
+    core.link.reader.count_refusal(refused);
+    Err(Error::NoSpace.into())
 }

@@ -36,6 +36,9 @@ pub(crate) fn txn(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Resu
         return quota::refuse(core, call);
     }
     check(&txn, max_ops)?;
+    if core.link.reader.has_full_prefix() {
+        quota::check_prefixes(core, call, &apply::quota::put_keys(&txn))?;
+    }
     core.observer.begin_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {
         let attachment = if has_range(&txn) { Attachment::KeyRange } else { Attachment::None };

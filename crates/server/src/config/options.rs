@@ -99,6 +99,7 @@ const DELETION_STEP_KEYS: usize = 1024;
 /// The options of the state machine.
 pub(crate) fn apply(
     config: &Config,
+    settings: apply::Settings,
     resources: Resources,
     member_id: u64,
     first_request_id: u64,
@@ -107,7 +108,7 @@ pub(crate) fn apply(
 ) -> apply::Options {
     apply::Options {
         member_id,
-        settings: apply_settings(config),
+        settings,
         snapshot_count: config.snapshot_count,
         snapshot_bytes: log_bytes(resources),
         defers_long_ranges: true,
@@ -131,15 +132,25 @@ pub(crate) fn apply(
 }
 
 /// The settings of the state machine that can change while it runs.
-pub(crate) fn apply_settings(config: &Config) -> apply::Settings {
-    apply::Settings {
+///
+/// # Errors
+/// If the quotas by prefix are malformed.
+pub(crate) fn apply_settings(
+    config: &Config,
+    extra: &ExtraSettings,
+) -> Result<apply::Settings, LaunchError> {
+    let prefix_quotas = mvcc::quota::Rules::parse(&extra.prefix_quotas())
+        .map_err(|why| LaunchError::Unsupported(format!("--prefix-quotas: {why}")))?;
+    Ok(apply::Settings {
         quota: config.quota(),
         compaction_batch_limit: config.compaction_batch_limit,
         compaction_sleep_interval: config.compaction_sleep_interval,
         auto_compaction: config.auto_compaction,
         auto_defrag_ratio: config.auto_defrag_ratio,
+        auto_free_retention: Some(extra.auto_free_retention()).filter(|time| !time.is_zero()),
+        prefix_quotas,
         warning_duration: config.warning_apply_duration,
-    }
+    })
 }
 
 /// The limits of the front door. They hold for all its threads together.

@@ -27,6 +27,7 @@ impl Config {
         let errors = [
             VersionHold::read(&options.extra).err().map(LaunchError::Unsupported),
             config.check_join(&options.extra).err(),
+            options::apply_settings(&config, &options.extra).err(),
             Security::load(&config).err(),
             options::login(&config).err(),
             uses_list.then(|| config.check_initial_cluster().err()).flatten().map(Into::into),

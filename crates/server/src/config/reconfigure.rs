@@ -45,13 +45,15 @@ impl Reconfigurer {
     /// Like [`Reconfigurer::reconfigure`], and also takes the changeable ones of the `extra` settings.
     ///
     /// # Errors
-    /// As [`Reconfigurer::reconfigure`].
+    /// As [`Reconfigurer::reconfigure`], and if the quotas by prefix are malformed.
     pub fn reconfigure_with(
         &mut self,
         wanted: &Config,
         extra: &ExtraSettings,
     ) -> Result<(), String> {
         let config = self.preview(wanted)?;
+        let apply_settings =
+            options::apply_settings(&config, extra).map_err(|err| err.to_string())?;
         if has_other_files(&self.config, &config) {
             self.pipes.check_change(&self.config, &config, self.security.clients.is_some())?;
             self.security.replace(&config).map_err(|err| err.to_string())?;
@@ -62,7 +64,6 @@ impl Reconfigurer {
         for inbox in self.inboxes.iter() {
             inbox.push(CoreMessage::Limits(Arc::clone(&limits)));
         }
-        let apply_settings = options::apply_settings(&config);
         // The queue is closed only if the member has stopped.
         let _ = self.apply.send(apply::Input::Reconfigure(apply_settings));
         self.config = config;

@@ -57,9 +57,18 @@ pub(crate) fn restore<D: Disk>(
     // With several members, the version is raised once the versions of all of them are known.
     let is_alone = peers.is_empty() && cluster.members().len() < 2;
     let first_version = if is_alone { hold.highest() } else { Version::CLUSTER_MIN };
+    let settings = options::apply_settings(config, extra)?;
     let (applier, hub) = Applier::restore(
         backend,
-        options::apply(config, resources, member_id, first_request_id, first_version, clock),
+        options::apply(
+            config,
+            settings,
+            resources,
+            member_id,
+            first_request_id,
+            first_version,
+            clock,
+        ),
         cluster,
         loaded.conf_state,
         loaded.snapshot_index,

@@ -5,6 +5,7 @@
 mod outbox;
 mod slow_entries;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, TrySendError};
@@ -14,7 +15,7 @@ use std::time::Duration;
 use apply::{Applier, Input, Output, UnfinishedReply};
 use mvcc::watch::Response;
 use parking_lot::Mutex;
-use platform::{Clock, OsClock};
+use platform::{Clock, Disk as _, OsClock, OsDisk};
 use replica::Event;
 use replica::lazy::Untold;
 use rpc::{CoreMessage, Inbox, PEER_CORE, RequestIds, SERVER_CORE, SharedTask, Token};
@@ -77,6 +78,7 @@ pub(crate) fn start(
     let stage = Arc::new(Mutex::new(ApplyStage {
         applier,
         clock: shared.clock,
+        database_dir: shared.config.data_dir().join("member/snap"),
         warning_duration: shared.config.warning_apply_duration,
         wakes_at: Duration::ZERO,
         consensus: shared.consensus.clone(),
@@ -100,6 +102,7 @@ pub(crate) fn start(
 struct ApplyStage {
     applier: Applier,
     clock: OsClock,
+    database_dir: PathBuf,
     /// When the thread takes its next turn at the latest.
     wakes_at: Duration,
     /// An entry that takes longer to apply is logged.
@@ -145,13 +148,22 @@ impl ApplyStage {
         let mut is_stopping = false;
         for input in inputs {
             is_stopping |= matches!(input, Input::Stop);
+            let is_reconfigured = matches!(input, Input::Reconfigure(_));
             self.handle(input, out);
+            if is_reconfigured {
+                self.publisher.publish_space(&self.applier);
+            }
         }
         // Replies don't wait for the work of a tick.
         self.dispatch(out);
         let mut now = self.clock.monotonic();
         self.wakes_at = self.next_turn(now);
         if self.wakes_at <= now {
+            if self.applier.is_space_check_due(now) {
+                self.handle(Input::DiskFree(OsDisk.free_bytes(&self.database_dir)), out);
+                self.publisher.publish_space(&self.applier);
+                now = self.clock.monotonic();
+            }
             let is_compacting = self.applier.is_busy();
             self.applier.tick(now, out);
             let took = self.clock.monotonic() - now;
@@ -234,7 +246,7 @@ impl ApplyStage {
         self.publisher.publish(&self.applier, now);
         self.publish_unwritten();
         let have_users_changed = out.auth.is_some();
-        self.publisher.publish_output(out, now, self.clock.unix_time());
+        self.publisher.publish_output(&self.applier, out, now, self.clock.unix_time());
         if have_users_changed {
             self.watchers.on_users_changed();
         }

@@ -2,6 +2,7 @@
 
 mod compactions;
 mod members;
+mod space;
 mod users;
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use rpc::State;
 use tracing::{debug, info};
 
 use self::compactions::CompactionMeter;
+use self::space::SpaceMeter;
 use crate::ETCD_VERSION;
 use crate::shared::Shared;
 
@@ -28,6 +30,7 @@ pub(crate) struct Publisher {
     /// The client URLs that the cluster must know before the member counts as ready.
     client_urls: Vec<String>,
     compactions: CompactionMeter,
+    space: SpaceMeter,
     defrag_state: tokio::sync::watch::Sender<apply::DefragState>,
     last: Stats,
     /// The requests that the histogram of apply durations has already.
@@ -43,6 +46,7 @@ impl Publisher {
             ready: Some(ready),
             client_urls: client_urls.map(ToString::to_string).collect(),
             compactions: CompactionMeter::default(),
+            space: SpaceMeter::new(&shared.metrics),
             defrag_state: shared.defrag_state.clone(),
             last: Stats::default(),
             timed: Stats::default(),
@@ -55,7 +59,13 @@ impl Publisher {
         self.publish_alarms(applier);
         self.publish_numbers(applier);
         self.publish_auth(applier);
+        self.publish_space(applier);
         self.metrics.server_snapshot_apply_in_progress_total.set(0);
+    }
+
+    /// Publishes the settings about space, and what is free on the disk.
+    pub(crate) fn publish_space(&self, applier: &Applier) {
+        self.space.publish(applier);
     }
 
     /// Publishes what has changed.
@@ -109,8 +119,17 @@ impl Publisher {
     }
 
     /// Publishes what has happened, like compactions, new leases and changes of users.
-    pub(crate) fn publish_output(&mut self, out: &mut Output, now: Duration, unix_time: Duration) {
+    pub(crate) fn publish_output(
+        &mut self,
+        applier: &Applier,
+        out: &mut Output,
+        now: Duration,
+        unix_time: Duration,
+    ) {
         out.notes.drain(..).for_each(users::log);
+        if !out.space_events.is_empty() || !out.reached_quotas.is_empty() {
+            space::log(out, applier.room());
+        }
         for ttl in out.granted_ttls.drain(..) {
             self.metrics.debugging_lease_ttl_total.observe(ttl as f64);
         }

@@ -12,7 +12,7 @@ use super::*;
 fn handed_over(config: &Config, extra: &ExtraSettings) -> String {
     let resources = Resources::new(1, None);
     let limits = options::front_door(config, extra, resources);
-    let apply = options::apply_settings(config);
+    let apply = options::apply_settings(config, extra);
     let sides = files::sides(config);
     format!("{limits:?} {apply:?} {:?}", sides.each_ref().map(files::paths))
 }

@@ -1,0 +1,93 @@
+//! The quotas by prefix, and the members' settings for freeing space.
+
+use metrics::quotas::{PrefixQuota, Quotas};
+
+use super::{Cluster, Seen, Sheet};
+use crate::Severity::{Critical, Info, Warning};
+use crate::metrics::Metrics;
+use crate::text::{size, span};
+
+/// The percentage of a limit from which a prefix is named.
+const NEAR: u64 = 80;
+const PREFIXES_MAX: usize = 10;
+
+pub(super) fn check(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    let pages =
+        cluster.seen.iter().filter_map(|seen| Some((*seen, seen.last.metrics.as_ref().ok()?)));
+    let pages: Vec<_> = pages.collect();
+    prefixes(&pages, sheet);
+    retentions(&pages, sheet);
+    pages.iter().for_each(|(seen, metrics)| disk(*seen, metrics, sheet));
+}
+
+fn prefixes(pages: &[(Seen<'_>, &Metrics)], sheet: &mut Sheet) {
+    let all: Vec<_> = pages.iter().map(|(seen, it)| (seen, Quotas::read(it.samples()))).collect();
+    let checksum = |quotas: &Option<Quotas>| quotas.as_ref().map(|it| it.rules_checksum);
+    if all.windows(2).any(|pair| checksum(&pair[0].1) != checksum(&pair[1].1)) {
+        sheet.find(
+            Warning,
+            "the members have different quotas by prefix, and each refuses only the writes sent to it",
+            all.iter().map(|(seen, quotas)| match checksum(quotas) {
+                Some(sum) => format!("{}: rules with the checksum {sum:08x}", seen.name()),
+                None => format!("{}: no rules", seen.name()),
+            }),
+            ["# Give each member the same --prefix-quotas. Members that run etcd have none."],
+        );
+    }
+    let with_quotas = all.iter().filter_map(|(seen, quotas)| Some((seen, quotas.as_ref()?)));
+    let fullest = with_quotas.max_by_key(|(_, it)| it.prefixes.first().map(PrefixQuota::percent));
+    let Some((seen, quotas)) = fullest else { return };
+    let near = quotas.prefixes.iter().filter(|quota| quota.percent() >= NEAR);
+    let (full, others): (Vec<_>, Vec<_>) = near.partition(|it| it.enforced && it.percent() >= 100);
+    let findings = [
+        (Warning, "prefixes that have reached their quota, and get no new keys", full),
+        (Info, "prefixes near their quota, or beyond one that only reports", others),
+    ];
+    for (severity, what, found) in findings.into_iter().filter(|(.., found)| !found.is_empty()) {
+        sheet.find(
+            severity,
+            format!("{what}: {}", found.len()),
+            found.into_iter().take(PREFIXES_MAX).map(describe),
+            ["# Delete keys there, or raise --prefix-quotas.".to_owned(), seen.command("usage")],
+        );
+    }
+}
+
+fn describe(quota: &PrefixQuota) -> String {
+    let figures = quota
+        .amounts()
+        .into_iter()
+        .filter_map(|(name, amount)| Some(format!("{name} {} of {}", amount.used, amount.limit?)));
+    format!("{}: {}", quota.prefix, figures.collect::<Vec<_>>().join(", "))
+}
+
+fn retentions(pages: &[(Seen<'_>, &Metrics)], sheet: &mut Sheet) {
+    let retention = |metrics: &Metrics| metrics.number("etcd_server_auto_free_retention_seconds");
+    if pages.windows(2).all(|pair| retention(pair[0].1) == retention(pair[1].1)) {
+        return;
+    }
+    sheet.find(
+        Warning,
+        "the members differ in --auto-free-retention: the shortest counts, and one without it never clears its NOSPACE",
+        pages.iter().map(|(seen, metrics)| {
+            format!("{}: {}", seen.name(), retention(metrics).map_or("off".to_owned(), span))
+        }),
+        ["# Give each member the same --auto-free-retention. Members that run etcd have none."],
+    );
+}
+
+fn disk(seen: Seen<'_>, metrics: &Metrics, sheet: &mut Sheet) {
+    let available = metrics.number("etcd_server_auto_free_disk_available_bytes");
+    let needed = metrics.number("etcd_server_auto_free_disk_needed_bytes");
+    // A defragmentation takes that space for a while.
+    let is_copying = metrics.number("etcd_disk_defrag_inflight") == Some(1);
+    let Some((available, needed)) = available.zip(needed).filter(|_| !is_copying) else { return };
+    if available < needed.saturating_add(needed / 2) {
+        sheet.find(
+            if available < needed { Critical } else { Warning },
+            format!("the disk of {} is nearly full", seen.name()),
+            [format!("{} are free, and a defragmentation needs {}", size(available), size(needed))],
+            ["# Enlarge the disk, or delete other files or keys. A voter with less than it needs raises NOSPACE."],
+        );
+    }
+}

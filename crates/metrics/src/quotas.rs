@@ -1,0 +1,169 @@
+//! The metrics `etcd_server_prefix_quota_*`. A member writes them, and `etcdctl usage`, the doctor and the web page read them.
+
+use std::collections::BTreeMap;
+
+use prometheus::core::Collector;
+use prometheus::{CounterVec, GaugeVec, Opts};
+use serde::Serialize;
+
+use crate::text::Series;
+
+const NAMESPACE: &str = "etcd_server_prefix_quota_";
+
+/// The quotas of a member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Quotas {
+    /// The same on members with the same rules.
+    pub rules_checksum: u32,
+    /// Whether the member still counts stored keys, so that the figures may be too low.
+    pub counting: bool,
+    /// [`Quotas::read`] puts the fullest first.
+    pub prefixes: Vec<PrefixQuota>,
+}
+
+/// What one prefix uses, beside its limits.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct PrefixQuota {
+    /// The prefix as it is written in a rule.
+    pub prefix: String,
+    /// The bytes of current keys and values.
+    pub bytes: Amount,
+    /// The number of current keys.
+    pub keys: Amount,
+    /// The bytes put in the current period.
+    pub written: Amount,
+    /// False if the limits only report.
+    pub enforced: bool,
+    /// The requests that the member has refused.
+    pub refused: u64,
+}
+
+/// A figure with its limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Amount {
+    /// The figure.
+    pub used: u64,
+    /// Its limit, if it has one.
+    pub limit: Option<u64>,
+}
+
+impl PrefixQuota {
+    /// The bytes with which its keys begin.
+    #[must_use]
+    pub fn prefix_bytes(&self) -> Vec<u8> {
+        api::range::parse_prefix(self.prefix.trim_end_matches('*')).unwrap_or_default()
+    }
+
+    /// Each figure with its name in a rule.
+    #[must_use]
+    pub fn amounts(&self) -> [(&'static str, Amount); 3] {
+        [("bytes", self.bytes), ("keys", self.keys), ("written", self.written)]
+    }
+
+    /// The highest share of a limit that is used, in percent and rounded down.
+    #[must_use]
+    pub fn percent(&self) -> u64 {
+        let percent = |(_, it): (_, Amount)| it.used.saturating_mul(100).checked_div(it.limit?);
+        self.amounts().into_iter().filter_map(percent).max().unwrap_or(0)
+    }
+
+    fn take(&mut self, name: &str, resource: Option<&str>, value: u64) {
+        let amount = match resource {
+            Some("bytes") => Some(&mut self.bytes),
+            Some("keys") => Some(&mut self.keys),
+            Some("written") => Some(&mut self.written),
+            _ => None,
+        };
+        match (name, amount) {
+            ("used", Some(amount)) => amount.used = value,
+            ("limit", Some(amount)) => amount.limit = Some(value),
+            ("enforced", _) => self.enforced = value > 0,
+            ("refused_total", _) => self.refused = value,
+            _ => {}
+        }
+    }
+}
+
+impl Quotas {
+    /// The metrics with these values.
+    #[must_use]
+    pub fn collectors(&self) -> Vec<Box<dyn Collector>> {
+        const FIXED: &str = "a fixed description";
+        let options = |name: &str, help: &str| Opts::new(format!("{NAMESPACE}{name}"), help);
+        let gauge =
+            |name, help, labels: &[&str]| GaugeVec::new(options(name, help), labels).expect(FIXED);
+        let labels = ["prefix", "resource"];
+        let used = gauge("used", "The bytes, keys or written bytes of a prefix.", &labels);
+        let limit = gauge("limit", "The limit of a prefix.", &labels);
+        let enforced = gauge("enforced", "0 if the limits only report.", &["prefix"]);
+        let help = "The total number of requests that this member has refused for a quota.";
+        let refused = CounterVec::new(options("refused_total", help), &["prefix"]).expect(FIXED);
+        for quota in &self.prefixes {
+            let prefix = quota.prefix.as_str();
+            for (resource, amount) in quota.amounts() {
+                used.with_label_values(&[prefix, resource]).set(amount.used as f64);
+                if let Some(value) = amount.limit {
+                    limit.with_label_values(&[prefix, resource]).set(value as f64);
+                }
+            }
+            enforced.with_label_values(&[prefix]).set(quota.enforced.into());
+            refused.with_label_values(&[prefix]).inc_by(quota.refused as f64);
+        }
+        let checksum = gauge("rules_checksum", "The same on members with the same rules.", &[]);
+        checksum.with_label_values::<&str>(&[]).set(self.rules_checksum.into());
+        let counting = gauge("counting", "1 while stored keys are still being counted.", &[]);
+        counting.with_label_values::<&str>(&[]).set(self.counting.into());
+        let gauges = [used, limit, enforced, checksum, counting];
+        let gauges = gauges.into_iter().map(|gauge| Box::new(gauge) as Box<dyn Collector>);
+        gauges.chain([Box::new(refused) as _]).collect()
+    }
+
+    /// Finds the quotas among the samples of a page; `None` if the member has none.
+    pub fn read<'a>(samples: impl Iterator<Item = (Series<'a>, f64)>) -> Option<Self> {
+        let mut checksum = None;
+        let mut counting = false;
+        let mut by_prefix: BTreeMap<&str, PrefixQuota> = BTreeMap::new();
+        for (series, value) in samples {
+            let Some(name) = series.name().strip_prefix(NAMESPACE) else { continue };
+            match (name, series.label("prefix")) {
+                ("rules_checksum", _) => checksum = Some(value as u32),
+                ("counting", _) => counting = value > 0.0,
+                (_, Some(prefix)) => {
+                    let quota = by_prefix.entry(prefix).or_default();
+                    quota.take(name, series.label("resource"), value as u64);
+                }
+                _ => {}
+            }
+        }
+        // The backslash is the only character of a prefix that a label escapes.
+        let named =
+            |(label, quota): (&str, _)| PrefixQuota { prefix: label.replace(r"\\", r"\"), ..quota };
+        let mut prefixes: Vec<_> = by_prefix.into_iter().map(named).collect();
+        prefixes.sort_by_key(|quota| std::cmp::Reverse(quota.percent()));
+        Some(Self { rules_checksum: checksum?, counting, prefixes })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::text;
+
+    #[test]
+    fn a_page_gives_back_what_was_written_with_the_fullest_first() {
+        let quota = |prefix: &str, used| PrefixQuota {
+            prefix: prefix.to_owned(),
+            bytes: Amount { used: used << 33, limit: Some(10 << 33) },
+            keys: Amount { used, limit: None },
+            written: Amount { used: 1, limit: Some(1000) },
+            enforced: used > 5,
+            refused: used,
+        };
+        let prefixes = vec![quota(r"/z\x20}resource=/", 12), quota("/a/*", 3)];
+        let quotas = Quotas { rules_checksum: u32::MAX, counting: true, prefixes };
+        let families: Vec<_> = quotas.collectors().iter().flat_map(|it| it.collect()).collect();
+        assert_eq!(quotas.prefixes[0].percent(), 120);
+        assert_eq!(Quotas::read(text::samples(&text::encode(&families))), Some(quotas));
+        assert_eq!(Quotas::read(text::samples("etcd_server_is_leader 1\n")), None);
+    }
+}

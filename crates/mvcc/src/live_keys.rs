@@ -1,0 +1,60 @@
+//! Reads the current rows below a prefix in short steps, between the writes of the store's owner.
+
+use api::key_value::KeyValueRef;
+use api::range::prefix_end;
+use backend::Bucket;
+use bytes::Bytes;
+
+use crate::index::{Cursor, Span};
+use crate::shared::WALK_KEYS;
+use crate::view::decode;
+use crate::{Error, Reader, Rev};
+
+/// A step ends when it has read so many bytes.
+const STEP_BYTES: usize = 1 << 20;
+
+/// A pass over keys in ascending order. Each step sees the newest revision, so the pass holds up no compaction.
+#[derive(Debug)]
+pub(crate) struct LiveKeys {
+    from: Vec<u8>,
+    end: Bytes,
+    cursor: Cursor,
+}
+
+impl LiveKeys {
+    pub(crate) fn below(prefix: &[u8]) -> Self {
+        Self { from: prefix.to_vec(), end: prefix_end(prefix), cursor: Cursor::default() }
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.cursor.is_done()
+    }
+
+    /// Visits the next rows. After an error, the next step begins with the row that has failed.
+    pub(crate) fn step(
+        &mut self,
+        reader: &Reader,
+        mut visit: impl FnMut(Rev, &KeyValueRef<'_>),
+    ) -> Result<(), Error> {
+        let span = Span::new(&self.from, &self.end).expect("the key has the prefix");
+        let mut after = self.cursor.clone();
+        let mut keys = Vec::new();
+        reader.shared.index.read().walk(&span, &mut after, i64::MAX, WALK_KEYS, |key, found| {
+            keys.push((key.to_vec(), found.modified));
+        });
+        self.cursor = Cursor::default();
+        let mut bytes = 0;
+        for (key, rev) in keys {
+            self.from = key;
+            if bytes >= STEP_BYTES {
+                return Ok(());
+            }
+            let row = reader.backend.get(Bucket::Key, &rev.to_key())?;
+            let row = row.ok_or(Error::Damaged { bucket: "key", what: "a key has no row" })?;
+            visit(rev, &decode(&row)?);
+            bytes += row.len();
+        }
+        self.cursor = after;
+        Ok(())
+    }
+}

@@ -1,0 +1,200 @@
+//! Quotas by prefix: what each tenant stores and writes, and whether it may put more.
+//!
+//! Writes keep a ledger up to date. A member asks [`Reader::admits`] before it proposes a put, and applies every committed
+//! entry regardless. So members with other rules, or with none, keep the same data.
+// DIFF(etcd): etcd has only the quota of the whole database.
+
+mod account;
+mod ledger;
+mod prefix_map;
+mod rules;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::RwLock;
+
+pub use self::account::Usage;
+pub use self::ledger::CHILDREN_MAX;
+use self::ledger::Ledger;
+use self::rules::Scope;
+pub use self::rules::{Limits, Rules, RulesError};
+use crate::live_keys::LiveKeys;
+use crate::{Reader, Rev, Store};
+
+/// The time until a count reads a damaged page again.
+const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The ledger, and what the path of a put must know about it without its lock.
+#[derive(Debug, Default)]
+pub(crate) struct SharedLedger {
+    ledger: RwLock<Ledger>,
+    has_rules: AtomicBool,
+    has_refusals: AtomicBool,
+    has_news: AtomicBool,
+}
+
+/// The state of all quotas.
+#[derive(Clone, Debug)]
+pub struct Report {
+    /// See [`Rules::checksum`].
+    pub rules_checksum: u32,
+    /// Whether stored keys are still being counted, so that the figures may be too low.
+    pub is_counting: bool,
+    /// One item for each rule, and for each child that has keys.
+    pub usages: Vec<Usage>,
+}
+
+/// The work that only the store's owner does.
+#[derive(Debug, Default)]
+pub(crate) struct Upkeep {
+    /// The new rules whose stored keys are not all counted.
+    counts: VecDeque<(Scope, LiveKeys)>,
+    periods: BTreeSet<Duration>,
+    /// When the periods were last looked at, and when the next one ends.
+    checked_at: Duration,
+    period_end: Option<Duration>,
+    due_at: Option<Duration>,
+}
+
+impl SharedLedger {
+    #[inline]
+    pub(crate) fn has_rules(&self) -> bool {
+        self.has_rules.load(Ordering::Relaxed)
+    }
+
+    #[inline(never)]
+    pub(crate) fn on_put(&self, key: &[u8], value: &[u8], rev: Rev, replaced: Option<Rev>) {
+        self.change(|ledger| ledger.put(key, size(key, value), rev, replaced));
+    }
+
+    #[inline(never)]
+    pub(crate) fn on_delete<'a>(&self, rows: impl Iterator<Item = (&'a [u8], Rev)>) {
+        self.change(|ledger| rows.for_each(|(key, rev)| ledger.delete(key, rev)));
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> T {
+        let mut ledger = self.ledger.write();
+        let result = change(&mut ledger);
+        self.has_refusals.store(ledger.totals.refusing > 0, Ordering::Relaxed);
+        self.has_news.store(!ledger.totals.reached.is_empty(), Ordering::Relaxed);
+        result
+    }
+}
+
+fn size(key: &[u8], value: &[u8]) -> u32 {
+    u32::try_from(key.len() + value.len()).unwrap_or(u32::MAX)
+}
+
+impl Reader {
+    /// Whether any prefix has reached a quota that is enforced. Otherwise [`Reader::admits`] is true for all keys.
+    #[inline]
+    #[must_use]
+    pub fn has_full_prefix(&self) -> bool {
+        self.shared.quotas.has_refusals.load(Ordering::Relaxed)
+    }
+
+    /// Whether the quotas allow a put of this key.
+    #[must_use]
+    pub fn admits(&self, key: &[u8]) -> bool {
+        let level = self.shared.quotas.ledger.read().level(key);
+        level.admits(|| self.shared.index.read().get(key, i64::MAX).is_some())
+    }
+
+    /// Counts a request that was refused because of this key.
+    pub fn count_refusal(&self, key: &[u8]) {
+        self.shared.quotas.ledger.write().count_refusal(key);
+    }
+
+    /// The state of the quotas; `None` if there are none.
+    #[must_use]
+    pub fn quotas(&self) -> Option<Report> {
+        self.shared.quotas.has_rules().then(|| self.shared.quotas.ledger.read().report())
+    }
+}
+
+impl Store {
+    /// Replaces the quotas. Prefixes that stay keep their figures; the keys of new ones are counted in [`Store::tick_quotas`].
+    pub fn set_quotas(&mut self, rules: &Rules, now: Duration) {
+        let quotas = &self.reader.shared.quotas;
+        let upkeep = &mut self.quota_upkeep;
+        upkeep.counts.retain(|(scope, _)| rules.get(scope).is_some());
+        quotas.change(|ledger| {
+            for (scope, _) in rules.iter().filter(|(scope, _)| ledger.rules.get(scope).is_none()) {
+                upkeep.counts.push_back((scope.clone(), LiveKeys::below(&scope.prefix)));
+            }
+            ledger.set_rules(rules);
+            ledger.is_counting = !upkeep.counts.is_empty();
+        });
+        quotas.has_rules.store(!rules.is_empty(), Ordering::Relaxed);
+        upkeep.periods = rules.iter().filter_map(|(_, limits)| limits.period()).collect();
+        upkeep.end_periods(quotas, now);
+        upkeep.schedule(now);
+    }
+
+    /// Says whether puts count as written in the current period. Those with which a member catches up may be much older.
+    pub fn count_writes(&mut self, counts_writes: bool) {
+        self.reader.shared.quotas.change(|ledger| ledger.counts_writes = counts_writes);
+    }
+
+    /// Whether any quota limits the bytes written in a period.
+    #[must_use]
+    pub fn limits_writes(&self) -> bool {
+        !self.quota_upkeep.periods.is_empty()
+    }
+
+    /// When [`Store::tick_quotas`] has something to do.
+    #[inline]
+    #[must_use]
+    pub fn quotas_due_at(&self) -> Option<Duration> {
+        self.quota_upkeep.due_at
+    }
+
+    /// Ends the periods that are over, and counts some more stored keys.
+    pub fn tick_quotas(&mut self, now: Duration) {
+        let quotas = &self.reader.shared.quotas;
+        let upkeep = &mut self.quota_upkeep;
+        if upkeep.due_at.is_none_or(|at| now < at) {
+            return;
+        }
+        if upkeep.period_end.is_some_and(|end| now >= end) {
+            upkeep.end_periods(quotas, now);
+        }
+        let Some((_, keys)) = upkeep.counts.front_mut() else { return upkeep.schedule(now) };
+        let result = keys.step(&self.reader, |rev, row| {
+            quotas.change(|ledger| ledger.count_stored(row.key, size(row.key, row.value), rev));
+        });
+        if keys.is_done() {
+            upkeep.counts.pop_front();
+            quotas.change(|ledger| ledger.is_counting = !upkeep.counts.is_empty());
+        }
+        upkeep.schedule(if result.is_ok() { now } else { now + DAMAGE_PAUSE });
+    }
+
+    /// Adds the prefixes that have reached a limit since the last call to `reached`.
+    #[inline]
+    pub fn take_reached_quotas(&mut self, reached: &mut Vec<Usage>) {
+        let quotas = &self.reader.shared.quotas;
+        if quotas.has_news.load(Ordering::Relaxed) {
+            quotas.change(|ledger| reached.append(&mut ledger.totals.reached));
+        }
+    }
+}
+
+impl Upkeep {
+    fn end_periods(&mut self, quotas: &SharedLedger, now: Duration) {
+        let before = std::mem::replace(&mut self.checked_at, now);
+        quotas.change(|ledger| ledger.end_periods(|period| period_end(period, before) <= now));
+        self.period_end = self.periods.iter().map(|period| period_end(*period, now)).min();
+    }
+
+    fn schedule(&mut self, count_at: Duration) {
+        self.due_at = if self.counts.is_empty() { self.period_end } else { Some(count_at) };
+    }
+}
+
+/// The end of the period that contains `time`.
+fn period_end(period: Duration, time: Duration) -> Duration {
+    time + period - Duration::from_nanos((time.as_nanos() % period.as_nanos()) as u64)
+}

@@ -1,0 +1,181 @@
+//! What one prefix uses, and which puts follow from that.
+
+use known_bugs::known_bug;
+use rustc_hash::FxHashMap;
+
+use super::rules::{Limits, Scope};
+use crate::Rev;
+
+/// Which puts a prefix takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Level {
+    Open,
+    /// It has reached a limit. Keys that exist can still be changed, because Kubernetes updates a pod in order to delete it.
+    UpdatesOnly,
+    /// Updates have added another tenth.
+    Closed,
+}
+
+impl Level {
+    pub(super) fn admits(self, key_exists: impl FnOnce() -> bool) -> bool {
+        self == Self::Open || (self == Self::UpdatesOnly && key_exists())
+    }
+}
+
+/// What a prefix uses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Usage {
+    pub(super) scope: Scope,
+    /// Its limits.
+    pub limits: Limits,
+    /// The bytes of its current keys and values.
+    pub bytes: u64,
+    /// The number of its current keys.
+    pub keys: u64,
+    /// The bytes put in the current period; 0 unless they are limited.
+    pub written: u64,
+    /// The requests that this member has refused.
+    pub refused: u64,
+}
+
+impl Usage {
+    /// The prefix as in a rule. One that ends with `*` stands for the keys that are in no child with a quota of its own.
+    #[must_use]
+    pub fn name(&self) -> String {
+        self.scope.to_string()
+    }
+}
+
+/// What follows from the levels of all accounts.
+#[derive(Debug, Default)]
+pub(super) struct Totals {
+    /// The number of accounts that refuse some puts.
+    pub(super) refusing: usize,
+    /// The accounts that have reached a limit, for the log.
+    pub(super) reached: Vec<Usage>,
+}
+
+#[derive(Debug)]
+pub(super) struct Account {
+    pub(super) usage: Usage,
+    /// Whether it has no rule of its own, and exists only while it is used.
+    pub(super) is_child: bool,
+    pub(super) level: Level,
+    /// The size of each current row. The index does not have it, and reading a replaced row would cost more than the put.
+    sizes: FxHashMap<RowId, u32>,
+    /// The bytes at which updates end, while the limit of bytes is reached. It follows what was stored then, so that
+    /// a quota far below that leaves a margin, too.
+    ceiling: Option<u64>,
+    /// Whether the log has said that a limit is reached, and the usage has stayed near it.
+    is_logged: bool,
+}
+
+/// A revision in twelve bytes.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct RowId(u32, u32, u32);
+
+impl From<Rev> for RowId {
+    fn from(rev: Rev) -> Self {
+        Self((rev.main >> 32) as u32, rev.sub as u32, rev.main as u32)
+    }
+}
+
+fn with_margin(amount: u64) -> u64 {
+    amount.saturating_add(amount / 10 + 1)
+}
+
+impl Account {
+    pub(super) fn new(scope: Scope, limits: Limits, is_child: bool) -> Self {
+        Self {
+            usage: Usage { scope, limits, bytes: 0, keys: 0, written: 0, refused: 0 },
+            is_child,
+            level: Level::Open,
+            sizes: FxHashMap::default(),
+            ceiling: None,
+            is_logged: false,
+        }
+    }
+
+    pub(super) fn prefix(&self) -> &[u8] {
+        &self.usage.scope.prefix
+    }
+
+    pub(super) fn is_unused(&self) -> bool {
+        self.is_child && self.usage.keys == 0 && self.usage.written == 0
+    }
+
+    pub(super) fn set_limits(&mut self, limits: Limits) {
+        let before = std::mem::replace(&mut self.usage.limits, limits);
+        if before != limits {
+            self.renew_margin();
+            self.is_logged = false;
+        }
+        if before.period() != limits.period() {
+            self.usage.written = 0;
+        }
+    }
+
+    pub(super) fn renew_margin(&mut self) {
+        self.ceiling = None;
+    }
+
+    pub(super) fn add(&mut self, rev: Rev, size: u32) {
+        self.sizes.insert(rev.into(), size);
+        self.usage.bytes += u64::from(size);
+        self.usage.keys += 1;
+    }
+
+    /// Returns whether the row was counted here.
+    pub(super) fn remove(&mut self, rev: Rev) -> bool {
+        let Some(size) = self.sizes.remove(&rev.into()) else { return false };
+        self.usage.bytes -= u64::from(size);
+        self.usage.keys -= 1;
+        true
+    }
+
+    /// Gives memory back after most keys were deleted.
+    pub(super) fn shrink(&mut self) {
+        if self.sizes.len() < self.sizes.capacity() / 8 {
+            self.sizes.shrink_to(2 * self.sizes.len());
+        }
+    }
+
+    /// Sets the level after a change.
+    #[inline]
+    pub(super) fn judge(&mut self, totals: &mut Totals) {
+        if self.is_logged || self.reaches_limit(|used| used) {
+            self.judge_near_limit(totals);
+        }
+    }
+
+    fn reaches_limit(&self, adjust: impl Fn(u64) -> u64) -> bool {
+        let Usage { limits, bytes, keys, written, .. } = &self.usage;
+        limits.bytes.is_some_and(|limit| adjust(*bytes) >= limit)
+            || limits.keys.is_some_and(|limit| adjust(*keys) >= limit)
+            || limits.written.is_some_and(|(limit, _)| adjust(*written) >= limit)
+    }
+
+    /// Like [`Account::judge`], without the shortcut for an account that was and is open.
+    pub(super) fn judge_near_limit(&mut self, totals: &mut Totals) {
+        let Usage { limits, bytes, written, .. } = self.usage;
+        let ceiling = self.ceiling.unwrap_or(u64::MAX).min(with_margin(bytes));
+        self.ceiling = limits.bytes.is_some_and(|limit| bytes >= limit).then_some(ceiling);
+        let is_reached = self.reaches_limit(|used| used);
+        let has_used_margin = bytes >= ceiling
+            || limits.written.is_some_and(|(limit, _)| written >= with_margin(limit));
+        let level = if !is_reached || (limits.is_report_only && !known_bug!("space-report-only")) {
+            Level::Open
+        } else if has_used_margin {
+            Level::Closed
+        } else {
+            Level::UpdatesOnly
+        };
+        totals.refusing += usize::from(level != Level::Open);
+        totals.refusing -= usize::from(self.level != Level::Open);
+        self.level = level;
+        if is_reached && !self.is_logged {
+            totals.reached.push(self.usage.clone());
+        }
+        self.is_logged = is_reached || (self.is_logged && self.reaches_limit(with_margin));
+    }
+}

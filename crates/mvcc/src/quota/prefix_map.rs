@@ -1,0 +1,90 @@
+//! Finds the account whose prefix a key has. Each put does so, and a search that compares whole prefixes would be most of its cost.
+
+use super::account::Account;
+use crate::index::shared_len;
+
+/// Accounts of which no prefix begins with another.
+#[derive(Debug, Default)]
+pub(super) struct PrefixMap {
+    /// Ordered by prefix.
+    accounts: Vec<Account>,
+    /// The number of leading bytes that all prefixes have in common, or fewer.
+    common: usize,
+    /// The next eight bytes of each prefix.
+    heads: Vec<u64>,
+}
+
+/// The eight bytes after `common`, filled up with zeros. Their order agrees with that of the keys.
+fn head(key: &[u8], common: usize) -> u64 {
+    let rest = key.get(common..).unwrap_or_default();
+    u64::from_be_bytes(rest.first_chunk().copied().unwrap_or_else(|| {
+        let mut bytes = [0; 8];
+        bytes[..rest.len()].copy_from_slice(rest);
+        bytes
+    }))
+}
+
+impl PrefixMap {
+    pub(super) fn accounts(&self) -> &[Account] {
+        &self.accounts
+    }
+
+    pub(super) fn at(&mut self, position: usize) -> &mut Account {
+        &mut self.accounts[position]
+    }
+
+    /// The position of the account whose prefix `key` begins with.
+    pub(super) fn position(&self, key: &[u8]) -> Option<usize> {
+        let is_match = |at: &usize| key.starts_with(self.accounts[*at].prefix());
+        let wanted = head(key, self.common);
+        let last = self.heads.partition_point(|head| *head <= wanted).checked_sub(1)?;
+        if is_match(&last) {
+            return Some(last);
+        }
+        if self.heads[last] != wanted {
+            return None;
+        }
+        let first = self.heads[..last].partition_point(|head| *head < wanted);
+        let before = self.accounts[first..last].partition_point(|it| it.prefix() <= key);
+        (first + before).checked_sub(1).filter(is_match)
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Account> {
+        self.position(key).map(|at| &self.accounts[at])
+    }
+
+    pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut Account> {
+        self.position(key).map(|at| &mut self.accounts[at])
+    }
+
+    /// Returns the position of the account.
+    pub(super) fn insert(&mut self, account: Account) -> usize {
+        let at = self.accounts.partition_point(|it| it.prefix() < account.prefix());
+        self.heads.insert(at, head(account.prefix(), self.common));
+        self.accounts.insert(at, account);
+        let last = self.accounts.len() - 1;
+        let common = shared_len(self.accounts[0].prefix(), self.accounts[last].prefix());
+        if common != self.common {
+            self.common = common;
+            self.rebuild_heads();
+        }
+        at
+    }
+
+    pub(super) fn remove(&mut self, position: usize) {
+        self.heads.remove(position);
+        self.accounts.remove(position);
+    }
+
+    /// Lets `keep` change each account, and removes those for which it returns false.
+    pub(super) fn retain(&mut self, keep: impl FnMut(&mut Account) -> bool) {
+        self.accounts.retain_mut(keep);
+        if self.heads.len() != self.accounts.len() {
+            self.rebuild_heads();
+        }
+    }
+
+    fn rebuild_heads(&mut self) {
+        self.heads = self.accounts.iter().map(|it| head(it.prefix(), self.common)).collect();
+    }
+}

@@ -1,0 +1,225 @@
+//! The rules of `--prefix-quotas`, such as `/tenants/* bytes=1GiB keys=100000 written=50MiB/1m report-only`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::range::{parse_prefix, show_prefix};
+
+const RULES_MAX: usize = 4096;
+/// A child with a longer name has no account of its own, because the name goes into metrics.
+const CHILD_NAME_BYTES_MAX: usize = 256;
+const PERIOD_MIN: Duration = Duration::from_secs(1);
+const EXAMPLE: &str = "write rules like \"/tenants/* bytes=1GiB keys=100000 written=50MiB/1m report-only\", with commas only between rules";
+
+/// The limits of a prefix. Bytes are those of keys and values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Limits {
+    /// The bytes of the current keys.
+    pub bytes: Option<u64>,
+    /// The number of current keys.
+    pub keys: Option<u64>,
+    /// The bytes of the puts in one period, and its length.
+    pub written: Option<(u64, Duration)>,
+    /// Whether the limits refuse nothing.
+    pub is_report_only: bool,
+}
+
+/// The keys that a rule is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Scope {
+    pub(super) prefix: Arc<[u8]>,
+    /// Whether each child of the prefix has the limits for itself.
+    pub(super) is_per_child: bool,
+}
+
+/// Rules that put each key under at most one quota.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rules(Arc<BTreeMap<Scope, Limits>>);
+
+/// Why rules are refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RulesError {
+    /// A word of a rule is wrong.
+    #[error("{word:?} in the rule {rule:?} {why}; {EXAMPLE}")]
+    Word {
+        /// The whole rule.
+        rule: String,
+        /// The word.
+        word: String,
+        /// What is wrong with it.
+        why: &'static str,
+    },
+    /// Two rules are about the same keys.
+    #[error(
+        "the prefixes {0} and {1} overlap, but a key can have only one quota; remove one rule, or end the prefixes with a slash. Only a rule for one child, like /tenants/a/, may stand beside /tenants/*"
+    )]
+    Overlap(String, String),
+    /// There are too many rules.
+    #[error("there are more than {RULES_MAX} rules; one like /tenants/* covers all children")]
+    TooMany,
+}
+
+impl Rules {
+    /// Reads rules. Each text may have several, one on each line.
+    ///
+    /// # Errors
+    /// If a rule is malformed, or two overlap.
+    pub fn parse(texts: &[impl AsRef<str>]) -> Result<Self, RulesError> {
+        let mut rules = BTreeMap::new();
+        let lines = texts.iter().flat_map(|text| text.as_ref().lines());
+        for line in lines.map(str::trim).filter(|line| !line.is_empty()) {
+            let (scope, limits) = parse_rule(line)?;
+            if rules.insert(scope.clone(), limits).is_some() {
+                return Err(RulesError::Overlap(scope.to_string(), scope.to_string()));
+            }
+            if rules.len() > RULES_MAX {
+                return Err(RulesError::TooMany);
+            }
+        }
+        check_overlaps(rules.keys())?;
+        Ok(Self(Arc::new(rules)))
+    }
+
+    /// Whether there are no quotas.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// A number by which members can be compared. It depends on neither the order nor the spelling of the rules.
+    #[must_use]
+    pub fn checksum(&self) -> u32 {
+        self.iter().fold(0, |sum, (scope, limits)| {
+            crc32c::crc32c_append(sum, format!("{scope} {limits},").as_bytes())
+        })
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn get(&self, scope: &Scope) -> Option<Limits> {
+        self.0.get(scope).copied()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Scope, &Limits)> {
+        self.0.iter()
+    }
+}
+
+/// `scopes` are in ascending order, so each follows those that contain it.
+fn check_overlaps<'a>(mut scopes: impl Iterator<Item = &'a Scope>) -> Result<(), RulesError> {
+    let Some(mut outer) = scopes.next() else { return Ok(()) };
+    for scope in scopes {
+        if !scope.prefix.starts_with(&outer.prefix) {
+            outer = scope;
+        } else if !outer.has_child(scope) {
+            return Err(RulesError::Overlap(outer.to_string(), scope.to_string()));
+        }
+    }
+    Ok(())
+}
+
+fn parse_rule(rule: &str) -> Result<(Scope, Limits), RulesError> {
+    let wrong = |word: &str, why| RulesError::Word { rule: rule.into(), word: word.into(), why };
+    let mut words = rule.split_whitespace();
+    let first = words.next().unwrap_or_default();
+    let scope = Scope::parse(first).map_err(|why| wrong(first, why))?;
+    let mut limits = Limits::default();
+    for word in words {
+        limits.add(word).map_err(|why| wrong(word, why))?;
+    }
+    if limits.bytes.is_none() && limits.keys.is_none() && limits.written.is_none() {
+        return Err(wrong(first, "has no limit"));
+    }
+    Ok((scope, limits))
+}
+
+impl Limits {
+    /// The length of a period, if the written bytes are limited.
+    #[must_use]
+    pub fn period(&self) -> Option<Duration> {
+        self.written.map(|(_, period)| period)
+    }
+
+    fn add(&mut self, word: &str) -> Result<(), &'static str> {
+        let is_repeated = match word.split_once('=') {
+            Some(("bytes", text)) => self.bytes.replace(parse_bytes(text)?).is_some(),
+            Some(("keys", text)) => {
+                let keys = text.parse().ok().filter(|keys| *keys > 0);
+                self.keys.replace(keys.ok_or("needs a whole number above 0")?).is_some()
+            }
+            Some(("written", text)) => {
+                let (bytes, period) = text.split_once('/').unwrap_or((text, ""));
+                self.written.replace((parse_bytes(bytes)?, parse_period(period)?)).is_some()
+            }
+            None if word == "report-only" => std::mem::replace(&mut self.is_report_only, true),
+            _ => return Err("is none of bytes=, keys=, written= and report-only"),
+        };
+        if is_repeated { Err("is given twice") } else { Ok(()) }
+    }
+}
+
+fn parse_bytes(text: &str) -> Result<u64, &'static str> {
+    let bytes = text.parse().ok().or_else(|| platform::parse_size(text));
+    bytes.filter(|bytes| *bytes > 0).ok_or("needs a size above 0")
+}
+
+fn parse_period(text: &str) -> Result<Duration, &'static str> {
+    let nanos = gotext::parse_duration(text).ok().and_then(|nanos| u64::try_from(nanos).ok());
+    let period = nanos.map(Duration::from_nanos).filter(|period| *period >= PERIOD_MIN);
+    period.ok_or("needs a period of at least a second, like /30s, /5m or /24h")
+}
+
+impl fmt::Display for Limits {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let written = |(bytes, period)| format!("written={bytes}/{}", gotext::std_duration(period));
+        let words = [
+            self.bytes.map(|bytes| format!("bytes={bytes}")),
+            self.keys.map(|keys| format!("keys={keys}")),
+            self.written.map(written),
+            self.is_report_only.then(|| "report-only".to_owned()),
+        ];
+        f.write_str(&words.into_iter().flatten().collect::<Vec<_>>().join(" "))
+    }
+}
+
+impl Scope {
+    fn parse(word: &str) -> Result<Self, &'static str> {
+        if Limits::default().add(word).is_ok() {
+            return Err("stands where the prefix should");
+        }
+        let is_per_child = word.ends_with('*');
+        let text = word.strip_suffix('*').unwrap_or(word);
+        if text.contains('*') {
+            return Err("may have a * only at its end");
+        }
+        if text.contains(['"', '\'']) {
+            return Err(r"has a quotation mark; if the keys really have it, write \x22 or \x27");
+        }
+        let prefix =
+            parse_prefix(text).ok_or(r"has a backslash that begins no escape like \x20")?;
+        Ok(Self { prefix: prefix.into(), is_per_child })
+    }
+
+    /// The prefix of the child that has `key`, which must begin with this prefix. It goes up to the next slash.
+    pub(super) fn child_of<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
+        let mut name = key[self.prefix.len()..].iter().take(CHILD_NAME_BYTES_MAX + 1);
+        name.position(|byte| *byte == b'/').map(|slash| &key[..=self.prefix.len() + slash])
+    }
+
+    /// Whether `inner`, which begins with this prefix, is exactly one of its children.
+    fn has_child(&self, inner: &Self) -> bool {
+        self.is_per_child
+            && !inner.is_per_child
+            && self.child_of(&inner.prefix) == Some(&inner.prefix)
+    }
+}
+
+impl fmt::Display for Scope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", show_prefix(&self.prefix), if self.is_per_child { "*" } else { "" })
+    }
+}

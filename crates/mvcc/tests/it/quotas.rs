@@ -1,0 +1,205 @@
+//! Quotas by prefix, and the survey of what fills the store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use api::range::{prefix_end, show_prefix};
+use mvcc::Survey;
+use mvcc::quota::{CHILDREN_MAX, Rules, RulesError};
+use platform::MemDisk;
+use proptest::collection::{btree_set, vec};
+use proptest::prelude::{prop_assert_eq, proptest};
+
+use crate::harness::Member;
+
+const START: Duration = Duration::ZERO;
+
+fn rules(text: &str) -> Rules {
+    Rules::parse(&[text]).expect("valid rules")
+}
+
+fn with_rules(text: &str) -> Member {
+    let mut member = Member::open(MemDisk::new());
+    member.store.count_writes(true);
+    set_rules(&mut member, text);
+    member
+}
+
+fn set_rules(member: &mut Member, text: &str) {
+    member.store.set_quotas(&rules(text), START);
+    while member.store.quotas_due_at() == Some(START) {
+        member.store.tick_quotas(START);
+    }
+}
+
+/// Puts a key that has `size` bytes with its value.
+fn put(member: &mut Member, key: &str, size: usize) {
+    let mut txn = member.store.begin(&mut member.backend, false);
+    txn.put(key.as_bytes(), &vec![0; size - key.len()], 0, false).expect("a put");
+    drop(txn.finish());
+}
+
+fn delete(member: &mut Member, prefix: &str) {
+    let mut txn = member.store.begin(&mut member.backend, false);
+    txn.delete_range(prefix.as_bytes(), &prefix_end(prefix.as_bytes()), false).expect("a deletion");
+    drop(txn.finish());
+}
+
+fn admits<const N: usize>(member: &Member, keys: [&str; N]) -> [bool; N] {
+    let reader = member.store.reader();
+    keys.map(|key| !reader.has_full_prefix() || reader.admits(key.as_bytes()))
+}
+
+/// The keys and bytes of each account.
+fn used(member: &Member) -> BTreeMap<String, (u64, u64)> {
+    let usages = member.store.reader().quotas().expect("quotas").usages;
+    usages.iter().map(|usage| (usage.name(), (usage.keys, usage.bytes))).collect()
+}
+
+#[test]
+fn a_full_child_gets_no_new_keys_and_then_no_updates_until_it_deletes() {
+    let mut member = with_rules("t/* bytes=1000\nt/big/ bytes=1MB");
+    let keys = ["t/a/1", "t/a/new", "t/b/new", "t/big/new", "other"];
+    put(&mut member, "t/big/1", 5000);
+    for (size, updates, creates) in
+        [(999, true, true), (1000, true, false), (1100, true, false), (1101, false, false)]
+    {
+        put(&mut member, "t/a/1", size);
+        assert_eq!(admits(&member, keys), [updates, creates, true, true, true], "{size}");
+    }
+    let mut reached = Vec::new();
+    member.store.take_reached_quotas(&mut reached);
+    assert_eq!(reached.iter().map(|usage| usage.name()).collect::<Vec<_>>(), ["t/a/"]);
+    delete(&mut member, "t/a/");
+    assert!(!member.store.reader().has_full_prefix());
+    assert!(!used(&member).contains_key("t/a/"));
+}
+
+#[test]
+fn a_quota_below_what_is_stored_leaves_the_margin_and_can_be_lifted() {
+    let mut member = with_rules("");
+    (0..600).for_each(|number| put(&mut member, &format!("a/{number}"), 100));
+    for (text, creates) in [
+        ("a/ bytes=100", false),
+        ("a/ bytes=100 report-only", true),
+        ("a/ keys=600", false),
+        ("a/ keys=601", true),
+        ("* keys=1", false),
+        ("", true),
+    ] {
+        set_rules(&mut member, text);
+        assert_eq!(admits(&member, ["a/1", "a/new"]), [true, creates], "{text}");
+        assert_eq!(member.store.reader().has_full_prefix(), !creates, "{text}");
+    }
+}
+
+#[test]
+fn written_bytes_count_until_the_period_ends_even_if_they_are_deleted() {
+    let mut member = with_rules("t/* written=1000/1m\nu/ written=1000/1h");
+    put(&mut member, "t/a/1", 1000);
+    put(&mut member, "u/1", 1000);
+    delete(&mut member, "t/");
+    assert_eq!(member.store.quotas_due_at(), Some(Duration::from_secs(60)));
+    for (seconds, expected) in [(59, [false, false]), (60, [true, false]), (3600, [true, true])] {
+        member.store.tick_quotas(Duration::from_secs(seconds));
+        assert_eq!(admits(&member, ["t/a/2", "u/2"]), expected, "{seconds}");
+    }
+}
+
+#[test]
+fn writes_before_and_behind_a_count_are_counted_once() {
+    let mut member = with_rules("");
+    // A step ends at its limit of keys, or at that of bytes.
+    for size in [10, 20_000] {
+        set_rules(&mut member, "");
+        (100..700).for_each(|number| put(&mut member, &format!("a/{number}"), size));
+        member.store.set_quotas(&rules("a/ keys=9999"), START);
+        member.store.tick_quotas(START);
+        assert!(member.store.reader().quotas().expect("quotas").is_counting);
+        for (changed, deleted) in [("a/100", "a/101"), ("a/698", "a/699")] {
+            put(&mut member, changed, size + 1);
+            delete(&mut member, deleted);
+        }
+        set_rules(&mut member, "a/ keys=8888");
+        assert_eq!(used(&member)["a/"], (598, 598 * size as u64 + 2));
+    }
+}
+
+#[test]
+fn children_beyond_the_limit_share_one_quota() {
+    let mut member = with_rules("t/* keys=3");
+    (0..CHILDREN_MAX + 2).for_each(|number| put(&mut member, &format!("t/{number}/k"), 10));
+    put(&mut member, "t/in-no-folder", 20);
+    assert_eq!(used(&member)["t/*"], (3, 40));
+    assert_eq!(admits(&member, ["t/0/new", "t/new/k"]), [true, false]);
+    delete(&mut member, "t/0/");
+    put(&mut member, &format!("t/{CHILDREN_MAX}/k"), 10);
+    assert_eq!(used(&member)["t/*"], (2, 30));
+    delete(&mut member, "t/");
+    assert_eq!(used(&member), [("t/*".to_owned(), (0, 0))].into());
+}
+
+proptest! {
+    #[test]
+    fn each_key_counts_for_the_prefix_that_it_has(
+        prefixes in btree_set("[ab]?(aaaaaaaaa)?[ab\0]{1,3}", 1..12),
+        keys in vec("[ab]?(aaaaaaaaa)?[ab\0]{1,4}", 30),
+    ) {
+        let is_inner = |it: &String| prefixes.iter().any(|outer| it != outer && it.starts_with(outer));
+        let outer: Vec<_> = prefixes.iter().filter(|it| !is_inner(it)).collect();
+        let rule = |prefix: &&String| format!("{} keys=99\n", show_prefix(prefix.as_bytes()));
+        let mut member = with_rules(&outer.iter().map(rule).collect::<String>());
+        keys.iter().for_each(|key| put(&mut member, key, 20));
+        for prefix in outer {
+            let own: BTreeSet<_> = keys.iter().filter(|key| key.starts_with(prefix)).collect();
+            prop_assert_eq!(used(&member)[&show_prefix(prefix.as_bytes())].0, own.len() as u64);
+        }
+    }
+}
+
+#[test]
+fn mistakes_in_rules_are_named() {
+    for (one, other) in [
+        ("/a", "/a"),
+        ("/t1", "/t10"),
+        ("/t/", "/t/*"),
+        ("/t/*", "/t/a"),
+        ("/t/*", "/t/a/b/"),
+        ("/*", "/t/*"),
+    ] {
+        let parsed = Rules::parse(&[format!("{other} keys=1"), format!("{one} keys=2")]);
+        assert_eq!(parsed, Err(RulesError::Overlap(one.into(), other.into())));
+    }
+    for (text, expected) in [
+        ("/a", "has no limit"),
+        ("keys=1 bytes=2", "where the prefix should"),
+        ("/a size=1", "is none of"),
+        ("/a bytes=0", "a size above 0"),
+        ("/a keys=-1", "a whole number"),
+        ("/a written=1MB", "needs a period"),
+        ("/a keys=1 keys=2", "twice"),
+        ("/*/a keys=1", "only at its end"),
+        ("\"/a\" keys=1", "quotation mark"),
+        (r"/a\xé keys=1", "backslash"),
+    ] {
+        let error = Rules::parse(&[text]).expect_err(text).to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    let checksum = rules("/a bytes=1024 keys=1\n/b written=1/60s").checksum();
+    assert_eq!(rules("/b\twritten=1B/1m\r\n\r\n /\\x61 keys=1 bytes=1KiB").checksum(), checksum);
+    assert_ne!(rules("/a bytes=1024 keys=1\n/b written=1/61s").checksum(), checksum);
+}
+
+#[test]
+fn a_survey_names_the_folder_that_grew_before_the_largest() {
+    let mut member = with_rules("");
+    (0..300).for_each(|number| put(&mut member, &format!("/r/old/{number}"), 1000));
+    let mut survey = Survey::new(member.store.revision(), 50_000);
+    (0..100).for_each(|number| put(&mut member, &format!("/r/events/{number}/e"), 1000));
+    put(&mut member, "/r/old/1", 1000);
+    put(&mut member, "small", 10);
+    let found = (0..100).find_map(|_| survey.step(&member.store).expect("a step")).expect("an end");
+    let found: Vec<_> =
+        found.iter().map(|it| (&it.prefix[..], it.keys, it.new_bytes > 0)).collect();
+    assert_eq!(found, [(&b"/r/events/"[..], 100, true), (b"", 1, true), (b"/r/old/", 300, false)]);
+}

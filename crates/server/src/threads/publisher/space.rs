@@ -1,0 +1,166 @@
+//! Shows the quotas by prefix, and what a member does to free space, in its log and its metrics. Without these settings it has neither.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use api::range::show_prefix;
+use apply::{Applier, Output, Room, SpaceEvent};
+use cluster::hex;
+use metrics::Metrics;
+use metrics::quotas::{Amount, PrefixQuota, Quotas};
+use mvcc::PrefixSize;
+use mvcc::quota::{Report, Usage};
+use parking_lot::Mutex;
+use prometheus::Gauge;
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::MetricFamily;
+use tracing::{info, warn};
+use transport::human_size;
+
+/// The most prefixes that one line of the log names.
+const PREFIXES_MAX: usize = 5;
+
+/// What a scrape reads.
+#[derive(Clone)]
+struct Source {
+    reader: mvcc::Reader,
+    retention: Option<Duration>,
+    room: Room,
+}
+
+/// Apply's side of the metrics.
+pub(super) struct SpaceMeter(Arc<Mutex<Option<Source>>>);
+
+impl SpaceMeter {
+    pub(super) fn new(metrics: &Metrics) -> Self {
+        let source = Arc::default();
+        let mut described = Quotas::default().collectors();
+        described.extend(auto_free(Duration::ZERO, Room { disk_free: Some(0), ..Room::default() }));
+        let descriptions = described.iter().flat_map(|it| it.desc()).cloned().collect();
+        let collector = SpaceCollector { source: Arc::downgrade(&source), descriptions };
+        metrics.show(vec![Box::new(collector)]);
+        Self(source)
+    }
+
+    pub(super) fn publish(&self, applier: &Applier) {
+        let retention = applier.settings().auto_free_retention;
+        *self.0.lock() = Some(Source { reader: applier.reader(), retention, room: applier.room() });
+    }
+}
+
+struct SpaceCollector {
+    /// The metrics may outlive the member, and must not keep its database open.
+    source: Weak<Mutex<Option<Source>>>,
+    descriptions: Vec<Desc>,
+}
+
+impl Collector for SpaceCollector {
+    fn desc(&self) -> Vec<&Desc> {
+        self.descriptions.iter().collect()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let source = self.source.upgrade().and_then(|source| source.lock().clone());
+        let Some(Source { reader, retention, room }) = source else { return Vec::new() };
+        let of_quotas = reader.quotas().map(|report| quotas(&report).collectors());
+        let of_auto_free = retention.map(|retention| auto_free(retention, room));
+        of_quotas.iter().chain(&of_auto_free).flatten().flat_map(|it| it.collect()).collect()
+    }
+}
+
+fn quotas(report: &Report) -> Quotas {
+    let prefixes = report.usages.iter().map(|usage| PrefixQuota {
+        prefix: usage.name(),
+        bytes: Amount { used: usage.bytes, limit: usage.limits.bytes },
+        keys: Amount { used: usage.keys, limit: usage.limits.keys },
+        written: Amount { used: usage.written, limit: usage.limits.written.map(|(it, _)| it) },
+        enforced: !usage.limits.is_report_only,
+        refused: usage.refused,
+    });
+    let Report { rules_checksum, is_counting, .. } = *report;
+    Quotas { rules_checksum, counting: is_counting, prefixes: prefixes.collect() }
+}
+
+fn auto_free(retention: Duration, room: Room) -> Vec<Box<dyn Collector>> {
+    let gauge = |name: &str, help: &str, value: f64| {
+        let gauge = Gauge::new(format!("etcd_server_auto_free_{name}"), help);
+        let gauge = gauge.expect("a fixed description");
+        gauge.set(value);
+        Box::new(gauge) as Box<dyn Collector>
+    };
+    let help = "The history that this member keeps when it frees space.";
+    let mut gauges = vec![gauge("retention_seconds", help, retention.as_secs_f64())];
+    if let Some(free) = room.disk_free {
+        gauges.push(gauge(
+            "disk_available_bytes",
+            "The free space on the database's disk.",
+            free as f64,
+        ));
+        let help = "The free space below which this member stops writes.";
+        gauges.push(gauge("disk_needed_bytes", help, room.disk_needed() as f64));
+    }
+    gauges
+}
+
+#[cold]
+pub(super) fn log(out: &mut Output, room: Room) {
+    out.reached_quotas.drain(..).for_each(|usage| log_quota(&usage));
+    out.space_events.drain(..).for_each(|event| log_event(&event, room));
+}
+
+fn log_quota(usage: &Usage) {
+    let message = if usage.limits.is_report_only {
+        "a prefix has reached its quota, which only reports"
+    } else {
+        "a prefix has reached its quota, and gets no new keys; delete some, or raise --prefix-quotas"
+    };
+    warn!(prefix = usage.name(), limits = %usage.limits, "{message}");
+}
+
+fn log_event(event: &SpaceEvent, room: Room) {
+    let size = |bytes: Option<u64>| bytes.map_or_else(|| "none".to_owned(), human_size);
+    match event {
+        SpaceEvent::Compaction(revision) => info!(
+            revision,
+            "db-size-in-use" = human_size(room.in_use),
+            quota = size(room.quota),
+            "disk-available" = size(room.disk_free),
+            "auto-free: compacting to make room"
+        ),
+        SpaceEvent::Raise if room.is_disk_full() => warn!(
+            "disk-available" = size(room.disk_free),
+            "disk-needed" = human_size(room.disk_needed()),
+            "auto-free: the disk is nearly full, so writes stop; enlarge it, or delete other files or keys"
+        ),
+        SpaceEvent::Raise => warn!(
+            "db-size" = human_size(room.size),
+            quota = size(room.quota),
+            "auto-free: raising NOSPACE, because this member has no room either"
+        ),
+        SpaceEvent::Clear(id) => info!("member-id" = hex(*id), "auto-free: clearing NOSPACE"),
+        SpaceEvent::Survey(prefixes) => log_survey(prefixes, room),
+    }
+}
+
+fn log_survey(prefixes: &[PrefixSize], room: Room) {
+    let current: u64 = prefixes.iter().map(|it| it.bytes).sum();
+    // Pages can be half empty.
+    let message = if current >= room.in_use * 2 / 5 {
+        "auto-free: current keys fill the database; delete some, or raise --quota-backend-bytes"
+    } else {
+        "auto-free: recent history fills the database; shorten --auto-free-retention, or raise --quota-backend-bytes"
+    };
+    let describe = |it: &PrefixSize| {
+        let name =
+            if it.prefix.is_empty() { "(no folder)".into() } else { show_prefix(&it.prefix) };
+        let growth = human_size(it.new_bytes);
+        format!("{name} grew by {growth} to {} in {} keys", human_size(it.bytes), it.keys)
+    };
+    let grown: Vec<String> = prefixes.iter().take(PREFIXES_MAX).map(describe).collect();
+    warn!(
+        "db-size-in-use" = human_size(room.in_use),
+        "current-keys" = human_size(current),
+        prefixes = grown.join(", "),
+        "{message}"
+    );
+}
