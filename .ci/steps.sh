@@ -16,7 +16,7 @@ readonly BACKGROUND=clippy BACKGROUND_UNTIL=tests
 readonly ALL=(
     "${CHECKS[@]}" clippy doc portable clippy-plain oldest-rust build tests tests-threads client-features raft-scripts peers manual
     release chart cost dist conformance cases suite faults robustness
-    sim sim-heal sim-mistakes sim-twice sim-found sim-quiet crash semver
+    sim sim-heal sim-mistakes sim-space sim-twice sim-found sim-quiet crash semver
 )
 
 export CARGO_TERM_COLOR=never
@@ -311,6 +311,9 @@ step_sim_heal() { cargo xtask sim --heal --seeds 300; }
 
 step sim-mistakes 15m "an operator's mistakes" --totals ''
 step_sim_mistakes() { cargo xtask sim --mistakes --seeds 300; }
+
+step sim-space 15m 'full databases and quotas by prefix' --totals ''
+step_sim_space() { cargo xtask sim --space --seeds 300; }
 
 step sim-twice 15m 'a seed gives the same run in two processes' --totals 'twice: '
 step_sim_twice() { cargo xtask sim --twice 50; }

@@ -112,7 +112,11 @@ fn row(bug: &KnownBug, search: &Search, seeds: u64, out: &mut impl Write) -> std
 /// The kind of run that looks for a bug. Ordinary runs leave out the long rest at the end, which would take more time than
 /// everything before it.
 fn mode(name: &str) -> &'static str {
-    if name.starts_with("heal-") { "--mistakes" } else { "--no-rest" }
+    match name.split_once('-') {
+        Some(("heal", _)) => "--mistakes",
+        Some(("space", _)) => "--space",
+        _ => "--no-rest",
+    }
 }
 
 fn search(program: &Path, name: &str, seeds: u64, shrinks: bool) -> Result<Search, String> {

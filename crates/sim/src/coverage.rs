@@ -49,6 +49,7 @@ pub fn missing(counts: &BTreeMap<&'static str, u64>, options: &Options) -> Vec<&
     let kinds = KINDS.iter().map(|(_, name)| *name);
     let all: Vec<_> = match options {
         Options { has_mistakes: true, .. } => mistakes::EVENTS.into(),
+        Options { is_short_of_space: true, .. } => crate::space::EVENTS.into(),
         Options { heals: true, .. } => healing::EVENTS.into(),
         _ => kinds.chain(LOSSES).chain([REPLACED]).chain(OTHERS).collect(),
     };

@@ -86,6 +86,9 @@ fn repeat(options: &Options, seed: u64, run: &run::Options) -> String {
     if let Some(calls) = &run.mask.calls {
         line.push_str(&format!(" --calls {calls}"));
     }
+    if run.is_short_of_space {
+        line.push_str(" --space");
+    }
     if run.heals {
         line.push_str(" --heal");
     }

@@ -74,6 +74,8 @@ pub struct Observer {
     pub is_blind: bool,
     /// How often an alarm was raised.
     pub alarms: u64,
+    /// How often members have made each kind of decision about their space.
+    pub space_events: BTreeMap<&'static str, u64>,
     /// How many snapshots were installed.
     pub installs: u64,
     /// How often a leader whose disk had stalled handed leadership over.

@@ -7,7 +7,7 @@ use sim::run;
 
 pub(crate) const USAGE: &str =
     "usage: sim [--seed S] [--seeds N] [--first-seed F] [--minutes M] [--threads T]
-           [--traces] [--first-failure] [--story] [--shrink] [--faults LIST] [--calls LIST] [--no-rest]
+           [--traces] [--first-failure] [--story] [--shrink] [--faults LIST] [--calls LIST] [--no-rest] [--space]
            [--known-bug NAME] [--quiet-hour] [--heal] [--mistakes]
   --seed S         run one seed, and print its checksum
   --seeds N        run N seeds (100), from the first on
@@ -22,6 +22,7 @@ pub(crate) const USAGE: &str =
   --faults LIST    with --seed: only these faults take place, such as 3,7-12 or none
   --calls LIST     with --seed: only these calls
   --no-rest        end when the members agree, without the long rest
+  --space          short runs in which databases fill up and free themselves, and tenants meet quotas
   --heal           short runs in which members lose data, and heal themselves
   --mistakes       short runs with an operator's mistakes, each with self-healing and without
   --quiet-hour     measure the CPU cost of simulating three idle members for an hour
@@ -77,6 +78,7 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
             "--first-failure" => options.stops = true,
             "--story" => options.run.tell = true,
             "--quiet-hour" => options.is_quiet = true,
+            "--space" => options.run.is_short_of_space = true,
             "--heal" => options.run.heals = true,
             "--mistakes" => options.run.has_mistakes = true,
             "--shrink" => options.shrinks = true,

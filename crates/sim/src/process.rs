@@ -218,6 +218,11 @@ impl Process {
         self.inputs.push_back(Input::Command { token, command });
     }
 
+    /// Queues an input for the apply stage.
+    pub fn tell_apply(&mut self, input: Input) {
+        self.inputs.push_back(input);
+    }
+
     /// Has the apply stage send a snapshot.
     pub fn send_snapshot(&mut self, message: Message) {
         self.inputs.push_back(Input::SendSnapshot(message));

@@ -72,6 +72,8 @@ pub struct Options {
     pub has_rest: bool,
     /// Whether the plans are those of [`Plan::healing`].
     pub heals: bool,
+    /// Whether they are those of [`Plan::space`].
+    pub is_short_of_space: bool,
     /// Whether they are those of [`Plan::mistakes`], each with a twin.
     pub has_mistakes: bool,
 }
@@ -83,6 +85,7 @@ impl Default for Options {
             mask: Mask::default(),
             has_rest: true,
             heals: false,
+            is_short_of_space: false,
             has_mistakes: false,
         }
     }
@@ -95,7 +98,11 @@ pub fn run(seed: u64, options: &Options) -> Report {
         return crate::mistakes::run(seed, options);
     }
     let mut rng = Rng::new(seed);
-    let plan = if options.heals { Plan::healing(&mut rng) } else { Plan::draw(&mut rng) };
+    let plan = match options {
+        Options { is_short_of_space: true, .. } => Plan::space(&mut rng),
+        Options { heals: true, .. } => Plan::healing(&mut rng),
+        _ => Plan::draw(&mut rng),
+    };
     run_plan(seed, plan, rng, options)
 }
 
@@ -110,7 +117,11 @@ pub fn run_plan(seed: u64, plan: Plan, rng: Rng, options: &Options) -> Report {
     let mut too_hard = 0;
     // A panic in a member is a finding like any other.
     let result = catch_unwind(AssertUnwindSafe(|| {
-        world.live();
+        if options.is_short_of_space {
+            world.live_short_of_space();
+        } else {
+            world.live();
+        }
         if world.observer.violations.is_empty() {
             too_hard = world.judge_histories();
         }
@@ -224,7 +235,7 @@ impl World {
     }
 
     /// Compares the states of all members, whatever index they are at.
-    fn compare_states(&mut self) {
+    pub(crate) fn compare_states(&mut self) {
         for site in self.members() {
             if let Some(process) = &self.sites[site].process {
                 self.observer.compare(&process.applier);
@@ -335,7 +346,7 @@ impl World {
 
     /// Whether all members have applied everything and have no writes left, watchers have received it, and no lease has
     /// outlived its time.
-    fn is_quiet(&self) -> bool {
+    pub(crate) fn is_quiet(&self) -> bool {
         let committed = self.observer.committed_index();
         let revision = self.observer.revision();
         let members = self.members();

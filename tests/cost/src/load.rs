@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::net::UnixStream;
 
 use harness::burst::{self, Request};
+use mvcc::quota::Rules;
 
 use crate::member::Member;
 use crate::stage::{Runner, Stage, counted, uncounted};
@@ -12,6 +13,7 @@ use crate::stage::{Runner, Stage, counted, uncounted};
 pub(crate) const REQUESTS: usize = 2000;
 /// The keys that exist before a load begins.
 const KEYS: usize = 2000;
+const FOLDER: &str = "/registry/pods/default/";
 
 /// Requests of one kind.
 pub(crate) struct Load {
@@ -19,6 +21,8 @@ pub(crate) struct Load {
     request: Request,
     /// How many requests arrive together.
     clients: usize,
+    /// How many quotas by prefix there are. Each key is below one of them.
+    quotas: usize,
     /// The stages that these requests pass.
     pub(crate) stages: &'static [Stage],
 }
@@ -26,19 +30,22 @@ pub(crate) struct Load {
 const PUT: Request = Request::Put { value: &[b'v'; 256] };
 const ALL: &[Stage] = &[Stage::FrontDoor, Stage::Consensus, Stage::Log, Stage::Apply];
 
-pub(crate) const LOADS: [Load; 4] = [
-    Load { name: "put-1", request: PUT, clients: 1, stages: ALL },
-    Load { name: "put-100", request: PUT, clients: 100, stages: ALL },
+pub(crate) const LOADS: [Load; 5] = [
+    Load { name: "put-1", request: PUT, clients: 1, quotas: 0, stages: ALL },
+    Load { name: "put-100", request: PUT, clients: 100, quotas: 0, stages: ALL },
+    Load { name: "put-100-quotas", request: PUT, clients: 100, quotas: 1000, stages: ALL },
     Load {
         name: "linearizable-range-1",
         request: Request::Range { serializable: false },
         clients: 1,
+        quotas: 0,
         stages: &[Stage::FrontDoor, Stage::Consensus],
     },
     Load {
         name: "serializable-range-100",
         request: Request::Range { serializable: true },
         clients: 100,
+        quotas: 0,
         stages: &[Stage::FrontDoor],
     },
 ];
@@ -50,10 +57,16 @@ impl Load {
         runtime.and_then(|runtime| runtime.block_on(self.send())).map_err(|e| e.to_string())
     }
 
+    /// Quotas with all three limits, none of which is reached.
+    fn rules(&self) -> Rules {
+        let rule = |number| format!("{FOLDER}{number:08} bytes=1GB keys=1000 written=1GB/1h");
+        Rules::parse(&(0..self.quotas).map(rule).collect::<Vec<_>>()).expect("valid rules")
+    }
+
     async fn send(&self) -> io::Result<()> {
         let (socket, accepted) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
-        let mut member = Member::start(accepted);
+        let mut member = Member::start(accepted, self.rules());
         let mut client = Client { connection: burst::Client::new(socket, "cost"), sent: 0 };
         for _ in 0..KEYS / 100 {
             client.exchange(&mut member, PUT, 100, uncounted).await?;
@@ -84,7 +97,7 @@ impl Client {
         for _ in 0..count {
             self.sent += 1;
             // The factor is a prime, so the keys come in a mixed order.
-            let key = format!("/registry/pods/default/{:09}", self.sent * 7919 % KEYS);
+            let key = format!("{FOLDER}{:09}", self.sent * 7919 % KEYS);
             self.connection.queue(request, key.into())?;
         }
         for _ in 0..TURNS_MAX {

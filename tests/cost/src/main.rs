@@ -71,12 +71,23 @@ fn run(task: Task) -> Result<bool, String> {
             let begun = Instant::now();
             let mut outcome = Outcome::default();
             let limits: Limits = fs::read_to_string(&path).map_err(failed)?.parse()?;
-            limits.judge(&measure()?, &mut outcome);
+            let measured = measure()?;
+            limits.judge(&measured, &mut outcome);
+            outcome.case("1,000 quotas add at most 5 % to a put", judge_quotas(&measured));
             outcome.print_skipped();
             outcome.print_total("cost", begun);
             Ok(outcome.success())
         }
     }
+}
+
+fn judge_quotas(measured: &Limits) -> Result<(), String> {
+    let total = |load: &str| -> f64 {
+        let stages = measured.costs.iter().filter(|cost| cost.name.starts_with(load));
+        stages.map(|cost| cost.instructions).sum()
+    };
+    let ratio = total("put-100-quotas/") / total("put-100/");
+    if ratio <= 1.05 { Ok(()) } else { Err(format!("it takes {ratio:.3} times the instructions")) }
 }
 
 /// Counts all loads, and prints each result.

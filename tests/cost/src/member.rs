@@ -13,6 +13,7 @@ use std::time::Duration;
 use apply::{Applier, Input, Output};
 use backend::{Backend, Committer};
 use cluster::{Cluster, InitialCluster};
+use mvcc::quota::Rules;
 use platform::MemDisk;
 use replica::{Boot, Effect, Event, LogWriter, Persist, Replica};
 use rpc::{
@@ -53,8 +54,8 @@ struct Machine {
 
 impl Member {
     /// Starts a cluster of one member, which serves `socket`.
-    pub(crate) fn start(socket: UnixStream) -> Self {
-        let mut machine = Machine::new();
+    pub(crate) fn start(socket: UnixStream, prefix_quotas: Rules) -> Self {
+        let mut machine = Machine::new(prefix_quotas);
         let inbox = Arc::new(Inbox::new());
         machine.run(&inbox, uncounted);
         let state = State::new(1, machine.id, "3.7.5");
@@ -111,7 +112,7 @@ impl Member {
 }
 
 impl Machine {
-    fn new() -> Self {
+    fn new(prefix_quotas: Rules) -> Self {
         let disk = MemDisk::new();
         let initial = InitialCluster::parse("m=http://m:2380").expect("a URL");
         let founders = Cluster::bootstrap(&initial, "cost").expect("a member");
@@ -136,11 +137,16 @@ impl Machine {
         let mut cluster = Cluster::from_members(cluster_id, []);
         cluster.set_ids(id, cluster_id);
         let first_request_id = RequestIds::new(0, SERVER_CORE, Duration::ZERO).next_id();
-        let options = apply::Options { member_id: id, first_request_id, ..Default::default() };
+        let settings = apply::Settings { prefix_quotas, ..Default::default() };
+        let options =
+            apply::Options { member_id: id, settings, first_request_id, ..Default::default() };
         let voters = raft::ConfState::default();
         let now = Duration::ZERO;
-        let (applier, _) =
+        let (mut applier, _) =
             Applier::restore(backend, options, cluster, voters, 0, now).expect(MEMORY);
+        while applier.reader().quotas().is_some_and(|report| report.is_counting) {
+            applier.tick(now, &mut Output::default());
+        }
 
         let options = replica::Options {
             id,

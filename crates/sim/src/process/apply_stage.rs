@@ -101,6 +101,7 @@ impl Process {
             observer.on_events(self.id, &output.events);
             self.watch.push_back(WatchInput::Events(std::mem::take(&mut output.events)));
         }
+        output.space_events.iter().for_each(|event| observer.on_space_event(&self.applier, event));
         observer.on_deleting(self.id, &self.applier);
         self.scans.extend(output.unfinished.drain(..));
         out.extend(output.replies.drain(..).map(Output::Reply));

@@ -1,0 +1,16 @@
+//! Runs some seeds in which databases fill up and tenants meet their quotas.
+
+use sim::run;
+
+#[test]
+fn members_free_space_in_the_same_way_each_time() {
+    let options = run::Options { is_short_of_space: true, ..run::Options::default() };
+    let reports = [1, 2, 3, 4, 5, 6, 7, 8, 1].map(|seed| run::run(seed, &options));
+    for report in &reports {
+        assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);
+    }
+    for event in ["alarm ended by itself", "tenant refused"] {
+        assert!(reports.iter().any(|report| report.counts.contains_key(event)), "{event}");
+    }
+    assert_eq!(reports[0].trace, reports[8].trace);
+}
