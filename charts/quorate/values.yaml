@@ -23,7 +23,9 @@ clusterDomain: cluster.local
 initialClusterState: auto
 
 # Further flags of the server, without their dashes, such as {auto-compaction-retention: 1h}.
-settings: {}
+settings:
+  # Near the quota, members drop the history that is older than this, and free its space. 0 turns this off.
+  auto-free-retention: 5m
 extraEnv: []
 
 # Kubernetes does not let these change after the installation.

@@ -36,6 +36,8 @@ const PAGES: [&[&str]; 8] = [
         "tasks/replace-member.md",
         "tasks/corrupt.md",
         "tasks/nospace.md",
+        "tasks/auto-free.md",
+        "tasks/quotas.md",
         "tasks/lost-quorum.md",
         "tasks/restore-snapshot.md",
         "tasks/restore-backup.md",

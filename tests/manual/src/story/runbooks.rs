@@ -91,6 +91,25 @@ pub(super) fn nospace_from_history(reader: &mut Reader<'_>, machines: &Machines)
     await_no_alert(machines, "EtcdNoSpace|EtcdQuotaNearlyFull")
 }
 
+pub(super) fn auto_free(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    fill(machines, "/large/one")?;
+    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow_with("tasks/auto-free.md", "Let a full database free itself", &[("5m", "1s")])?;
+    machines.eventually(&format!("{LARGE}; large | etcdctl put /large/one"))?;
+    machines.admin("etcdctl settings set --cluster auto-free-retention=0")?;
+    check_whole(machines)?;
+    await_no_alert(machines, "EtcdNoSpace|EtcdQuotaNearlyFull")
+}
+
+pub(super) fn prefix_quota(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow("tasks/quotas.md", "Quotas by prefix")?;
+    machines.expect("etcdctl doctor", "prefixes that have reached their quota")?;
+    machines.expect("etcdctl put /tenants/a/3 x", NO_SPACE)?;
+    machines.admin("etcdctl del --prefix /tenants/")?;
+    machines.admin("etcdctl settings set --cluster prefix-quotas=").map(drop)
+}
+
 pub(super) fn nospace_from_keys(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     fill(machines, "/large/$n")?;
     reader.follow(RUNBOOKS, BEGIN)?;
