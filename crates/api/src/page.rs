@@ -50,6 +50,7 @@ pages! {
         Busy = "/debug/busy",
         Settings = "/debug/settings",
         SelfHeal = "/debug/self-heal",
+        Standby = "/standby",
     }
 }
 

@@ -23,6 +23,7 @@ mod reconfiguration;
 mod redundancy;
 pub mod releases;
 mod repair;
+pub mod standby;
 mod v2store;
 mod version;
 

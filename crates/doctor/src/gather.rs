@@ -103,8 +103,10 @@ async fn newest_list(
         .filter(|(_, status)| Identity::of(status).cluster_id == cluster_id)
         .max_by_key(|(_, status)| (!status.is_learner, status.raft_applied_index));
     match newest {
-        Some((_, status)) if status.is_learner => {
-            Err(Failure::new("a learner does not list the members; give the endpoint of a voter"))
+        // Only a standby answers this.
+        Some((url, status)) if status.is_learner => {
+            let text = "a learner does not list the members; give the endpoint of a voter";
+            list(&client.with_endpoint(url)?).await.map_err(|_| Failure::new(text))
         }
         Some((url, _)) => list(&client.with_endpoint(url)?).await,
         None => {

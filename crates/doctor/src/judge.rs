@@ -8,6 +8,7 @@ mod quotas;
 mod sheet;
 mod space;
 mod speed;
+mod standby;
 #[cfg(test)]
 mod tests;
 mod versions;
@@ -149,7 +150,10 @@ impl<'a> Cluster<'a> {
                 "member add --learner --peer-urls={peer_urls} -- {}",
                 shell_word(&member.name())
             )),
-            "# Start it with the variables that this prints, and promote it with etcdctl member promote.".to_owned(),
+            match standby::is_standby(member) {
+Some(true) => "# Start it with the variables that this prints, and --standby.",
+_ => "# Start it with the variables that this prints, and promote it with etcdctl member promote.",
+}.to_owned(),
         ]);
         steps
     }

@@ -81,7 +81,7 @@ fn main() -> ExitCode {
     let program = arguments.next().unwrap_or_else(|| "etcd".to_owned());
     let arguments: Vec<String> = arguments.collect();
     if let Some("gateway" | "grpc-proxy") = arguments.first().map(String::as_str) {
-        end_on_panic(None);
+        end_on_panic(None, false);
         return proxy::main(&arguments);
     }
     if arguments.first().is_some_and(|word| word == "check-config") {
@@ -212,12 +212,13 @@ fn prepare_process(program: &str, options: &mut Options) -> Option<(Signals, Imm
         return None;
     }
     let heals = options.config.self_heal && !options.extra.self_heal_dry_run();
+    let restarts = heals || options.extra.standby();
     // The operator has asked for a new cluster at one start, not at each that the member makes itself.
-    options.config.force_new_cluster &= !(heals && restart::has_restarted());
-    match heals.then(Restarter::start).transpose() {
-        Ok(restarter) => end_on_panic(restarter),
+    options.config.force_new_cluster &= !(restarts && restart::has_restarted());
+    match restarts.then(Restarter::start).transpose() {
+        Ok(restarter) => end_on_panic(restarter, heals),
         Err(err) => {
-            error!(level = "fatal", error = %err, "self-heal: cannot prepare for restarts");
+            error!(level = "fatal", error = %err, "cannot prepare for restarts");
             return None;
         }
     }
@@ -310,10 +311,11 @@ enum Event {
 }
 
 /// Makes a panic in any thread write its message and stack trace to the log, and end the process with Go's exit code.
-/// With a `restarter`, the program starts again instead.
-fn end_on_panic(restarter: Option<Restarter>) {
+/// With a `restarter`, the program starts again instead: for a takeover, and after any panic if it `heals`.
+fn end_on_panic(restarter: Option<Restarter>, heals: bool) {
     std::panic::set_hook(Box::new(move |panic| {
-        if !panic.payload().is::<server::RestartToHeal>() {
+        let takes_over = panic.payload().is::<server::RestartToTakeOver>();
+        if !takes_over && !panic.payload().is::<server::RestartToHeal>() {
             let backtrace = std::backtrace::Backtrace::force_capture();
             let thread = thread::current();
             error!(
@@ -324,8 +326,9 @@ fn end_on_panic(restarter: Option<Restarter>) {
             );
         }
         match &restarter {
-            Some(restarter) => restarter.restart(),
-            None => std::process::exit(EXIT_PANIC),
+            Some(restarter) if takes_over => restarter.restart("standby"),
+            Some(restarter) if heals => restarter.restart("self-heal"),
+            _ => std::process::exit(EXIT_PANIC),
         }
     }));
 }

@@ -1,4 +1,4 @@
-//! Restarts the program in its own process after a panic, so that `--self-heal` needs no supervisor.
+//! Restarts the program in its own process after a panic, so that `--self-heal` and a takeover need no supervisor.
 //!
 //! Storage code panics at a damaged page. The start checks all data, and so finds out whether damage was the cause.
 
@@ -35,11 +35,11 @@ impl Restarter {
         Ok(Self { command: Mutex::new(command), started: Instant::now() })
     }
 
-    /// Restarts the program, or ends it.
-    pub(crate) fn restart(&self) -> ! {
+    /// Restarts the program, or ends it. The lines in the log begin with `feature`.
+    pub(crate) fn restart(&self, feature: &str) -> ! {
         let mut command = self.command.lock().unwrap_or_else(PoisonError::into_inner);
-        let error = exec(&mut command, self.started.elapsed());
-        error!(level = "fatal", error, "self-heal: failed to restart");
+        let error = exec(&mut command, self.started.elapsed(), feature);
+        error!(level = "fatal", error, "{feature}: failed to restart");
         std::process::exit(EXIT_PANIC);
     }
 }
@@ -50,12 +50,12 @@ pub(crate) fn has_restarted() -> bool {
 }
 
 /// Replaces the program. Returns only if it does not, with the reason.
-fn exec(command: &mut Command, uptime: Duration) -> String {
+fn exec(command: &mut Command, uptime: Duration, feature: &str) -> String {
     let count = env::var(COUNT_VARIABLE).ok().and_then(|count| count.parse::<u32>().ok());
     let count = count.filter(|_| uptime < SHORT_RUN).unwrap_or(0);
     if count >= COUNT_MAX {
         return format!("{count} restarts in a row have not helped; see the errors above");
     }
-    warn!("self-heal: restarting");
+    warn!("{feature}: restarting");
     command.env(COUNT_VARIABLE, (count + 1).to_string()).exec().to_string()
 }

@@ -20,6 +20,7 @@ pub(crate) mod scale;
 pub(crate) mod self_heal;
 pub(crate) mod settings;
 pub(crate) mod snapshot;
+pub(crate) mod standby;
 pub(crate) mod top;
 pub(crate) mod txn;
 pub(crate) mod ui;

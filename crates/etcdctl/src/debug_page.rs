@@ -31,13 +31,23 @@ impl DebugPage {
         endpoint: &str,
         json_body: Option<&str>,
     ) -> Result<T, String> {
-        let answer = match client.http(endpoint, self.path, json_body).await {
-            Ok(response) => self.read(&response),
+        match client.http(endpoint, self.path, json_body).await {
             Err(error) if json_body.is_some() && error.may_have_taken_effect() => {
-                Err(format!("{}; the change may have taken effect", explain(&error, endpoint)))
+                let why = explain(&error, endpoint);
+                Err(one_line(&format!("{why}; the change may have taken effect")))
             }
-            Err(error) => Err(explain(&error, endpoint)),
-        };
+            result => self.interpret(result, endpoint),
+        }
+    }
+
+    /// Reads the result of a request for the page. The errors are those of [`Self::ask`].
+    pub(crate) fn interpret<T: DeserializeOwned>(
+        &self,
+        result: Result<HttpResponse, Error>,
+        endpoint: &str,
+    ) -> Result<T, String> {
+        let answer =
+            result.map_err(|error| explain(&error, endpoint)).and_then(|it| self.read(&it));
         answer.map_err(|why| one_line(&why))
     }
 

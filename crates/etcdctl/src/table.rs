@@ -4,8 +4,8 @@ use cobra::{Command, Flag, Kind, Program};
 
 use crate::command::{
     alarm, auth, check, cluster, completion, concurrency, doctor, downgrade, endpoint, kv, lease,
-    migrate, mirror, permission, scale, self_heal, settings, snapshot, top, txn, ui, usage, user,
-    watch,
+    migrate, mirror, permission, scale, self_heal, settings, snapshot, standby, top, txn, ui,
+    usage, user, watch,
 };
 use crate::session::Action;
 
@@ -139,6 +139,7 @@ const COMMANDS: &[Command<Action>] = &[
     doctor::COMMAND,
     usage::COMMAND,
     migrate::COMMAND,
+    standby::COMMAND,
     command("options", "Show the global command-line flags", completion::options).group(UTILITY),
 ];
 

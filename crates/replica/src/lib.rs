@@ -15,6 +15,7 @@ mod applying;
 mod backlog;
 pub mod boot;
 mod forwarded;
+pub mod founding;
 pub mod heal;
 pub mod lazy;
 mod leases;
@@ -26,6 +27,7 @@ mod pace;
 mod reads;
 pub mod relay;
 mod replica;
+pub mod standby;
 mod writes;
 
 pub use log_writer::LogWriter;

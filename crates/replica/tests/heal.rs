@@ -335,6 +335,7 @@ fn join(
         patience: PATIENCE,
     };
     let join = Join {
+        is_standby: false,
         incarnation: String::new(),
         is_wanted: true,
         seed: at,

@@ -4,7 +4,6 @@ mod load;
 mod pending;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use api::Error;
 use api::etcdserverpb::ResponseHeader;
@@ -107,7 +106,7 @@ impl CoreState {
             }
         }
         let kind = head.rpc.method().kind;
-        if kind == Kind::Bidi && self.link.state.is_learner.load(Ordering::Relaxed) {
+        if kind == Kind::Bidi && self.link.state.is_plain_learner() {
             return Err(Error::NotSupportedForLearner);
         }
         self.observer.count_version(kind, api_version)?;

@@ -79,6 +79,7 @@ pub use member::peer_releases::PeerReleases;
 pub use member::port::Port;
 pub use member::range_memory::RangeMemory;
 pub use member::shared_task::{SharedTask, Visit};
+pub use member::standby::{Standby, StandbyCall};
 pub use member::state::{Redundancy, State};
 pub use metrics::Metrics;
 pub use observe::activity::{AccessLog, Activity, Lines, Requester};

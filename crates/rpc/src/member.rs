@@ -11,4 +11,5 @@ pub(crate) mod pool;
 pub(crate) mod port;
 pub(crate) mod range_memory;
 pub(crate) mod shared_task;
+pub(crate) mod standby;
 pub(crate) mod state;

@@ -25,6 +25,7 @@ mod quota;
 pub(crate) mod range_stream;
 pub(crate) mod reflection;
 mod spawn;
+mod standby;
 pub(crate) mod txn;
 pub(crate) mod watch;
 
@@ -138,9 +139,9 @@ fn unimplemented(rpc: Rpc) -> Status {
     Status::new(Code::Unimplemented, format!("method {} not implemented", rpc.method().name))
 }
 
-/// Refuses a request if this member is a learner. Learners serve only a few kinds of requests.
+/// Refuses a request if this member is a learner, and not a standby. Learners serve only a few kinds of requests.
 pub(crate) fn refuse_learner(core: &CoreState) -> Result<()> {
-    if core.link.state.is_learner.load(std::sync::atomic::Ordering::Relaxed) {
+    if core.link.state.is_plain_learner() {
         return Err(Error::NotSupportedForLearner.into());
     }
     Ok(())

@@ -22,7 +22,7 @@ use settings::ExtraSettings;
 use tracing::{error, warn};
 use transport::Tls;
 
-use crate::shared::fatal::fatal;
+use crate::shared::fatal::{end_with, fatal};
 use crate::shared::heal_record::HealRecord;
 use crate::start::systemd_report::StartReport;
 use crate::{Config, LaunchError};
@@ -77,7 +77,7 @@ pub(crate) fn plain_start(config: &Config) -> Start {
     if config.force_new_cluster { Start::Forced } else { Start::Ordinary }
 }
 
-fn files(config: &Config) -> Files<OsDisk> {
+pub(crate) fn files(config: &Config) -> Files<OsDisk> {
     Files { disk: OsDisk, member_dir: config.data_dir().join("member"), wal_dir: config.wal_dir() }
 }
 
@@ -144,17 +144,9 @@ impl DamageExit {
 
 /// Ends the process with [`RestartToHeal`]. `recorded` is the result of writing the journal.
 fn restart(reason: &str, recorded: io::Result<()>) -> ! {
-    /// Ends the process if the panic unwinds, since the other threads must not go on serving.
-    struct ExitOnDrop;
-    impl Drop for ExitOnDrop {
-        fn drop(&mut self) {
-            std::process::exit(1);
-        }
-    }
     error!(reason, "self-heal: this member stops serving to be repaired or replaced");
     if let Err(err) = recorded {
         fatal("self-heal: failed to record the damage; repair or replace the disk", &err);
     }
-    let _exit = ExitOnDrop;
-    std::panic::panic_any(RestartToHeal)
+    end_with(RestartToHeal)
 }

@@ -19,6 +19,7 @@
 //! |---|---|
 //! | `member` | starts and stops everything |
 //! | `threads` | the threads, and the order in which they stop |
+//! | `standby` | `--standby`: the lag, and takeovers |
 //! | `heal` | `--self-heal`: the admission before a start, and the audits afterwards |
 //! | `start` | discovery, joining, opening the data directory, restoring the state |
 //! | `monitors` | comparisons with the other members: hashes, versions, turns to defragment |
@@ -47,6 +48,7 @@ mod peers;
 mod ports;
 mod process;
 mod shared;
+mod standby;
 mod start;
 mod storage;
 mod threads;
@@ -77,6 +79,7 @@ pub use rpc::DebugPages;
 pub use shared::notices::MemberNotice;
 #[deprecated(note = "renamed to `MemberNotice`")]
 pub use shared::notices::MemberNotice as Notice;
+pub use standby::RestartToTakeOver;
 /// The crate with the types of [`Config::client_tls`] and [`Config::peer_security`].
 pub use tls;
 pub use transport::{TlsFiles, TlsVersion};

@@ -5,6 +5,7 @@ mod wiring;
 use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender};
 
+use cluster::standby::takeover::Plan;
 use platform::{OsClock, Resources};
 use replica::heal::Start;
 use rpc::{SettingsRequest, State};
@@ -26,7 +27,8 @@ use crate::threads::access_log::AccessLogWriter;
 use crate::threads::certificate_check::CertificateCheck;
 use crate::threads::{self, Reporters, Threads};
 use crate::{
-    AccessLogFile, Config, ETCD_VERSION, LaunchError, LaunchOptions, MemberNotice, StartError, heal,
+    AccessLogFile, Config, ETCD_VERSION, LaunchError, LaunchOptions, MemberNotice, StartError,
+    heal, standby,
 };
 
 /// A running member of a cluster.
@@ -55,6 +57,8 @@ struct Launch<'a> {
     settings: Option<SyncSender<SettingsRequest>>,
     /// Whether the data directory has been used before.
     is_initialized: bool,
+    /// The last takeover that the data directory has gone through.
+    takeover: Option<Plan>,
 }
 
 impl Member {
@@ -148,6 +152,7 @@ impl Member {
         }
         config.check_join(&options.extra)?;
         options::apply_settings(&config, &options.extra)?;
+        Config::check_standby(&options.extra)?;
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);
         let pipes = StartPipes::find(&config);
@@ -156,6 +161,7 @@ impl Member {
             true => StartReport::begin(&config)?,
             false => StartReport::default(),
         };
+        let takeover = standby::complete_takeover(&config, &report)?;
         let notices = Notices::new({
             let report = report.clone();
             move |notice| {
@@ -174,6 +180,7 @@ impl Member {
             report,
             settings,
             is_initialized,
+            takeover,
         };
         let assemble = |start: &Start, record| Self::assemble(&launch, start, record);
         let config = &launch.config;
@@ -210,10 +217,12 @@ impl Member {
         announce::configuration(config, resources, launch.is_initialized);
         announce::host(config, resources);
 
-        let (disks, loaded) = Disks::open(launch, clock, start)?;
+        let (disks, mut loaded) = Disks::open(launch, clock, start)?;
+        let standby = launch.prepare_standby(&mut loaded);
         let (tracer, exporter) =
             config.tracing.as_ref().map(threads::trace_export::start).transpose()?.unzip();
-        let mut state = State::new(loaded.cluster.id(), loaded.member_id, ETCD_VERSION);
+        let mut state = State::new(loaded.cluster.id(), loaded.member_id, ETCD_VERSION)
+            .with_standby(standby.as_ref().map(|tasks| Arc::clone(&tasks.role.standby)));
         state.login = login;
         state.debug_pages = options.pages.clone();
         state.range_memory = options::range_memory(resources);
@@ -229,7 +238,7 @@ impl Member {
         let restored = restore(&shared, &security.peers, loaded, start, hold)?;
 
         let (ready, became_ready) = mpsc::channel();
-        let parts = Parts { restored, disks, events, inputs, tracer, reporters };
+        let parts = Parts { restored, disks, events, inputs, tracer, reporters, standby };
         let threads = launch.start_threads(&shared, parts, start, &ready)?;
         let client_addresses = ports.client_addresses();
         let acceptors = ports.start(&shared, security, &threads.transport, ready, became_ready)?;

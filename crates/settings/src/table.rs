@@ -255,6 +255,14 @@ declare! {
         SELF_HEAL_DRY_RUN: Bool = flag("self-heal-dry-run", "false").not_in_etcd()
             => extra(self_heal_dry_run, with_self_heal_dry_run);
 
+        /// While this member is a learner, it serves clients and is never promoted automatically. Enables `etcdctl standby`.
+        /// A takeover restarts the process; a program that embeds the member exits, and must be started again.
+        STANDBY: Bool = flag("standby", "false").not_in_etcd() => extra(standby, with_standby);
+
+        /// With --standby: refuse serializable reads while this learner may be further behind than this.
+        STANDBY_MAX_STALENESS: Duration = flag("standby-max-staleness", "5s").not_in_etcd()
+            => extra(standby_max_staleness, with_standby_max_staleness);
+
         /// With --self-heal: add this member to the running cluster of --initial-cluster if it has no data and is not a member.
         JOIN: Bool = flag("join", "false").not_in_etcd() => extra(join, with_join);
 

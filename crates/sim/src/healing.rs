@@ -421,7 +421,8 @@ impl World {
     fn promote_caught_up(&mut self, site: usize) {
         let Site { process: Some(process), healer, .. } = &mut self.sites[site] else { return };
         if let Some(Task::Running { promoter, .. }) = &mut healer.task
-            && let Some(learner) = promoter.tick(&process.replica, process.applier.cluster())
+            && let Some(learner) =
+                promoter.tick(&process.replica, process.applier.cluster(), |_| true)
         {
             self.count_fault("learner promoted automatically");
             self.send_event(site, Event::ProposeConfChange(ConfProposal::promotion(learner, 0)));

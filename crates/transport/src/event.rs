@@ -90,12 +90,19 @@ pub trait Owner: Send + Sync + 'static {
     fn awaits_redundancy(&self) -> bool {
         false
     }
+
+    /// What a member with `--standby` says about itself in the header [`STANDBY_HEADER`] of `/version`.
+    fn standby(&self) -> Option<String> {
+        None
+    }
 }
 
 /// The header of `/version` that has [`Owner::max_learners`]. It also tells a member of quorate from one of etcd.
 pub const MAX_LEARNERS_HEADER: &str = "x-quorate-max-learners";
 /// The header that `/version` has while [`Owner::awaits_redundancy`] holds.
 pub const AWAITS_REDUNDANCY_HEADER: &str = "x-quorate-awaits-redundancy";
+/// The header of `/version` that has [`Owner::standby`].
+pub const STANDBY_HEADER: &str = "x-quorate-standby";
 
 /// The other side of a connection to the peer port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -16,6 +16,7 @@ use tracing::warn;
 
 use crate::event::{
     AWAITS_REDUNDANCY_HEADER, Caller, HashKv, LeaseRefusal, MAX_LEARNERS_HEADER, Request,
+    STANDBY_HEADER,
 };
 use crate::headers::{self, CLUSTER_ID_MISMATCH};
 use crate::hex;
@@ -63,9 +64,12 @@ pub(crate) async fn version(shared: &Shared, method: &Method) -> Page {
         versions.cluster.as_deref().unwrap_or("not_decided"),
         versions.storage.as_deref().unwrap_or("unknown"),
     ));
-    // DIFF(etcd): etcd has neither of these headers.
+    // DIFF(etcd): etcd has none of these headers.
     if let Some(max) = shared.owner.max_learners() {
         page.headers_mut().insert(MAX_LEARNERS_HEADER, max.into());
+    }
+    if let Some(value) = shared.owner.standby().and_then(|text| text.try_into().ok()) {
+        page.headers_mut().insert(STANDBY_HEADER, value);
     }
     if shared.owner.awaits_redundancy() {
         page.headers_mut().insert(AWAITS_REDUNDANCY_HEADER, HeaderValue::from_static("true"));

@@ -11,20 +11,9 @@ type guard func(v *visit, q request, got reach) bool
 
 // guards has the guards that the table may name. conformance/routes.txt describes them.
 var guards = map[string]guard{
-	"all-keys": func(v *visit, _ request, _ reach) bool {
-		// alice may not read the key "a". Only root may list the users.
-		const key = `{"key":"YQ=="}`
-		other := v.visit(v.at, v.caller, true)
-		defer other.close()
-		byGRPC := func(path, body string) bool {
-			return other.etcdGrants(grpcRequest(path, v.methods[path], body), succeeded)
-		}
-		byGateway := func(path, body string) bool {
-			return v.etcdGrants(plainRequest(http.MethodPost, path, body), succeeded)
-		}
-		return !v.caller.isBrowser && v.etcdGrants(plainRequest(http.MethodGet, "/version", ""), succeeded) &&
-			(byGRPC("/etcdserverpb.KV/Range", key) && byGRPC("/etcdserverpb.Auth/UserList", "{}") ||
-				byGateway("/v3/kv/range", key) && byGateway("/v3/auth/user/list", "{}"))
+	"all-keys": hasAllKeys,
+	"standby-flag": func(v *visit, q request, got reach) bool {
+		return slices.Contains(v.layout.ourFlags, standbyFlag) && hasAllKeys(v, q, got)
 	},
 	"snapshot-sender": func(v *visit, _ request, _ reach) bool {
 		return v.etcdGrants(plainRequest(http.MethodPost, "/raft/snapshot", "{}"), failed)
@@ -68,4 +57,20 @@ func peerPageOf(flags ...string) guard {
 
 func plainRequest(method, path, body string) request {
 	return request{method: method, path: path, target: path, body: []byte(body)}
+}
+
+func hasAllKeys(v *visit, _ request, _ reach) bool {
+	// alice may not read the key "a". Only root may list the users.
+	const key = `{"key":"YQ=="}`
+	other := v.visit(v.at, v.caller, true)
+	defer other.close()
+	byGRPC := func(path, body string) bool {
+		return other.etcdGrants(grpcRequest(path, v.methods[path], body), succeeded)
+	}
+	byGateway := func(path, body string) bool {
+		return v.etcdGrants(plainRequest(http.MethodPost, path, body), succeeded)
+	}
+	return !v.caller.isBrowser && v.etcdGrants(plainRequest(http.MethodGet, "/version", ""), succeeded) &&
+		(byGRPC("/etcdserverpb.KV/Range", key) && byGRPC("/etcdserverpb.Auth/UserList", "{}") ||
+			byGateway("/v3/kv/range", key) && byGateway("/v3/auth/user/list", "{}"))
 }

@@ -40,15 +40,16 @@ const (
 	autoDefragFlag = "--auto-defrag-ratio=0.5"
 	dryRunFlag     = "--self-heal-dry-run"
 	selfHealFlag   = "--self-heal"
+	standbyFlag    = "--standby"
 )
 
 var layouts = []layout{
 	{name: "plain", client: []string{"http"}, metrics: "http", peer: "http", proxy: "http", flags: []string{"--enable-pprof"}},
 	{name: "TLS", client: []string{"https"}, metrics: "https", peer: "https", proxy: "https", ourFlags: []string{selfHealFlag}},
 	{name: "mutual TLS", client: []string{"https"}, metrics: "https", peer: "https", isMutual: true,
-		ourFlags: []string{autoDefragFlag, dryRunFlag}},
+		ourFlags: []string{autoDefragFlag, dryRunFlag, standbyFlag}},
 	{name: "no gateway", client: []string{"https", "http"}, isMutual: true, flags: []string{"--enable-grpc-gateway=false"}},
-	{name: "split", client: []string{"https"}, http: []string{"https", "http"}, isMutual: true, ourFlags: []string{reflectionFlag}},
+	{name: "split", client: []string{"https"}, http: []string{"https", "http"}, isMutual: true, ourFlags: []string{reflectionFlag, standbyFlag}},
 	{name: "split without gateway", client: []string{"https", "http"}, http: []string{"https", "http"}, isMutual: true,
 		flags: []string{"--enable-grpc-gateway=false", "--log-level=debug"}},
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use client::cluster::Member as Entry;
 
-use super::{Cluster, Seen, Sheet};
+use super::{Cluster, Seen, Sheet, standby};
 use crate::Severity::{Critical, Info, Warning};
 use crate::facts::Look;
 
@@ -31,15 +31,20 @@ pub(super) fn members(cluster: &Cluster<'_>, sheet: &mut Sheet) {
                     cluster.command(&format!("member remove {id:x}")),
                 ],
             );
-        } else if member.entry.is_learner {
+        } else if member.entry.is_learner && standby::is_standby(member) != Some(true) {
+            let promotion = cluster.command(&format!("member promote {id:x}"));
+            let remedy = match standby::is_standby(member) {
+                Some(_) => ["# Only if it is meant to vote:".to_owned(), promotion],
+                None => [
+                    "# Only if it is meant to vote, and is not a standby:".to_owned(),
+                    format!("# {promotion}"),
+                ],
+            };
             sheet.find(
                 Info,
                 format!("{} is a learner, and has no vote", member.name()),
                 evidence,
-                [
-                    "# Only if it is meant to vote:".to_owned(),
-                    cluster.command(&format!("member promote {id:x}")),
-                ],
+                remedy,
             );
         }
     }

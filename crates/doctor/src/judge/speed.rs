@@ -1,6 +1,6 @@
 //! Slow disks and links, and what follows from them.
 
-use super::{Cluster, Seen, Sheet};
+use super::{Cluster, Seen, Sheet, standby};
 use crate::Severity::{self, Critical, Warning};
 use crate::metrics::Tail;
 use crate::text::{HOUR, span};
@@ -96,9 +96,11 @@ pub(super) fn network(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         return sheet.skip("the only member has no peers");
     }
     let mut evidence = Vec::new();
-    for seen in &cluster.seen {
+    // Standbys are meant to be far away, and no write waits for them.
+    let near = || cluster.seen.iter().filter(|it| standby::is_standby(it.member) != Some(true));
+    for seen in near() {
         let Some(metrics) = seen.metrics(sheet) else { continue };
-        for peer in cluster.seen.iter().filter(|it| it.member.entry.id != seen.member.entry.id) {
+        for peer in near().filter(|it| it.member.entry.id != seen.member.entry.id) {
             let id = format!("{:x}", peer.member.entry.id);
             match metrics.tail(ROUND_TRIPS, SLOW_ROUND_TRIP, |it| it.label("To") == Some(&id)) {
                 Some(Tail { above, all }) if above >= 2 && above > all / 10 => {
@@ -153,6 +155,10 @@ pub(super) fn elections(cluster: &Cluster<'_>, sheet: &mut Sheet) {
 pub(super) fn lag(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     let committed = cluster.seen.iter().map(|seen| seen.first.status.raft_index).max().unwrap_or(0);
     for seen in &cluster.seen {
+        if standby::is_standby(seen.member) == Some(true) {
+            standby::lag(cluster, *seen, sheet);
+            continue;
+        }
         let applied = seen.last.status.raft_applied_index;
         let missing = committed.saturating_sub(applied);
         if missing >= LAG_ENTRIES_MIN {

@@ -165,6 +165,29 @@ fn no_check_passes_without_the_facts_that_it_needs() {
 }
 
 #[test]
+fn a_standby_shows_its_lag_and_is_not_to_be_promoted() {
+    for (seconds, revisions, own, severity, text) in [
+        ("0.4", "0", 50, Info, "0 revisions and up to 1"),
+        ("86400", "+Inf", 8, Warning, "42 revisions and up to"),
+        ("+Inf", "+Inf", 50, Warning, "an unknown number of revisions and an unknown time"),
+    ] {
+        let mut facts = changed(|it| {
+            it.last.status.header.as_mut().expect("a header").revision = own;
+            it.last.metrics = page(&format!(
+                "etcd_server_standby_lag_seconds {seconds}\netcd_server_standby_lag_revisions {revisions}\n\
+                 etcd_server_standby_max_staleness_seconds 5"
+            ));
+        });
+        member(&mut facts, 3).entry.is_learner = true;
+        let findings = report(&facts).findings;
+        let lag = findings.iter().find(|it| it.check == "lag").expect("a finding");
+        assert_eq!(lag.severity, severity);
+        assert!(lag.summary.contains(text), "{}", lag.summary);
+        assert!(findings.iter().all(|it| !it.remedy.contains("member promote")));
+    }
+}
+
+#[test]
 fn an_unsafe_release_is_critical_unless_it_is_allowed() {
     let allowing = Options { allow_unsafe_release: true, ..Options::default() };
     for (release, is_safe) in [("3.7.1", true), ("3.7.0", false), ("", false), ("new", false)] {

@@ -39,6 +39,7 @@ mod signals;
 mod slow;
 mod space;
 mod stall;
+mod standby;
 mod tls_ports;
 mod tls_rotation;
 mod traces;

@@ -13,11 +13,7 @@ use backend::Reader;
 use cluster::{Cluster, InitialCluster, Member, Names, Version};
 use cobra::Input;
 use platform::OsDisk;
-use raft::{
-    ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata,
-};
-use wal::snap::Snapshotter;
-use wal::{SnapshotRecord, Wal};
+use replica::founding;
 
 use crate::database::{self, Database, LockTimeout};
 use crate::failure::{Failure, Result};
@@ -25,8 +21,6 @@ use crate::snapshot_file::Backup;
 use crate::{log, progress};
 use destination::Destination;
 
-/// The term of all entries in the new log.
-const TERM: u64 = 1;
 /// The time limit for looking up all peer URLs, as in etcd.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -78,12 +72,13 @@ impl Restore {
         if bump > 0 {
             bump_revision(&mut database, bump)?;
         }
-        cluster.replace_members(&mut database.backend)?;
-        database.backend.set_consistent_index(last_index(&cluster), TERM);
+        founding::prepare_database(&cluster, &mut database.backend)?;
         database.commit()?;
         // The log comes last: a member refuses a database without one, so it never serves a restore that was killed.
         destination.begin_log()?;
-        write_log(&cluster, &destination)?;
+        let snap_dir = database::snap_dir(&destination.data_dir);
+        let options = wal::Options::default();
+        founding::write_log(&OsDisk, &cluster, &snap_dir, &destination.wal_dir, options)?;
         destination.keep()?;
         cluster.members().for_each(|member| log_member(&cluster, member));
         Ok(written)
@@ -144,41 +139,6 @@ fn bump_revision(database: &mut Database, amount: u64) -> Result {
     log::info("marking revision compacted", &[("revision", bumped.into())]);
     mvcc::bump_revision(&mut database.backend, bumped);
     Ok(())
-}
-
-/// The index of the last entry in the new log.
-fn last_index(cluster: &Cluster) -> u64 {
-    cluster.members().len() as u64
-}
-
-fn write_log(cluster: &Cluster, destination: &Destination) -> Result {
-    let index = last_index(cluster);
-    let term = TERM;
-    let conf_state = ConfState { auto_leave: None, ..cluster.conf_state() };
-    let metadata = SnapshotMetadata { conf_state: conf_state.clone(), index, term };
-    let snapshotter = Snapshotter::new(OsDisk, &database::snap_dir(&destination.data_dir));
-    snapshotter.save(&Snapshot { data: cluster.v2_snapshot(), metadata })?;
-
-    let ids = wal::Metadata { node_id: cluster.local_id(), cluster_id: cluster.id() };
-    let mut log = Wal::create(OsDisk, &destination.wal_dir, &ids, wal::Options::default())?;
-    let entries: Vec<Entry> =
-        cluster.members().zip(1..).map(|(member, index)| entry_that_adds(member, index)).collect();
-    let vote = *conf_state.voters.first().expect("the restored member is a voter");
-    log.save(&HardState { term, vote, commit: index }, &entries, true)?;
-    log.save_snapshot(&SnapshotRecord { index, term, conf_state: Some(conf_state) })?;
-    Ok(log.close()?)
-}
-
-fn entry_that_adds(member: &Member, index: u64) -> Entry {
-    let context = member.to_json().into();
-    let change =
-        ConfChange { change_type: ConfChangeType::AddNode, node_id: member.id, context, id: 0 };
-    Entry {
-        term: TERM,
-        index,
-        entry_type: EntryType::ConfChange,
-        data: change.encode_to_vec().into(),
-    }
 }
 
 fn log_member(cluster: &Cluster, member: &Member) {

@@ -11,6 +11,7 @@ use super::journal::{Journal, Stage};
 
 /// The name of a folder with damaged files.
 const ASIDE: &str = "damaged";
+const JOURNAL: &str = "self-heal";
 /// How much of a journal is read. A longer one is damaged.
 const JOURNAL_BYTES_MAX: u64 = 1 << 20;
 const DIR_MODE: u32 = 0o700;
@@ -60,7 +61,7 @@ pub struct Files<D> {
 impl<D: Disk> Files<D> {
     /// The path of the journal.
     pub fn journal_path(&self) -> PathBuf {
-        self.member_dir.join("self-heal")
+        self.member_dir.join(JOURNAL)
     }
 
     /// Records a loss, so that the next start tries to repair or replace the member.
@@ -91,27 +92,36 @@ impl<D: Disk> Files<D> {
 
     /// Reads the journal. One that cannot be decoded shows only that the member has run.
     pub(super) fn load(&self) -> io::Result<Journal> {
-        let path = self.journal_path();
-        if !self.disk.exists(&path)? {
-            return Ok(Journal::default());
+        let Some(bytes) = self.read(&self.journal_path())? else { return Ok(Journal::default()) };
+        Ok(Journal::decode(&bytes).unwrap_or(Journal { stage: Stage::Sound, ..Journal::default() }))
+    }
+
+    /// Reads a small file in the folder `member`, if it exists.
+    pub(crate) fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
+        if !self.disk.exists(path)? {
+            return Ok(None);
         }
         // The process that wrote it may have ended before it synced the name.
         self.disk.sync_dir(&self.member_dir)?;
-        let file = self.disk.open(&path, Open::Read)?;
+        let file = self.disk.open(path, Open::Read)?;
         let mut bytes = vec![0; file.len()?.min(JOURNAL_BYTES_MAX) as usize];
         file.read_exact_at(&mut bytes, 0)?;
-        Ok(Journal::decode(&bytes).unwrap_or(Journal { stage: Stage::Sound, ..Journal::default() }))
+        Ok(Some(bytes))
     }
 
     /// Replaces the journal atomically and durably.
     pub(super) fn save(&self, journal: &Journal) -> io::Result<()> {
         self.make_dir(&self.member_dir)?;
-        let path = self.journal_path();
+        self.replace(&self.journal_path(), journal.encode().as_bytes())
+    }
+
+    /// Replaces a file in the folder `member` atomically and durably.
+    pub(crate) fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let temporary = path.with_extension("tmp");
         let file = self.disk.open(&temporary, Open::Truncate(FILE_MODE))?;
-        file.write_all_at(journal.encode().as_bytes(), 0)?;
+        file.write_all_at(bytes, 0)?;
         file.sync_all()?;
-        self.disk.rename(&temporary, &path)?;
+        self.disk.rename(&temporary, path)?;
         self.disk.sync_dir(&self.member_dir)
     }
 
@@ -129,7 +139,7 @@ impl<D: Disk> Files<D> {
         self.snap_dir().join("db")
     }
 
-    pub(super) fn snap_dir(&self) -> PathBuf {
+    pub(crate) fn snap_dir(&self) -> PathBuf {
         self.member_dir.join("snap")
     }
 
@@ -163,7 +173,7 @@ impl<D: Disk> Files<D> {
             return Ok(());
         }
         self.discard_aside()?;
-        let aside = self.snap_folder().aside;
+        let aside = self.snap_folder(ASIDE).aside;
         self.make_dir(&aside)?;
         self.disk.rename(&self.database_path(), &aside.join("db"))?;
         self.disk.sync_dir(&aside)
@@ -171,12 +181,32 @@ impl<D: Disk> Files<D> {
 
     /// Deletes what an earlier replacement has kept aside, so that there is never more than one copy.
     pub(super) fn discard_aside(&self) -> io::Result<()> {
-        self.folders().iter().try_for_each(|folder| self.disk.remove_dir_all(&folder.aside))
+        self.folders(ASIDE).iter().try_for_each(|folder| self.disk.remove_dir_all(&folder.aside))
     }
 
     /// Moves the log, the database and the snapshots aside. The folders stay, because they may be mount points.
     pub(super) fn set_aside(&self) -> io::Result<()> {
-        for DataFolder { path: folder, aside } in self.folders() {
+        self.move_data(ASIDE)
+    }
+
+    /// Like [`Files::set_aside`], into a folder with this name, and with the journal.
+    pub(crate) fn set_all_aside(&self, name: &str) -> io::Result<()> {
+        self.move_data(name)?;
+        let aside = self.member_dir.join(name);
+        if self.disk.exists(&self.journal_path())? {
+            self.disk.rename(&self.journal_path(), &aside.join(JOURNAL))?;
+        }
+        // An earlier attempt may have ended between its last rename and the syncs.
+        for folder in self.folders(name) {
+            self.disk.sync_dir(&folder.aside)?;
+            self.disk.sync_dir(&folder.path)?;
+        }
+        self.disk.sync_dir(&aside)?;
+        self.disk.sync_dir(&self.member_dir)
+    }
+
+    fn move_data(&self, aside_name: &str) -> io::Result<()> {
+        for DataFolder { path: folder, aside } in self.folders(aside_name) {
             let names = self.data_in(&folder)?;
             if names.is_empty() {
                 continue;
@@ -191,9 +221,9 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
-    /// Deletes the log, the database and the snapshots of a successor that was never verified.
-    pub(super) fn discard_data(&self) -> io::Result<()> {
-        for DataFolder { path: folder, .. } in self.folders() {
+    /// Deletes the log, the database and the snapshots of a successor that was never verified, or of an interrupted takeover.
+    pub(crate) fn discard_data(&self) -> io::Result<()> {
+        for DataFolder { path: folder, .. } in self.folders(ASIDE) {
             for name in self.data_in(&folder)? {
                 self.disk.remove(&folder.join(&name))?;
             }
@@ -213,22 +243,22 @@ impl<D: Disk> Files<D> {
         Ok(names)
     }
 
-    fn folders(&self) -> [DataFolder; 2] {
-        [self.log_folder(), self.snap_folder()]
+    fn folders(&self, aside_name: &str) -> [DataFolder; 2] {
+        [self.log_folder(aside_name), self.snap_folder(aside_name)]
     }
 
-    fn log_folder(&self) -> DataFolder {
+    fn log_folder(&self, aside_name: &str) -> DataFolder {
         let is_inside = self.wal_dir.starts_with(&self.member_dir);
         let aside = if is_inside {
-            self.member_dir.join(ASIDE).join("wal")
+            self.member_dir.join(aside_name).join("wal")
         } else {
-            self.wal_dir.join(ASIDE)
+            self.wal_dir.join(aside_name)
         };
         DataFolder { path: self.wal_dir.clone(), aside }
     }
 
-    fn snap_folder(&self) -> DataFolder {
-        DataFolder { path: self.snap_dir(), aside: self.member_dir.join(ASIDE).join("snap") }
+    fn snap_folder(&self, aside_name: &str) -> DataFolder {
+        DataFolder { path: self.snap_dir(), aside: self.member_dir.join(aside_name).join("snap") }
     }
 
     /// Creates a folder and its missing parents, durably.

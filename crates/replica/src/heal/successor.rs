@@ -35,9 +35,9 @@ pub(super) fn id_after(old: &Member) -> u64 {
     role.id(member_id(&old.peer_urls, &old.id_text()) & SERIAL)
 }
 
-/// The id of a member that joins by itself. It has no predecessor, but verifies its data and takes a vote as a successor does.
-pub(super) fn id_to_join(peer_urls: &[String], seed: u64) -> u64 {
-    Role::Voter.id(member_id(peer_urls, &seed.to_string()) & SERIAL)
+/// The id of a member that joins by itself. It has no predecessor, but verifies its data and takes its role as a successor does.
+pub(super) fn id_to_join(peer_urls: &[String], seed: u64, role: Role) -> u64 {
+    role.id(member_id(peer_urls, &seed.to_string()) & SERIAL)
 }
 
 /// Whether `theirs`, the members as another one lists them, has a successor in the place of the local member of `own`. A

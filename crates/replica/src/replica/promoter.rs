@@ -16,8 +16,14 @@ pub struct Promoter {
 }
 
 impl Promoter {
-    /// Called at each tick. Returns a learner to promote, at most once in a round and only on the leader.
-    pub fn tick(&mut self, replica: &Replica, cluster: &Cluster) -> Option<u64> {
+    /// Called at each tick. Returns a learner to promote, at most once in a round and only on the leader. `may_vote` says
+    /// whether a member is known not to be a standby.
+    pub fn tick(
+        &mut self,
+        replica: &Replica,
+        cluster: &Cluster,
+        may_vote: impl Fn(u64) -> bool,
+    ) -> Option<u64> {
         if replica.leadership.leader != Some(replica.options.id) {
             *self = Self::default();
             return None;
@@ -31,7 +37,7 @@ impl Promoter {
         let mut chosen = None;
         replica.node.with_progress(|id, progress| {
             let has_caught_up = progress.recent_active && progress.match_index >= target;
-            if has_caught_up && cluster.member(id).is_some_and(is_candidate) {
+            if has_caught_up && cluster.member(id).is_some_and(is_candidate) && may_vote(id) {
                 chosen = chosen.or(Some(id));
             }
         });

@@ -12,6 +12,7 @@ mod route;
 mod scrape;
 mod self_heal;
 mod settings;
+mod standby;
 mod vars;
 mod websocket;
 
@@ -231,6 +232,7 @@ impl Shared {
             ClientPage::Busy => return busy::page(self, request, remote).await,
             ClientPage::Settings => return settings::page(self, request, remote).await,
             ClientPage::SelfHeal => return self_heal::page(self, request, remote).await,
+            ClientPage::Standby => return standby::page(self, request, remote).await,
             ClientPage::Metrics => return scrape::page(self, request.headers()).await,
             _ if request.method() != Method::GET => return method_not_allowed(),
             ClientPage::Version => return self.version(),

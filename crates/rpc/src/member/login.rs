@@ -168,6 +168,11 @@ impl Login {
         }
     }
 
+    /// Whether clients may log in with a password.
+    pub(crate) fn takes_passwords(&self) -> bool {
+        !matches!(self.provider, Provider::Disabled)
+    }
+
     /// The threads that hash passwords. They start when the first of them is needed.
     pub(crate) fn passwords(&self) -> &Passwords {
         self.passwords.get_or_init(Passwords::start)

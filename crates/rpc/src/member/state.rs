@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::member::ledger::Ledger;
 use crate::member::login::TokenOwner;
 use crate::member::pool::Pool;
-use crate::{DebugPages, Login, PeerReleases, RangeMemory};
+use crate::{DebugPages, Login, PeerReleases, RangeMemory, Standby};
 
 /// Whether the cluster has been able to lose another member since this one started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +58,7 @@ pub struct State {
     /// When the connection to each other member was established. Members without a connection are not listed.
     pub active_since: RwLock<BTreeMap<u64, Instant>>,
     peer_releases: PeerReleases,
+    standby: Option<Arc<Standby>>,
     redundancy: watch::Sender<Redundancy>,
     /// The cluster version, such as `3.7.0`, once it is decided.
     pub cluster_version: RwLock<Option<String>>,
@@ -106,6 +107,7 @@ impl State {
             cluster: RwLock::default(),
             active_since: RwLock::default(),
             peer_releases: PeerReleases::default(),
+            standby: None,
             redundancy: watch::Sender::new(Redundancy::Unasked),
             cluster_version: RwLock::default(),
             storage_version: RwLock::default(),
@@ -122,6 +124,22 @@ impl State {
             credentials_memory: Pool::default(),
             proposals_memory: Pool::default(),
         }
+    }
+
+    /// The same state for a member with `--standby`, if `standby` is set. Only the server calls this.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_standby(self, standby: Option<Arc<Standby>>) -> Self {
+        Self { standby, ..self }
+    }
+
+    pub(crate) fn standby(&self) -> Option<&Standby> {
+        self.standby.as_deref()
+    }
+
+    /// Whether this member is a learner without `--standby`, which serves only a few kinds of requests.
+    pub(crate) fn is_plain_learner(&self) -> bool {
+        self.is_learner.load(Ordering::Relaxed) && self.standby.is_none()
     }
 
     /// The state of self-healing; `None` if it is off.

@@ -7,6 +7,7 @@
 //! ```
 
 pub(crate) mod grant;
+mod password_check;
 mod stored_hash;
 
 use api::etcdserverpb as pb;
@@ -19,6 +20,7 @@ use prost::Message;
 use tracing::{info, warn};
 use zeroize::Zeroizing;
 
+pub(crate) use self::password_check::PasswordCheck;
 use super::{Next, Result, answer, ask, decode, decode_for_voter, refuse_learner};
 use crate::call::CallInfo;
 use crate::core_state::{Attachment, CoreState, PendingProposal, ReadOp};
@@ -159,7 +161,7 @@ pub(crate) fn authenticate(core: &mut CoreState, call: &CallInfo, request: &[u8]
     let login = LoginAttempt { name, password: Zeroizing::new(password), checked: 0 };
     if !core.link.state.has_leader() {
         // A learner that is cut off sends the client to its other endpoints at once.
-        refuse_learner(core)?;
+        super::standby::refuse_any_learner(core)?;
     }
     Ok(ask::read(core, call, ReadOp::Authenticate(Box::new(login))))
 }
@@ -171,20 +173,16 @@ pub(crate) fn check_password(
     mut login: Box<LoginAttempt>,
 ) -> Result<Next> {
     let known = match core.users.password_hash(&login.name) {
-        Ok(hash) => stored_hash::parse(&hash),
+        Ok(hash) => Some(hash),
         Err(Error::AuthFailed) => None,
         Err(Error::AuthNotEnabled) => return Err(Error::AuthNotEnabled.into()),
         Err(error) => return Err(refuse(&login.name, error)),
     };
     login.checked = core.users.revision();
-    let usual = core.users.password_hash(ROOT).ok().and_then(|hash| stored_hash::parse(&hash));
-    let usual = usual.map_or(core.link.state.login.bcrypt_cost, |hash| hash.get_cost());
+    let check =
+        PasswordCheck::new(known, core.users.password_hash(ROOT).ok(), &core.link.state.login);
     work(core, call, move || {
-        let (cost, salt) =
-            known.as_ref().map_or((usual, [0; 16]), |hash| (hash.get_cost(), hash.get_salt_raw()));
-        let given = bcrypt::hash_with_salt(login.password.as_bytes(), cost, salt).ok();
-        // These are hashes, not passwords, so that the time of the comparison reveals nothing.
-        if known.is_some() && known == given {
+        if check.accepts(&login.password) {
             return Ok(CheckedPassword::Correct(login));
         }
         info!("user-name" = login.name, "invalid password");

@@ -24,6 +24,8 @@ const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) fn member_list(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: pb::MemberListRequest = decode_for_voter(core, request)?;
     if request.linearizable {
+        // Clients sync their endpoints with this call and keep only the voters, so they would leave a standby for the first site.
+        super::standby::refuse_any_learner(core)?;
         return Ok(ask::read(core, call, ReadOp::MemberList));
     }
     serve_member_list(core)

@@ -30,6 +30,7 @@ pub(crate) fn range(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Re
     check_range(&range)?;
     core.observer.begin_request(call, || operation::range(&range));
     if range.serializable {
+        super::standby::refuse_stale(core)?;
         return serve(core, call, request, &range);
     }
     Ok(ask::read_request(core, call, request, ReadOp::Range))

@@ -89,6 +89,7 @@ pub(crate) fn begin(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Re
     }
     core.observer.begin_request(call, || operation::range_stream(&range));
     if range.serializable {
+        super::standby::refuse_stale(core)?;
         return serve(core, call, request);
     }
     Ok(ask::read_request(core, call, request, ReadOp::RangeStream))

@@ -50,6 +50,7 @@ pub(crate) fn txn(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Resu
         return ask::propose_with(core, call, OpRef::Txn(request), attachment);
     }
     if apply::is_serializable(&txn) {
+        super::standby::refuse_stale(core)?;
         return serve_read_only(core, call, &txn);
     }
     Ok(ask::read(core, call, ReadOp::Txn(Box::new(txn))))

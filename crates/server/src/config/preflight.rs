@@ -28,6 +28,7 @@ impl Config {
             VersionHold::read(&options.extra).err().map(LaunchError::Unsupported),
             config.check_join(&options.extra).err(),
             options::apply_settings(&config, &options.extra).err(),
+            Self::check_standby(&options.extra).err(),
             Security::load(&config).err(),
             options::login(&config).err(),
             uses_list.then(|| config.check_initial_cluster().err()).flatten().map(Into::into),
@@ -39,6 +40,14 @@ impl Config {
     pub(crate) fn check_join(&self, extra: &ExtraSettings) -> Result<(), LaunchError> {
         if extra.join() && (!self.self_heal || extra.self_heal_dry_run()) {
             let text = "--join needs --self-heal, without --self-heal-dry-run";
+            return Err(LaunchError::Unsupported(text.to_owned()));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_standby(extra: &ExtraSettings) -> Result<(), LaunchError> {
+        if extra.standby_max_staleness().as_millis() < 100 {
+            let text = "--standby-max-staleness must be at least 100ms; choose several round trips to the first site";
             return Err(LaunchError::Unsupported(text.to_owned()));
         }
         Ok(())

@@ -157,6 +157,7 @@ fn join_options(config: &Config, extra: &ExtraSettings) -> Join {
     let is_named = initial.is_ok_and(|initial| initial.verify_join(&config.name).is_ok());
     Join {
         incarnation: extra.join_incarnation(),
+        is_standby: extra.standby(),
         is_wanted: is_named || config.discovery.is_some(),
         seed: OsClock::new().unix_time().as_nanos() as u64,
         token: Some(config.initial_cluster_token.clone()).filter(|token| {

@@ -24,10 +24,11 @@ use crate::storage::metered_disk::{Metered, MeteredDisk};
 use crate::threads::apply::Outputs;
 use crate::threads::commit::CommitInput;
 use crate::threads::disk::DiskInput;
+use crate::threads::peers::Presence;
 use crate::threads::publisher::Publisher;
 use crate::threads::reclaim::Reclaimer;
 use crate::threads::{self, Reporters, Threads};
-use crate::{LaunchError, heal};
+use crate::{LaunchError, heal, standby};
 
 type MemberDisk = MeteredDisk<SystemDisk, OsClock>;
 
@@ -41,6 +42,7 @@ pub(super) struct Parts {
     pub(super) inputs: Receiver<apply::Input>,
     pub(super) tracer: Option<Tracer>,
     pub(super) reporters: Reporters,
+    pub(super) standby: Option<standby::Tasks>,
 }
 
 impl Launch<'_> {
@@ -48,7 +50,7 @@ impl Launch<'_> {
     pub(super) fn start_threads(
         &self,
         shared: &Shared<'_>,
-        Parts { restored, disks, events, inputs, tracer, reporters }: Parts,
+        Parts { restored, disks, events, inputs, tracer, reporters, standby }: Parts,
         start: &Start,
         ready: &Sender<bool>,
     ) -> Result<Threads, LaunchError> {
@@ -57,10 +59,18 @@ impl Launch<'_> {
         let heals = self.config.self_heal;
         let readers = (applier.reader(), applier.leases());
         let (to_monitor, published) = mpsc::channel();
-        let publisher = Publisher::new(shared, if heals { to_monitor } else { ready.clone() });
+        let mut publisher = Publisher::new(shared, if heals { to_monitor } else { ready.clone() });
         publisher.publish_all(&applier);
+        if standby.is_some() {
+            // A takeover must reach a standby that has started without a leader.
+            publisher.report_ready(&applier);
+        }
 
-        let (peers, leader) = self.start_peers(shared, &applier, &peers, &reporters)?;
+        let role = standby.as_ref().map(|tasks| Arc::clone(&tasks.role));
+        let (peers, leader) = self.start_peers(shared, &applier, &peers, &reporters, role)?;
+        if let Some(tasks) = standby {
+            tasks.start(shared, &peers.requests, peers.transport.handle());
+        }
         let start_monitor = |record| {
             heal::monitor::start(shared, &peers.requests, record, start, published, ready.clone())
         };
@@ -109,19 +119,39 @@ impl Launch<'_> {
         })
     }
 
+    /// Makes the tasks of a standby. A member that has followed a takeover and has no data yet learns the others from the plan.
+    pub(super) fn prepare_standby(
+        &self,
+        loaded: &mut Loaded<MemberDisk>,
+    ) -> Option<standby::Tasks> {
+        let cluster_id = loaded.cluster.id();
+        let takeover = self.takeover.clone().filter(|plan| plan.cluster_id == cluster_id);
+        if let Some(plan) = &takeover
+            && loaded.cluster.members().len() == 0
+            && loaded.peers.is_empty()
+        {
+            let others = plan.members.iter().filter(|seat| seat.id != loaded.member_id);
+            loaded.peers = others.map(|seat| (seat.id, seat.peer_urls.clone())).collect();
+        }
+        let extra = &self.options.extra;
+        extra.standby().then(|| standby::Tasks::new(&self.config, extra, cluster_id, takeover))
+    }
+
     fn start_peers(
         &self,
         shared: &Shared<'_>,
         applier: &Applier,
         named: &[(u64, Vec<String>)],
         reporters: &Reporters,
+        standby: Option<Arc<standby::Role>>,
     ) -> Result<(Peers, tokio::sync::mpsc::Sender<AskLeader>), LaunchError> {
         // The syncs of a received database must not count as those of the log.
         let snap_dir = self.config.data_dir().join("member/snap");
         let unmetered = Snapshotter::new(SystemDisk::default(), &snap_dir);
         let tls = &self.security.peers;
         let access_lines = reporters.access_lines();
-        threads::peers::start(shared, tls, applier, unmetered, named, access_lines, self.hold)
+        let presence = Presence { hold: self.hold, standby };
+        threads::peers::start(shared, tls, applier, unmetered, named, access_lines, presence)
     }
 }
 

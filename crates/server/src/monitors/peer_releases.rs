@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::standby::Contact;
 use cluster::{Member, PeerRelease};
 use metrics::Metrics;
 use prometheus::IntGauge;
@@ -21,6 +22,9 @@ use crate::peers::version_page;
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// The time after which a connected member that has not answered is asked again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(4);
+
+/// By id, what the members run and whether they are standbys.
+type Answers = BTreeMap<u64, (PeerRelease, Contact)>;
 
 /// Adds the metric for the number of unsafe peers. Until there is one, the member has only etcd's metrics.
 fn show_gauge(metrics: &Metrics) -> IntGauge {
@@ -52,6 +56,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
         });
         let answers = ask(due.cloned().collect(), &requests).await;
         answered.extend(answers.keys().filter_map(|id| Some((*id, *connections.get(id)?))));
+        note_ordinary(&requests, &answers, &connections);
 
         // A member that does not answer keeps its last known release.
         let before = state.peer_releases().known();
@@ -59,7 +64,10 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
         let mut releases = BTreeMap::new();
         for member in others() {
             let known = before.get(&member.id);
-            let Some(release) = answers.get(&member.id).or(known) else { continue };
+            let Some(release) = answers.get(&member.id).map(|(release, _)| release).or(known)
+            else {
+                continue;
+            };
             if is_reminder || known != Some(release) {
                 warn_if_unsafe(member, *release);
             }
@@ -81,17 +89,28 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
 }
 
 /// Asks members at the same time. Returns the releases of those that answer.
-async fn ask(members: Vec<Member>, requests: &PeerRequests) -> BTreeMap<u64, PeerRelease> {
+async fn ask(members: Vec<Member>, requests: &PeerRequests) -> Answers {
     let mut asking = JoinSet::new();
     for member in members {
         // A release is asked for once after each start of a member, so no connection is kept.
         let connections = Connections::new(Some(&requests.tls));
         asking.spawn(async move {
             let page = version_page::fetch(&member, &connections, false).await.ok()?;
-            Some((member.id, version_page::release(&page)?))
+            Some((member.id, (version_page::release(&page)?, version_page::contact(&page))))
         });
     }
     asking.join_all().await.into_iter().flatten().collect()
+}
+
+fn note_ordinary(
+    requests: &PeerRequests,
+    answers: &Answers,
+    connections: &BTreeMap<u64, std::time::Instant>,
+) {
+    let mut known = requests.ordinary_peers.lock();
+    known.retain(|id, _| connections.contains_key(id) && !answers.contains_key(id));
+    let is_ordinary = |id| matches!(answers.get(id), Some((_, Contact::Ordinary)));
+    known.extend(connections.iter().filter(|(id, _)| is_ordinary(*id)));
 }
 
 fn warn_if_unsafe(member: &Member, release: PeerRelease) {

@@ -3,10 +3,11 @@
 mod leases;
 mod waiting;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::Error;
 use api::etcdserverpb as pb;
@@ -46,6 +47,8 @@ pub(crate) struct PeerRequests {
     reader: Mutex<mvcc::Reader>,
     waiting: Mutex<Waiting>,
     lease_questions: Semaphore,
+    /// The members that have answered without `--standby`, each with the start of the connection that it had then.
+    pub(crate) ordinary_peers: Mutex<BTreeMap<u64, Instant>>,
 }
 
 impl PeerRequests {
@@ -68,6 +71,7 @@ impl PeerRequests {
             apply: shared.apply.clone(),
             reader: Mutex::new(reader),
             lease_questions: Semaphore::new(LEASE_QUESTIONS_MAX),
+            ordinary_peers: Mutex::default(),
             waiting: Mutex::new(Waiting::new(
                 ids,
                 OwnRequestDurations::new(&shared.metrics, timeout),
@@ -174,6 +178,12 @@ impl PeerRequests {
         let history = record.history.lock().for_testimony(&cluster);
         let is_sound = record.is_sound.load(Ordering::SeqCst);
         Some(Testimony { index, history, is_sound, tables: hash, repairs: !record.is_dry_run })
+    }
+
+    /// Whether a member has said since it last connected that it is not a standby.
+    pub(crate) fn is_ordinary(&self, id: u64) -> bool {
+        let since = self.state.active_since.read().get(&id).copied();
+        since.is_some() && self.ordinary_peers.lock().get(&id).copied() == since
     }
 
     /// Makes a learner a voter, if this member leads. Only the leader counts promotions, as in etcd.

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use cluster::standby::Contact;
 use cluster::{Member, PeerRelease, Version};
 use tracing::warn;
-use transport::{Answer, Call, Connections, MAX_LEARNERS_HEADER, PeerUrl};
+use transport::{Answer, Call, Connections, MAX_LEARNERS_HEADER, PeerUrl, STANDBY_HEADER};
 
 /// How long a member may take to return its version.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,6 +41,14 @@ pub(crate) fn release(page: &Answer) -> Option<PeerRelease> {
         Some(max_learners) => PeerRelease::Quorate { max_learners },
         None => version(page, "etcdserver").map_or(PeerRelease::Unnamed, PeerRelease::Other),
     })
+}
+
+/// Whether the sender of the page is a standby. An error comes from a proxy, or from a member that takes no part in its cluster.
+pub(crate) fn contact(page: &Answer) -> Contact {
+    if page.status >= 500 {
+        return Contact::Silent;
+    }
+    Contact::from_header(page.headers.get(STANDBY_HEADER).map(|value| value.as_bytes()))
 }
 
 /// The version in the field `name` of the page.

@@ -263,7 +263,10 @@ impl<C: Clock> Consensus<C> {
     /// Promotes a learner that has caught up, in the same way as on a client's request.
     fn promote_learner(&mut self) {
         let Some(promoter) = &mut self.promoter else { return };
-        let Some(id) = promoter.tick(&self.replica, &self.state.cluster()) else { return };
+        let may_vote = |id| self.peers.requests.is_ordinary(id);
+        let Some(id) = promoter.tick(&self.replica, &self.state.cluster(), may_vote) else {
+            return;
+        };
         let requests = Arc::clone(&self.peers.requests);
         self.peers.transport.handle().spawn(async move {
             let learner = cluster::hex(id);

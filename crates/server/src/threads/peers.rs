@@ -27,6 +27,14 @@ use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
 use crate::shared::queues::LEADER_QUESTIONS_MAX;
+use crate::standby::Role;
+
+/// What this member tells the others about itself.
+pub(crate) struct Presence {
+    pub(crate) hold: VersionHold,
+    /// Set with `--standby`.
+    pub(crate) standby: Option<Arc<Role>>,
+}
 
 /// Starts the thread. Also returns the queue for questions to the leader. `named` has the members that the flags or the
 /// running cluster name, with their URLs.
@@ -37,11 +45,12 @@ pub(crate) fn start<D: Disk>(
     snapshotter: Snapshotter<D>,
     named: &[(u64, Vec<String>)],
     access_log: Option<Arc<AccessLog>>,
-    hold: VersionHold,
+    Presence { hold, standby }: Presence,
 ) -> Result<(Peers, mpsc::Sender<AskLeader>), LaunchError> {
     let requests = Arc::new(PeerRequests::new(shared, applier.reader(), tls.clone(), access_log));
     let version = hold.version_for_peers(applier.cluster().version());
-    let transport = start_transport(shared, tls, snapshotter, Arc::clone(&requests), version)?;
+    let transport =
+        start_transport(shared, tls, snapshotter, Arc::clone(&requests), version, standby)?;
     members::replace(&transport, applier.cluster());
     members::add(&transport, named);
     if applier.cluster().is_removed(shared.state.member_id) {
@@ -73,6 +82,7 @@ fn start_transport<D: Disk>(
     snapshotter: Snapshotter<D>,
     requests: Arc<PeerRequests>,
     version: cluster::Version,
+    standby: Option<Arc<Role>>,
 ) -> Result<Arc<Transport>, LaunchError> {
     let metrics = transport::Metrics::new().map_err(LaunchError::resources)?;
     shared.metrics.show(metrics.collectors());
@@ -97,6 +107,7 @@ fn start_transport<D: Disk>(
         turns: Arc::clone(&turns),
         self_heal: shared.self_heal.clone(),
         max_learners: shared.config.max_learners,
+        standby,
     });
     let transport =
         Transport::start(config, owner, snapshotter, metrics).map_err(LaunchError::resources)?;
@@ -112,6 +123,7 @@ struct EventReceiver {
     turns: Arc<TurnTaker>,
     self_heal: Option<Arc<HealRecord>>,
     max_learners: usize,
+    standby: Option<Arc<Role>>,
 }
 
 impl EventReceiver {
@@ -124,7 +136,12 @@ impl EventReceiver {
 impl Owner for EventReceiver {
     fn event(&self, event: transport::Event) -> Option<transport::Event> {
         let event = match event {
-            transport::Event::Message(message) => Event::Peer(message),
+            transport::Event::Message(message) => {
+                if let Some(role) = &self.standby {
+                    role.standby.lag().on_message(&message, role.standby.now());
+                }
+                Event::Peer(message)
+            }
             transport::Event::Unreachable(id) => Event::Unreachable(id),
             transport::Event::Snapshot { to, status } => Event::SnapshotSent { to, status },
             transport::Event::Gone(id) => Event::Gone(id),
@@ -192,6 +209,10 @@ impl Owner for EventReceiver {
 
     fn max_learners(&self) -> Option<usize> {
         Some(self.max_learners)
+    }
+
+    fn standby(&self) -> Option<String> {
+        self.standby.as_ref()?.contact().to_header()
     }
 
     fn awaits_redundancy(&self) -> bool {

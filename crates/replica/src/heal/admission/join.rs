@@ -8,6 +8,7 @@ use raft::{ConfChange, ConfChangeType};
 
 use super::{Admission, Contact, Round, Step};
 use crate::heal::journal::Stage;
+use crate::heal::successor::Role;
 use crate::heal::{Obstacle, Refusal, successor};
 
 /// The old id in [`Stage::Replacing`] for a member that joins. No member has it.
@@ -27,6 +28,8 @@ pub struct Join {
     pub seed: u64,
     /// Its `--initial-cluster-token`, unless that is the default.
     pub token: Option<String>,
+    /// Whether it has `--standby`, and so stays a learner.
+    pub is_standby: bool,
 }
 
 impl<D: Disk> Admission<D> {
@@ -95,7 +98,7 @@ impl<D: Disk> Admission<D> {
     /// Adds the member as a learner. The caller has checked that the voters have a quorum, all of the member's data, and room.
     pub(super) fn join(&mut self, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
         let cluster = contact.cluster;
-        let Some(seed) = self.join.as_ref().filter(|join| join.is_wanted).map(|join| join.seed)
+        let Some(&Join { seed, is_standby, .. }) = self.join.as_ref().filter(|join| join.is_wanted)
         else {
             return Ok(Step::Refuse(Refusal::NotListed));
         };
@@ -110,8 +113,9 @@ impl<D: Disk> Admission<D> {
         if !self.is_joining() && !self.has_quorum(cluster, round, is_heard) {
             return Ok(Step::Wait(Obstacle::Unlisted));
         }
+        let role = if is_standby { Role::Learner } else { Role::Voter };
         // The id of an earlier start is not tried again, because an operator may have removed it since.
-        let new = successor::id_to_join(&self.applicant.peer_urls, seed);
+        let new = successor::id_to_join(&self.applicant.peer_urls, seed, role);
         let stage = Stage::Replacing { old: NO_PREDECESSOR, new };
         if self.journal.stage != stage {
             self.prepare_to_set_aside()?;

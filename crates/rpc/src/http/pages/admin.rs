@@ -25,9 +25,17 @@ pub(super) struct Verdict {
 
 /// Refuses a request whatever its user is: if its port does not have the pages, or if a web page has caused it.
 pub(super) fn refuse_request(shared: &Shared, head: &Parts, remote: &Remote) -> Option<Page> {
+    if shared.state.debug_pages.is_disabled {
+        return Some(error(StatusCode::NOT_FOUND, "404 page not found"));
+    }
+    refuse_caller(shared, head, remote)
+}
+
+/// Like [`refuse_request`], for a page that does not depend on `--enable-debug-pages`.
+pub(super) fn refuse_caller(shared: &Shared, head: &Parts, remote: &Remote) -> Option<Page> {
     let port = head.extensions.get::<Port>().copied();
     let has_keys = port.is_some_and(|port| port.has_kv_api(shared.limits.enable_gateway));
-    if !has_keys || shared.state.debug_pages.is_disabled {
+    if !has_keys {
         return Some(error(StatusCode::NOT_FOUND, "404 page not found"));
     }
     // With TLS the browser has verified that the name is this member's.

@@ -1,7 +1,6 @@
 //! `/health`, `/livez` and `/readyz`.
 
 use std::fmt::Write as _;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use api::Error;
@@ -69,7 +68,7 @@ impl Check {
             Self::SerializableRead => read(shared),
             Self::LinearizableRead => read_committed(shared).await,
             Self::NonLearner => {
-                let is_learner = shared.state.is_learner.load(Ordering::Relaxed);
+                let is_learner = shared.state.is_plain_learner();
                 if is_learner { Err("not supported for learner".to_owned()) } else { Ok(()) }
             }
             Self::Redundancy => await_redundancy(shared).await,

@@ -95,6 +95,7 @@ fn is_served(page: ClientPage, port: Port) -> bool {
         | ClientPage::Vars
         | ClientPage::Busy
         | ClientPage::Settings
+        | ClientPage::Standby
         | ClientPage::SelfHeal => port != Port::Metrics,
     }
 }

@@ -112,7 +112,7 @@ async fn send_request(queue: &SyncSender<SettingsRequest>, call: SettingsCall) -
     Some(answered.await.ok()?.map(SettingsReply::from).map_err(SettingsRefusal::Invalid))
 }
 
-async fn read_body(mut body: RequestBody) -> Result<Vec<u8>, String> {
+pub(super) async fn read_body(mut body: RequestBody) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     while let Some(piece) = body.next().await {
         if bytes.len() + piece.len() > BODY_BYTES_MAX {

@@ -175,6 +175,13 @@ impl AccessLog {
         });
     }
 
+    /// Logs a request to a standby to leave its cluster for the one with this id.
+    pub(crate) fn record_takeover(&self, requester: &Requester, cluster: u64, status: &Status) {
+        self.record("Standby/Takeover", requester, status, Certainty::Known, |line| {
+            line.id("cluster", cluster);
+        });
+    }
+
     /// Logs a request on the peer port to promote a learner.
     pub fn record_promotion(&self, requester: &Requester, member: u64, result: Result<(), Error>) {
         let status = result.map_or_else(Status::from, |()| Status::OK);

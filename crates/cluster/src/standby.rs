@@ -1,0 +1,20 @@
+//! The decisions about standby members, which the server, `etcdctl standby` and the simulator carry out.
+//!
+//! A standby is a learner that was started with `--standby`. The log does not know that, so the voters may run etcd. [`Lag`] says how
+//! far one is behind. [`relocation`] moves a working cluster to the standbys, and [`takeover`] makes a new cluster of them.
+
+mod lag;
+mod refusal;
+pub mod relocation;
+mod report;
+mod survey;
+pub mod takeover;
+
+pub use lag::Lag;
+pub use refusal::Refusal;
+pub use report::{Contact, Report, Seat};
+pub use survey::Survey;
+
+fn is_majority(some: usize, all: usize) -> bool {
+    some > all / 2
+}

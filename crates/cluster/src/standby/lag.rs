@@ -1,0 +1,114 @@
+//! How far a standby is behind.
+//!
+//! The standby makes linearizable reads. When one ends, it has everything that was committed when the read began. That needs
+//! nothing of the voters but raft, and only the standby's own clock.
+
+use std::time::Duration;
+
+use known_bugs::known_bug;
+use raft::{Message, MessageType};
+
+/// The longest pause between two reads.
+const INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// What the leader has said counts for this many intervals.
+const INTERVALS_KEPT: u32 = 4;
+
+/// What a standby knows about its lag. All times count from the start of the member.
+#[derive(Clone, Copy, Debug)]
+pub struct Lag {
+    bound: Duration,
+    /// The age of the data at the start, by the wall clock.
+    first_age: Option<Duration>,
+    /// When the last read began that has succeeded.
+    confirmed_at: Option<Duration>,
+    /// The highest index that the leader has called committed.
+    committed: u64,
+    /// When the leader has last named its commit index.
+    heard_at: Duration,
+    /// When it has last sent anything.
+    seen_at: Duration,
+}
+
+impl Lag {
+    /// `bound` is the greatest age at which stale reads are served. `first_age` is the present one, if an earlier run has noted it.
+    #[must_use]
+    pub fn new(bound: Duration, first_age: Option<Duration>) -> Self {
+        Self {
+            bound,
+            first_age,
+            confirmed_at: None,
+            committed: 0,
+            heard_at: Duration::ZERO,
+            seen_at: Duration::ZERO,
+        }
+    }
+
+    /// The greatest age at which stale reads are served.
+    #[must_use]
+    pub fn bound(&self) -> Duration {
+        self.bound
+    }
+
+    /// The pause between two reads.
+    #[must_use]
+    pub fn interval(&self) -> Duration {
+        (self.bound / INTERVALS_KEPT).min(INTERVAL_MAX)
+    }
+
+    /// Notes the success of a linearizable read that began at this time.
+    pub fn on_read(&mut self, begun: Duration) {
+        self.confirmed_at = self.confirmed_at.max(Some(begun));
+    }
+
+    /// Notes a message of another member. A heartbeat says nothing about the lag, since its commit index ends at what the receiver has.
+    pub fn on_message(&mut self, message: &Message, now: Duration) {
+        if known_bug!("standby-heartbeat") && message.msg_type == MessageType::Heartbeat {
+            self.on_read(now);
+        }
+        if matches!(message.msg_type, MessageType::App | MessageType::Heartbeat) {
+            self.seen_at = now;
+        }
+        let committed = match message.msg_type {
+            MessageType::App => message.commit,
+            MessageType::ReadIndexResp => message.index,
+            _ => return,
+        };
+        self.committed = self.committed.max(committed);
+        self.heard_at = now;
+    }
+
+    /// The standby has all writes that are older than this; `None` if it has never been known to be current.
+    #[must_use]
+    pub fn age(&self, now: Duration) -> Option<Duration> {
+        match self.confirmed_at {
+            Some(at) => Some(now.saturating_sub(at)),
+            None => self.first_age.map(|age| age.saturating_add(now)),
+        }
+    }
+
+    /// Whether stale reads may be served. An earlier run does not count, because the wall clock may have been set.
+    #[must_use]
+    pub fn is_within_bound(&self, now: Duration) -> bool {
+        self.is_confirmed_within(self.bound, now)
+    }
+
+    /// Whether the standby is to forget its leader. Raft makes only voters do that, so watches that require a leader would stay
+    /// open and silent.
+    #[must_use]
+    pub fn is_cut_off(&self, now: Duration) -> bool {
+        now.saturating_sub(self.seen_at) > self.bound.max(INTERVAL_MAX * 2)
+    }
+
+    /// The committed entries after `applied`, each of which makes at most one revision; `None` if that is not known.
+    #[must_use]
+    pub fn revisions(&self, applied: u64, now: Duration) -> Option<u64> {
+        let window = self.interval() * INTERVALS_KEPT;
+        let missing = self.committed.saturating_sub(applied);
+        let is_catching_up = missing > 0 && now.saturating_sub(self.heard_at) <= window;
+        (is_catching_up || self.is_confirmed_within(window, now)).then_some(missing)
+    }
+
+    fn is_confirmed_within(&self, span: Duration, now: Duration) -> bool {
+        self.confirmed_at.is_some_and(|at| now.saturating_sub(at) <= span)
+    }
+}

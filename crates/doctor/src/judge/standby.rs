@@ -1,0 +1,52 @@
+//! How far the standbys are behind.
+
+use super::{Cluster, Seen, Sheet};
+use crate::Severity::{Info, Warning};
+use crate::facts::Member;
+use crate::text::span;
+
+const SECONDS: &str = "etcd_server_standby_lag_seconds";
+const REVISIONS: &str = "etcd_server_standby_lag_revisions";
+const BOUND: &str = "etcd_server_standby_max_staleness_seconds";
+
+/// Whether a member is a standby; `None` for a learner without metrics.
+pub(super) fn is_standby(member: &Member) -> Option<bool> {
+    if !member.entry.is_learner {
+        return Some(false);
+    }
+    let metrics = member.observation.as_ref().ok()?.last.metrics.as_ref().ok()?;
+    Some(metrics.number(SECONDS).is_some())
+}
+
+pub(super) fn lag(cluster: &Cluster<'_>, seen: Seen<'_>, sheet: &mut Sheet) {
+    let seconds = value(seen, SECONDS);
+    let time = seconds.map_or("an unknown time".to_owned(), |it| {
+        format!("up to {}", span((it as i64).saturating_add(1)))
+    });
+    let revisions =
+        revisions(cluster, seen).map_or("an unknown number of".to_owned(), |it| it.to_string());
+    let summary = format!("the standby {} is {revisions} revisions and {time} behind", seen.name());
+    let status = seen.command("standby status");
+    if seconds.is_some() && seconds <= value(seen, BOUND) {
+        let evidence = ["it is within --standby-max-staleness"];
+        return sheet.find(Info, summary, evidence, ["# To follow it:", &status]);
+    }
+    sheet.find(
+        Warning,
+        summary,
+        ["it refuses serializable reads, and a takeover would lose what it lacks"],
+        ["# Check its link to the voters, and its disk. If the first site is gone, see docs/tasks/standby.md.", &status],
+    );
+}
+
+/// The revisions that the standby lacks. Without a voter that is ahead of it, only the standby can say that there are none.
+fn revisions(cluster: &Cluster<'_>, seen: Seen<'_>) -> Option<i64> {
+    let revision = |seen: Seen<'_>| seen.last.status.header.map_or(0, |header| header.revision);
+    let measured = cluster.newest().map(|voter| revision(voter).saturating_sub(revision(seen)));
+    measured.filter(|count| *count > 0).or(value(seen, REVISIONS).map(|count| count as i64))
+}
+
+fn value(seen: Seen<'_>, name: &str) -> Option<f64> {
+    let (_, value) = seen.last.metrics.as_ref().ok()?.series(name).next()?;
+    value.is_finite().then_some(value)
+}

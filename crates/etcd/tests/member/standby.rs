@@ -1,0 +1,123 @@
+//! Tests of `--standby` and `etcdctl standby`. `tests/kube` has those with a distant site, Kubernetes and voters of etcd.
+
+mod moving;
+mod serving;
+mod takeover;
+
+use std::ops::Range;
+use std::process::{Command, Stdio};
+
+use api::etcdserverpb as pb;
+use pb::watch_request::RequestUnion;
+use testkit::etcd::{Client, Cluster, Launch, Stream};
+use testkit::eventually;
+
+const FLAGS: [&str; 3] = ["--max-learners=4", "--strict-reconfig-check=false", "--bcrypt-cost=4"];
+
+/// A cluster whose first members vote, and whose others are standbys.
+fn sites(name: &str, voters: usize, standbys: usize, flags: &[&'static str]) -> Cluster {
+    let mut cluster = Cluster::start(name, voters, &[&FLAGS, flags].concat());
+    cluster.put(0, "first");
+    for number in voters..voters + standbys {
+        add_learner(&cluster, number);
+        cluster.insert(number, standby(&cluster, number).start());
+    }
+    cluster
+}
+
+fn add_learner(cluster: &Cluster, number: usize) {
+    let request =
+        pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner: true };
+    let add = || cluster.server(0).client().call("Cluster/MemberAdd", &request).ok();
+    let _: pb::MemberAddResponse = eventually("room for a learner", add);
+}
+
+/// The command line of a standby, which is the same at each start.
+fn standby(cluster: &Cluster, number: usize) -> Launch {
+    cluster.launch(number, number + 1, "existing").flags(&["--standby"])
+}
+
+fn etcdctl(cluster: &Cluster, members: Range<usize>, line: &str) -> Command {
+    let endpoints: Vec<String> = members.map(|number| cluster.endpoint(number)).collect();
+    let program = testkit::program("etcdctl");
+    assert!(program.exists(), "these tests need `cargo build --bin etcdctl`");
+    let mut command = Command::new(program);
+    command.env_clear().stdin(Stdio::null()).args(["--endpoints", &endpoints.join(",")]);
+    command.args(["--command-timeout=30s", "--dial-timeout=30s"]).args(line.split(' '));
+    command
+}
+
+/// Runs a command, and returns what it has printed: as an error if it has failed.
+fn run(cluster: &Cluster, members: Range<usize>, line: &str) -> Result<String, String> {
+    outcome(etcdctl(cluster, members, line))
+}
+
+fn outcome(mut command: Command) -> Result<String, String> {
+    let output = command.output().expect("etcdctl runs");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if output.status.success() { Ok(text) } else { Err(text) }
+}
+
+#[track_caller]
+fn assert_refused(result: Result<String, String>, reason: &str) {
+    assert_says(&result.expect_err("a refusal"), reason);
+}
+
+#[track_caller]
+fn assert_says(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in:\n{text}");
+}
+
+fn header(cluster: &Cluster, number: usize) -> pb::ResponseHeader {
+    cluster.server(number).client().status().header.expect("a header")
+}
+
+/// The names of the voters.
+fn voters(cluster: &Cluster, through: usize) -> Vec<String> {
+    let voters = cluster.list(through).into_iter().filter(|member| !member.is_learner);
+    let mut names: Vec<String> = voters.map(|member| member.name).collect();
+    names.sort();
+    names
+}
+
+/// Watches all keys.
+fn watch(client: &Client, start_revision: i64) -> Stream<'_> {
+    let create = pb::WatchCreateRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        start_revision,
+        ..Default::default()
+    };
+    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut stream = client.stream("Watch/Watch", &request);
+    assert!(stream.next::<pb::WatchResponse>().expect("a response").created);
+    stream
+}
+
+/// The revisions of the next events, up to `last`.
+fn revisions_until(stream: &mut Stream<'_>, last: i64) -> Vec<i64> {
+    let mut revisions = Vec::new();
+    while revisions.last() < Some(&last) {
+        let events = stream.next::<pb::WatchResponse>().expect("a response").events;
+        revisions.extend(events.into_iter().filter_map(|event| Some(event.kv?.mod_revision)));
+    }
+    revisions
+}
+
+/// Raises an alarm of the first voter, and returns when the first standby has it.
+fn raise_alarm(cluster: &Cluster, alarm: pb::AlarmType) {
+    let action = pb::alarm_request::AlarmAction::Activate.into();
+    let request = pb::AlarmRequest { action, member_id: cluster.id(0), alarm: alarm.into() };
+    let _: pb::AlarmResponse = cluster.change(1, "Maintenance/Alarm", &request);
+}
+
+fn grant(client: &Client, ttl: i64) -> i64 {
+    let granted = client.call("Lease/LeaseGrant", &pb::LeaseGrantRequest { ttl, id: 0 });
+    granted.map(|lease: pb::LeaseGrantResponse| lease.id).expect("a lease")
+}
+
+/// Renews a lease, and returns its TTL.
+fn renew(client: &Client, id: i64) -> i64 {
+    let mut stream = client.stream("Lease/LeaseKeepAlive", &pb::LeaseKeepAliveRequest { id });
+    stream.next::<pb::LeaseKeepAliveResponse>().expect("a renewal").ttl
+}

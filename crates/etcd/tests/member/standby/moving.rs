@@ -1,0 +1,56 @@
+//! `etcdctl standby move`.
+
+use std::io::{BufRead, BufReader};
+
+use testkit::KillOnDrop;
+
+use super::*;
+
+/// Runs a move, and kills it as soon as it reports a step. Returns whether it has found nothing left to do.
+fn move_one_step(cluster: &Cluster) -> bool {
+    let mut command = etcdctl(cluster, 3..6, "standby move --yes");
+    let mut child = KillOnDrop(command.stdout(Stdio::piped()).spawn().expect("etcdctl runs"));
+    let output = BufReader::new(child.0.stdout.take().expect("a pipe"));
+    let is_news = |line: &String| {
+        ["Promoted", "Moved", "Removed n", "The move is complete"]
+            .iter()
+            .any(|it| line.starts_with(it))
+    };
+    output.lines().map_while(Result::ok).find(is_news).expect("a step").contains("complete")
+}
+
+#[test]
+fn a_move_that_is_interrupted_at_each_step_loses_no_write_and_no_event() {
+    let mut cluster = sites("standby-move", 3, 3, &[]);
+    let before = header(&cluster, 0);
+    let watcher = cluster.server(4).client();
+    let mut events = watch(&watcher, before.revision + 1);
+    let mut keys = 1;
+    while !move_one_step(&cluster) {
+        cluster.put(3, &format!("key{keys}"));
+        keys += 1;
+    }
+    (0..3).for_each(|number| assert_eq!(cluster.take(number).wait().code(), 0));
+    assert_eq!(voters(&cluster, 3), ["n3", "n4", "n5"]);
+    assert_eq!(cluster.agree(), keys);
+    let after = header(&cluster, 3);
+    assert_eq!(after.cluster_id, before.cluster_id);
+    let expected: Vec<i64> = (before.revision + 1..=after.revision).collect();
+    assert_eq!(revisions_until(&mut events, after.revision), expected);
+    assert_refused(run(&cluster, 3..4, "standby move --yes"), "--allow-fewer");
+}
+
+#[test]
+fn a_move_needs_all_standbys_their_flag_and_a_confirmation() {
+    let mut cluster = sites("standby-move-refused", 1, 1, &[]);
+    add_learner(&cluster, 2);
+    cluster.run(2, 3);
+    assert_refused(run(&cluster, 1..3, "standby move --yes"), "runs without --standby");
+    cluster.server(1).client().get(b"first").expect("the standby is current");
+    assert_refused(run(&cluster, 1..2, "standby move --yes"), "--without=n2");
+    assert_refused(run(&cluster, 1..2, "standby move --without=n9"), "--without names n9");
+    assert_refused(run(&cluster, 1..2, "standby move --without=n2"), "not confirmed");
+    cluster.take(2).kill();
+    assert_refused(run(&cluster, 1..3, "standby move --yes"), "not all endpoints answer");
+    assert_eq!(voters(&cluster, 0), ["n0"]);
+}

@@ -1,0 +1,154 @@
+//! `etcdctl standby takeover` and `etcdctl standby lost`.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fs, thread};
+
+use testkit::etcd::Failure;
+
+use super::*;
+use crate::auth::{PASSWORD, add_users, enable, login};
+
+const TAKEOVER: &str = "standby takeover --yes";
+
+#[test]
+fn the_most_recent_standby_takes_over_and_the_old_member_stays_apart() {
+    let mut cluster = sites("standby-takeover", 1, 3, &["--self-heal"]);
+    let lease = grant(&cluster.server(0).client(), 600);
+    cluster.stop(1);
+    cluster.stop(3);
+    cluster.put(2, "kept");
+    let old = header(&cluster, 2);
+    cluster.stop(2);
+    cluster.put(0, "lost");
+    cluster.server(0).client().delete(b"first").expect("a deletion");
+    cluster.take(0).kill();
+    cluster.start_together(1..4, standby);
+
+    let text = run(&cluster, 1..4, TAKEOVER).expect("a takeover");
+    assert_says(&text, "with the data of n2");
+    assert_says(&text, &format!("MAY BE LOST: all writes after revision {}", old.revision));
+    assert_eq!(voters(&cluster, 1), ["n1", "n2", "n3"]);
+    let new = header(&cluster, 1);
+    assert_ne!(new.cluster_id, old.cluster_id);
+    let client = cluster.server(3).client();
+    let ended = watch(&client, old.revision + 1000).next::<pb::WatchResponse>().expect("an end");
+    assert_eq!(ended.compact_revision, new.revision);
+    assert_eq!(renew(&client, lease), 600);
+    let aside = format!("member/before-takeover-{:x}/snap/db", new.cluster_id);
+    assert!((1..4).all(|number| cluster.data(number).join(&aside).exists()));
+
+    let mut returned = cluster.launch(0, 1, "new").start_waiting();
+    returned.wait_for_text("cluster ID mismatch");
+    assert_lost_writes(&cluster, old);
+    (1..4).for_each(|number| drop(cluster.take(number).kill()));
+    cluster.start_together(1..4, standby);
+    cluster.put(1, "new");
+    assert_eq!(cluster.agree(), 3);
+    assert_eq!(cluster.server(1).client().get(b"lost"), Ok(None));
+    assert_eq!(Client::connect(&cluster.address(0)).get(b"new"), Ok(None));
+    assert_says(&run(&cluster, 1..4, TAKEOVER).expect("nothing to do"), "begun already");
+    assert_eq!(header(&cluster, 1).cluster_id, new.cluster_id);
+}
+
+fn assert_lost_writes(cluster: &Cluster, old: pb::ResponseHeader) {
+    let client = Client::connect(&cluster.address(0));
+    let (last, _) = eventually("the old member", || client.all().ok());
+    let command = format!("standby lost {:x} {}", old.cluster_id, old.revision);
+    let put = format!("{} put \"lost\" \"v\"\n", last - 1);
+    assert_says(
+        &run(cluster, 0..1, &command).expect("a list"),
+        &format!("{put}{last} del \"first\"\n"),
+    );
+    assert_refused(run(cluster, 1..2, &command), "Give the old members");
+    run(cluster, 0..1, &format!("compaction {last}")).expect("a compaction");
+    let text = run(cluster, 0..1, &command).expect("a list");
+    assert!(text.starts_with(&put), "{text}");
+    assert_says(&text, "history is compacted");
+}
+
+#[test]
+fn a_takeover_is_refused_while_any_other_member_answers() {
+    let mut cluster = sites("standby-answers", 2, 2, &[]);
+    let old = header(&cluster, 2).cluster_id;
+    assert_refused(run(&cluster, 2..4, TAKEOVER), "n0 still answers");
+    cluster.agree();
+    cluster.take(0).kill();
+    assert_refused(run(&cluster, 2..4, TAKEOVER), "n1 still answers");
+    cluster.take(1).kill();
+    assert_refused(run(&cluster, 2..3, TAKEOVER), "--without=n3");
+    assert_refused(run(&cluster, 2..3, "standby takeover --yes --without=n3"), "n3 still answers");
+    assert!((2..4).all(|number| header(&cluster, number).cluster_id == old));
+}
+
+#[test]
+fn alarms_of_the_first_site_stop_a_move_and_end_with_a_takeover() {
+    let mut cluster = sites("standby-alarms", 1, 1, &[]);
+    raise_alarm(&cluster, pb::AlarmType::Nospace);
+    raise_alarm(&cluster, pb::AlarmType::Corrupt);
+    assert_refused(run(&cluster, 1..2, "standby move --yes"), "has an alarm");
+    cluster.take(0).kill();
+    run(&cluster, 1..2, TAKEOVER).expect("a takeover");
+    cluster.server(1).client().put(b"new", b"v").expect("no alarm");
+}
+
+#[test]
+fn two_takeovers_at_once_make_one_cluster() {
+    let mut cluster = sites("standby-twice", 1, 3, &[]);
+    cluster.agree();
+    cluster.take(0).kill();
+    let commands = [(); 2].map(|()| etcdctl(&cluster, 1..4, TAKEOVER));
+    let running = commands.map(|command| thread::spawn(|| outcome(command)));
+    let results = running.map(|thread| thread.join().expect("a result"));
+    assert!(results.iter().any(Result::is_ok), "{results:?}");
+    for text in results.into_iter().filter_map(Result::err) {
+        assert!(text.contains("another takeover") || text.contains("changed nothing"), "{text}");
+    }
+    cluster.put(1, "new");
+    assert_eq!(cluster.agree(), 2);
+}
+
+#[test]
+fn a_standby_that_is_a_day_behind_says_so_before_the_confirmation() {
+    const DAY: Duration = Duration::from_secs(24 * 3600);
+    let mut cluster = sites("standby-day", 1, 1, &[]);
+    let old = header(&cluster, 1).cluster_id;
+    let note = cluster.data(1).join("member/standby-current-at");
+    eventually("a note of the time", || note.exists().then_some(()));
+    cluster.stop(1);
+    cluster.take(0).kill();
+    let yesterday = (SystemTime::now() - DAY).duration_since(UNIX_EPOCH).expect("a time");
+    fs::write(note, yesterday.as_secs().to_string()).expect("a file");
+    cluster.insert(1, standby(&cluster, 1).start());
+
+    let metrics = cluster.server(1).metrics();
+    assert!(metrics["etcd_server_standby_lag_seconds"] >= DAY.as_secs_f64());
+    assert!(metrics["etcd_server_standby_lag_revisions"].is_infinite());
+    assert_refused(run(&cluster, 1..2, "standby takeover"), "last known to be current 24h");
+    assert_eq!(header(&cluster, 1).cluster_id, old);
+
+    let answer = cluster.scratch.join("answer");
+    fs::write(&answer, "yes\n").expect("a file");
+    let mut command = etcdctl(&cluster, 1..2, "standby takeover");
+    command.stdin(fs::File::open(answer).expect("a file"));
+    outcome(command).expect("a takeover");
+    assert!(header(&cluster, 1).revision > 100_000 * DAY.as_secs().cast_signed());
+}
+
+#[test]
+fn only_root_takes_over_although_no_login_is_possible() {
+    let mut cluster = sites("standby-root", 1, 1, &[]);
+    add_users(&cluster.server(1).client());
+    enable(&cluster.server(1).client());
+    // The index in this token is one that the new log does not reach.
+    let old_token = login(cluster.server(1), "root");
+    cluster.take(0).kill();
+    let as_user = |user: &str| run(&cluster, 1..2, &format!("{TAKEOVER} --user={user}"));
+    assert_refused(run(&cluster, 1..2, TAKEOVER), "(401)");
+    assert_refused(as_user("root:wrong"), "(401)");
+    assert_refused(as_user(&format!("alice:{PASSWORD}")), "the role root");
+    as_user(&format!("root:{PASSWORD}")).expect("a takeover");
+    let server = cluster.server(1);
+    let invalid = Failure::Status(16, "etcdserver: invalid auth token".to_owned());
+    assert_eq!(server.client().with(&old_token).put(b"new", b"v"), Err(invalid));
+    assert_eq!(server.client().with(&login(server, "root")).get(b"first"), Ok(Some("v".into())));
+}

@@ -1,0 +1,106 @@
+//! The commands for standby members in a second site. etcd's tool does not have them.
+//!
+//! They ask and print. What may be done is decided in [`cluster::standby`].
+
+mod lost;
+mod relocate;
+mod site;
+mod status;
+mod takeover;
+
+use std::fmt::Display;
+use std::io;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use cluster::standby::Seat;
+use cobra::{Command, Flag, Kind};
+
+use crate::exit::{ERROR, Exit};
+use crate::session::{Action, Session};
+use crate::{output, printable};
+
+pub(crate) const COMMAND: Command<Action> = Command::parent(
+    "standby <subcommand>",
+    "Shows the standbys of a second site, and moves the cluster there",
+    &[status::COMMAND, relocate::COMMAND, takeover::COMMAND, lost::COMMAND],
+)
+.extra();
+
+const YES: Flag = Flag::switch("yes", "do not ask for confirmation");
+const WAIT: Flag = Flag::new("wait", Kind::Duration, "5m0s", "how long to wait for each step");
+const WITHOUT: Flag =
+    Flag::new("without", Kind::List, "[]", "names or ids of the learners that take no part");
+
+/// The pause before a step that is held up is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(300);
+/// The time after which the same reason to wait is shown again.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Prints a line that may quote a server.
+fn say(line: &str) {
+    output::line(&printable::escape(line));
+}
+
+fn failure(why: impl Display) -> Exit {
+    Exit::new(ERROR, why).printable()
+}
+
+/// The failure of a command that has not acted.
+fn unchanged(why: impl Display) -> Exit {
+    failure(format!("{why}. This command has changed nothing"))
+}
+
+fn names<'a>(seats: impl IntoIterator<Item = &'a Seat>) -> String {
+    seats.into_iter().map(Seat::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// The age of a standby's data. It is an upper bound, so it is rounded up.
+fn age_text(age: Duration) -> String {
+    gotext::std_duration(Duration::from_secs(age.as_secs().min(u32::MAX.into()) + 1))
+}
+
+/// Has the operator confirm what was printed, unless `--yes` is given.
+fn confirm(session: &Session) -> Result<(), Exit> {
+    if session.input.bool("yes") {
+        return Ok(());
+    }
+    output::stderr("Type yes to go on: ");
+    let mut answer = String::new();
+    match io::stdin().read_line(&mut answer) {
+        Ok(_) if answer.trim() == "yes" => Ok(()),
+        _ => Err(unchanged("not confirmed; type yes, or add --yes")),
+    }
+}
+
+/// Shows why a step is held up, and ends the wait after `--wait`.
+struct Patience {
+    limit: Duration,
+    stepped_at: Instant,
+    shown: Option<(String, Instant)>,
+}
+
+impl Patience {
+    fn new(session: &Session) -> Self {
+        let limit = Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
+        Self { limit, stepped_at: Instant::now(), shown: None }
+    }
+
+    fn on_step(&mut self, done: &str) {
+        say(done);
+        self.stepped_at = Instant::now();
+    }
+
+    fn wait(&mut self, reason: &str) -> Result<(), Exit> {
+        if self.stepped_at.elapsed() >= self.limit {
+            return Err(failure(format!("{reason}. Run the same command again to go on")));
+        }
+        let shown = self.shown.as_ref();
+        if shown.is_none_or(|(last, at)| last != reason || at.elapsed() > REMINDER_INTERVAL) {
+            output::stderr(&format!("Waiting: {}\n", printable::escape(reason)));
+            self.shown = Some((reason.to_owned(), Instant::now()));
+        }
+        thread::sleep(RETRY_PAUSE);
+        Ok(())
+    }
+}

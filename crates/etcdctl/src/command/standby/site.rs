@@ -1,0 +1,100 @@
+//! Asks the standbys at `--endpoints` through their page `/standby`.
+
+use client::Client;
+use cluster::standby::takeover::Plan;
+use cluster::standby::{Refusal, Report, Survey};
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::access::{Access, Credentials};
+use crate::debug_page::DebugPage;
+use crate::exit::Exit;
+use crate::member_pages::Answer;
+use crate::session::Session;
+use crate::{output, printable};
+
+const PAGE: DebugPage = DebugPage { path: "/standby", bytes_max: 1 << 20, alternative: "" };
+
+/// The standbys that the operator has named.
+pub(super) struct Site<'a> {
+    pub(super) session: &'a Session,
+    /// It does not log in, since that needs a quorum.
+    pub(super) client: Client,
+    /// The name and the password, which go with each request instead.
+    login: Value,
+}
+
+/// What the endpoints have answered.
+pub(super) struct Round {
+    pub(super) answers: Vec<Answer<Report>>,
+    /// The others, each with the reason.
+    pub(super) failures: Vec<(String, String)>,
+}
+
+impl<'a> Site<'a> {
+    pub(super) fn new(session: &'a mut Session) -> Result<Self, Exit> {
+        session
+            .expect_args(0, "this command takes no arguments; name the standbys in --endpoints")?;
+        session.configure(&[])?;
+        let (credentials, login) = match &session.access().credentials {
+            Credentials::Password { name, password } => {
+                (Credentials::Anonymous, json!({ "name": name, "password": password }))
+            }
+            other => (other.clone(), Value::Null),
+        };
+        let access = Access { credentials, ..session.access().clone() };
+        let client = session.connect_as(session.endpoints(), &access)?;
+        Ok(Self { session, client: client.with_timeout(session.timeout()), login })
+    }
+
+    pub(super) fn ask_all(&self) -> Round {
+        let endpoints = self.session.endpoints();
+        let results = self.session.wait(join_all(endpoints.iter().map(|it| self.post(it, None))));
+        let mut round = Round { answers: Vec::new(), failures: Vec::new() };
+        for (endpoint, result) in endpoints.iter().cloned().zip(results) {
+            match result {
+                Ok(page) => round.answers.push(Answer { endpoint, page }),
+                Err(why) => round.failures.push((endpoint, why)),
+            }
+        }
+        round
+    }
+
+    /// Gives a plan to a member, and returns its decision. After an error the member may have accepted it.
+    pub(super) fn offer(&self, endpoint: &str, plan: &Plan) -> Result<Result<(), Refusal>, String> {
+        self.session.wait(self.post(endpoint, Some(plan)))
+    }
+
+    async fn post<T: DeserializeOwned>(
+        &self,
+        endpoint: &str,
+        plan: Option<&Plan>,
+    ) -> Result<T, String> {
+        let body = json!({ "login": self.login, "takeover": plan }).to_string();
+        match self.client.http(endpoint, PAGE.path, Some(&body)).await {
+            Ok(response) if response.status == 404 => {
+                Err("is not a standby: it runs without --standby, or this port has no KV API"
+                    .to_owned())
+            }
+            result => PAGE.interpret(result, endpoint),
+        }
+    }
+}
+
+impl Round {
+    pub(super) fn survey(&self) -> Survey {
+        let reports = self.answers.iter().map(|answer| answer.page.clone()).collect();
+        Survey { reports, has_gaps: !self.failures.is_empty() }
+    }
+
+    pub(super) fn answer_of(&self, id: u64) -> Option<&Answer<Report>> {
+        self.answers.iter().find(|answer| answer.page.id == id)
+    }
+
+    pub(super) fn print_failures(&self) {
+        for (endpoint, why) in &self.failures {
+            output::stderr(&format!("{}: {why}\n", printable::escape(endpoint)));
+        }
+    }
+}

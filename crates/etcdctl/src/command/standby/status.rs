@@ -1,0 +1,48 @@
+//! The command `standby status`.
+
+use cluster::standby::Report;
+use cobra::Command;
+
+use super::site::Site;
+use super::{age_text, lost, say};
+use crate::exit::{ERROR, Exit};
+use crate::member_pages::{Answer, Row, print};
+use crate::output;
+use crate::session::{Action, Session};
+
+pub(super) const COMMAND: Command<Action> =
+    Command::<Action>::new("status", "Prints how far each standby in --endpoints is behind", run);
+
+const HEADER: [&str; 6] =
+    ["endpoint", "name", "state", "revision", "revisions behind", "time behind"];
+
+fn run(session: &mut Session) -> Result<(), Exit> {
+    let round = Site::new(session)?.ask_all();
+    let rows: Vec<Row<'_>> = round.answers.iter().map(row).collect();
+    output::stdout(print(&round.answers, &HEADER, &rows, session.printer.format).as_bytes());
+    let takeover = round.answers.iter().find_map(|answer| answer.page.takeover.as_ref());
+    if let Some(plan) = takeover.filter(|_| session.is_simple()) {
+        say(&format!("This cluster comes from a takeover. {}", lost::advice(plan)));
+    }
+    round.print_failures();
+    if round.failures.is_empty() { Ok(()) } else { Err(Exit::silent(ERROR)) }
+}
+
+pub(super) fn row(Answer { endpoint, page }: &Answer<Report>) -> Row<'_> {
+    let is_learner = page.seat(page.id).is_none_or(|seat| seat.is_learner);
+    let role = if is_learner { "standby" } else { "voter" };
+    let state = match page {
+        Report { is_damaged: true, .. } => format!("damaged {role}"),
+        Report { has_quorum: true, .. } => role.to_owned(),
+        Report { revisions_behind: Some(_), .. } => format!("{role} catching up"),
+        _ => format!("{role} cut off"),
+    };
+    let name = page.name();
+    let revision = page.revision.to_string();
+    let revisions = page.revisions_behind.map_or("unknown".to_owned(), |count| count.to_string());
+    let time = page.age.map_or("unknown".to_owned(), |age| format!("up to {}", age_text(age)));
+    let line = format!(
+        "{name}, {state}, revision {revision}, revisions behind: {revisions}, time behind: {time}"
+    );
+    Row::new(endpoint, line, &[&name, &state, &revision, &revisions, &time])
+}

@@ -1,0 +1,72 @@
+//! Founds a new cluster on an existing database, for a restore or a takeover.
+//!
+//! The new log has one entry for each member, and a snapshot after them.
+
+use std::path::Path;
+
+use backend::Backend;
+use cluster::{Cluster, Member, RestoreError};
+use platform::Disk;
+use raft::{
+    ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata,
+};
+use wal::snap::Snapshotter;
+use wal::{SnapshotRecord, Wal};
+
+/// The term of all entries in the new log.
+pub(crate) const TERM: u64 = 1;
+
+/// Gives the database the members of `cluster`, and its place in the new log.
+///
+/// # Errors
+/// If the database is damaged.
+pub fn prepare_database(cluster: &Cluster, backend: &mut Backend) -> Result<(), RestoreError> {
+    cluster.replace_members(backend)?;
+    backend.set_consistent_index(last_index(cluster), TERM);
+    Ok(())
+}
+
+/// The index of the last entry in the new log.
+fn last_index(cluster: &Cluster) -> u64 {
+    cluster.members().len() as u64
+}
+
+/// Writes the log and its snapshot for the local member of `cluster`.
+///
+/// # Errors
+/// If there is a log already, or the disk fails.
+pub fn write_log<D: Disk>(
+    disk: &D,
+    cluster: &Cluster,
+    snap_dir: &Path,
+    wal_dir: &Path,
+    options: wal::Options,
+) -> Result<(), wal::Error> {
+    let index = last_index(cluster);
+    let term = TERM;
+    let conf_state = ConfState { auto_leave: None, ..cluster.conf_state() };
+    let metadata = SnapshotMetadata { conf_state: conf_state.clone(), index, term };
+    let snapshotter = Snapshotter::new(disk.clone(), snap_dir);
+    snapshotter.save(&Snapshot { data: cluster.v2_snapshot(), metadata })?;
+
+    let ids = wal::Metadata { node_id: cluster.local_id(), cluster_id: cluster.id() };
+    let mut log = Wal::create(disk.clone(), wal_dir, &ids, options)?;
+    let entries: Vec<Entry> =
+        cluster.members().zip(1..).map(|(member, index)| entry_that_adds(member, index)).collect();
+    let vote = *conf_state.voters.first().expect("the restored member is a voter");
+    log.save(&HardState { term, vote, commit: index }, &entries, true)?;
+    log.save_snapshot(&SnapshotRecord { index, term, conf_state: Some(conf_state) })?;
+    log.close()
+}
+
+fn entry_that_adds(member: &Member, index: u64) -> Entry {
+    let context = member.to_json().into();
+    let change =
+        ConfChange { change_type: ConfChangeType::AddNode, node_id: member.id, context, id: 0 };
+    Entry {
+        term: TERM,
+        index,
+        entry_type: EntryType::ConfChange,
+        data: change.encode_to_vec().into(),
+    }
+}

@@ -1,0 +1,183 @@
+//! What a [takeover](cluster::standby::takeover) does to the files of a standby.
+//!
+//! The running member only records the plan. Its next start moves the old files aside, and makes those of the new cluster. The record
+//! says how far that has come, and each stage can be repeated after a crash.
+
+mod rebuild;
+
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use cluster::standby::takeover::Plan;
+use known_bugs::known_bug;
+use platform::{Disk, File, Open};
+use serde::{Deserialize, Serialize};
+
+use crate::heal::Files;
+
+const RECORD: &str = "takeover";
+/// The file with the last time at which the member was known to be current, in seconds since 1970.
+const CURRENT_AT: &str = "standby-current-at";
+/// The room for a new log and its next segment.
+const LOG_BYTES: u64 = 2 * 64_000_000;
+
+/// Why a takeover cannot be recorded or carried out.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The disk has failed.
+    #[error(transparent)]
+    Disk(#[from] io::Error),
+    /// The new log cannot be written.
+    #[error(transparent)]
+    Log(#[from] wal::Error),
+    /// The database cannot be read or written.
+    #[error(transparent)]
+    Backend(#[from] backend::Error),
+    /// The members in the database are damaged.
+    #[error(transparent)]
+    Members(#[from] cluster::RestoreError),
+    /// The keys in the database are damaged.
+    #[error(transparent)]
+    Store(#[from] mvcc::Error),
+    /// The database has this revision, which is not the one of the plan.
+    #[error("the database is at revision {0}, which is not what the takeover has promised to keep")]
+    Revision(i64),
+    /// The record cannot be decoded.
+    #[error("{} is damaged. If the takeover was complete, remove that file", .0.display())]
+    Record(PathBuf),
+    /// The disk lacks this many free bytes.
+    #[error("it needs {0} free bytes, since the old files are kept")]
+    NoRoom(u64),
+    /// The database is locked.
+    #[error("another process uses the data directory")]
+    InUse,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Stage {
+    /// The files that are in place belong to the old cluster.
+    Accepted,
+    /// The old files are aside, and those in place are incomplete.
+    SetAside,
+    /// The member may run in the new cluster.
+    Complete,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Record {
+    stage: Stage,
+    member_id: u64,
+    plan: Plan,
+}
+
+/// The files of a member that may be a standby.
+#[derive(Clone, Debug)]
+pub struct StandbyFiles<D>(pub Files<D>);
+
+impl<D: Disk> StandbyFiles<D> {
+    /// Checks that the new files fit beside the old ones.
+    ///
+    /// # Errors
+    /// If they do not, or the disk fails.
+    pub fn check_room(&self) -> Result<(), Error> {
+        let Files { disk, member_dir, .. } = &self.0;
+        let needed = disk.open(&self.0.database_path(), Open::Read)?.len()? + LOG_BYTES;
+        match disk.free_bytes(member_dir) {
+            Some(free) if free < needed => Err(Error::NoRoom(needed)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Records a plan that the member has accepted. The database's file must have its kept revision if this is the source.
+    ///
+    /// # Errors
+    /// If the disk fails. The plan may be recorded all the same, so the member must restart in any case.
+    pub fn accept(&self, member_id: u64, plan: &Plan) -> Result<(), Error> {
+        self.save(&Record { stage: Stage::Accepted, member_id, plan: plan.clone() })
+    }
+
+    /// Carries out what is left of the recorded takeover, and returns its plan. Every start begins with this. `progress` gets the
+    /// bytes of the database that are copied.
+    ///
+    /// # Errors
+    /// See [`Error`]. The member must not start then.
+    pub fn complete(
+        &self,
+        options: wal::Options,
+        progress: impl FnMut(u64),
+    ) -> Result<Option<Plan>, Error> {
+        let Some(record) = self.load()? else { return Ok(None) };
+        if record.stage == Stage::Complete {
+            return Ok(Some(record.plan));
+        }
+        let aside = aside_name(&record.plan);
+        let old = self.lock_old_database(&aside)?;
+        // Another process may have gone on before the lock was taken.
+        let mut record = self.load()?.ok_or(Error::InUse)?;
+        if record.stage == Stage::Accepted {
+            self.0.set_all_aside(&aside)?;
+            record.stage = Stage::SetAside;
+            if !known_bug!("standby-aside") {
+                self.save(&record)?;
+            }
+        }
+        if record.stage == Stage::SetAside {
+            self.0.discard_data()?;
+            match record.member_id == record.plan.source {
+                true => rebuild::source(&self.0, &old, &record.plan, options, progress)?,
+                false => rebuild::follower(&self.0, record.member_id, &record.plan, options)?,
+            }
+            record.stage = Stage::Complete;
+            self.save(&record)?;
+        }
+        Ok(Some(record.plan))
+    }
+
+    /// The folder in which a takeover keeps the old files.
+    pub fn aside(&self, plan: &Plan) -> PathBuf {
+        self.0.member_dir.join(aside_name(plan))
+    }
+
+    /// Notes that the member has all writes from before this time since 1970.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn note_current(&self, time: Duration) -> io::Result<()> {
+        self.0.replace(&self.0.member_dir.join(CURRENT_AT), time.as_secs().to_string().as_bytes())
+    }
+
+    /// The last time that was [noted](Self::note_current), if it can be read.
+    pub fn current_at(&self) -> Option<Duration> {
+        let bytes = self.0.read(&self.0.member_dir.join(CURRENT_AT)).ok()??;
+        str::from_utf8(&bytes).ok()?.parse().ok().map(Duration::from_secs)
+    }
+
+    fn lock_old_database(&self, aside: &str) -> Result<D::File, Error> {
+        let moved = self.0.member_dir.join(aside).join("snap/db");
+        let path = if self.0.disk.exists(&moved)? { moved } else { self.0.database_path() };
+        let file = self.0.disk.open(&path, Open::ReadWrite)?;
+        if file.try_lock()? { Ok(file) } else { Err(Error::InUse) }
+    }
+
+    fn load(&self) -> Result<Option<Record>, Error> {
+        let path = self.0.member_dir.join(RECORD);
+        // A data directory that cannot be examined fails later in the start, with etcd's error.
+        if !self.0.disk.exists(&path).unwrap_or(false) {
+            return Ok(None);
+        }
+        let bytes = self.0.read(&path)?.unwrap_or_default();
+        let record = serde_json::from_slice::<Record>(&bytes).ok();
+        record.filter(|record| record.plan.is_valid()).map(Some).ok_or(Error::Record(path))
+    }
+
+    fn save(&self, record: &Record) -> Result<(), Error> {
+        let json = serde_json::to_vec(record).expect("numbers and text can be written");
+        Ok(self.0.replace(&self.0.member_dir.join(RECORD), &json)?)
+    }
+}
+
+fn aside_name(plan: &Plan) -> String {
+    format!("before-takeover-{:x}", plan.cluster_id)
+}

@@ -1,0 +1,132 @@
+//! `/standby`: reports on a member with `--standby`, and takes the plan of a takeover.
+//!
+//! A login needs a quorum, and a takeover happens without one. So a POST may carry a password instead of a token.
+
+use std::sync::Arc;
+
+use api::{Code, Error, Status};
+use auth::Identity;
+use cluster::standby::takeover::Plan;
+use http::header::{ALLOW, HeaderValue};
+use http::{Method, Request, StatusCode};
+use serde::Deserialize;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use zeroize::Zeroizing;
+
+use super::admin::{self, Verdict};
+use super::settings::read_body;
+use super::{Page, RequestBody, Shared, error, method_not_allowed};
+use crate::service::auth::PasswordCheck;
+use crate::transport::Remote;
+use crate::{Requester, Standby, StandbyCall};
+
+/// The body of a POST. Without a plan it asks for the report, as a GET does.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Question {
+    login: Option<Login>,
+    takeover: Option<Plan>,
+}
+
+#[derive(Deserialize)]
+struct Login {
+    name: String,
+    password: String,
+}
+
+pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote: Remote) -> Page {
+    let Some(standby) = shared.state.standby() else {
+        return error(StatusCode::NOT_FOUND, "404 page not found");
+    };
+    let (head, body) = request.into_parts();
+    if let Some(refusal) = admin::refuse_caller(shared, &head, &remote) {
+        return refusal;
+    }
+    let mut question = match head.method {
+        Method::GET => Some(Question::default()),
+        Method::POST => read_question(shared, body).await,
+        _ => {
+            let mut page = method_not_allowed();
+            page.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, POST"));
+            return page;
+        }
+    };
+    let login = question.as_mut().and_then(|question| question.login.take());
+    let verdict = match login.filter(|_| shared.state.auth.read().is_enabled()) {
+        Some(login) => check_login(shared, standby, login).await,
+        None => admin::check(shared, &head.headers, &remote).await,
+    };
+    let requester = Requester::client(remote, verdict.user);
+    match (question.map(|question| question.takeover), verdict.result) {
+        (Some(Some(plan)), Ok(())) => take_over(shared, standby, plan, &requester).await,
+        (Some(Some(plan)), Err(why)) => {
+            record(shared, &requester, plan.cluster_id, &why.into());
+            admin::refusal(why)
+        }
+        (_, Err(why)) => admin::refusal(why),
+        (Some(None), Ok(())) => answer(ask(standby, StandbyCall::Report).await),
+        (None, Ok(())) => error(
+            StatusCode::BAD_REQUEST,
+            "the request is not valid; use `etcdctl standby` of this member's release",
+        ),
+    }
+}
+
+async fn read_question(shared: &Shared, body: RequestBody) -> Option<Question> {
+    let body = timeout(shared.limits.request_timeout(), read_body(body)).await.ok()?.ok()?;
+    serde_json::from_slice(&Zeroizing::new(body)).ok()
+}
+
+/// Checks a password against the users as this member last knew them.
+async fn check_login(shared: &Shared, standby: &Standby, login: Login) -> Verdict {
+    let password = Zeroizing::new(login.password);
+    let turn = Arc::clone(&standby.password_turn).acquire_owned().await;
+    let users = shared.state.auth.read().clone();
+    let hash = |name: &str| users.password_hash(name).ok();
+    let check = PasswordCheck::new(hash(&login.name), hash("root"), &shared.state.login);
+    let comparing = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        check.accepts(&password)
+    });
+    if !comparing.await.unwrap_or(false) || !shared.state.login.takes_passwords() {
+        tracing::warn!(user = login.name, "invalid authentication was requested");
+        return Verdict { user: None, result: Err(Error::AuthFailed) };
+    }
+    let identity = Identity::new(login.name.as_str(), users.revision());
+    Verdict { result: users.check_admin(Some(&identity)), user: Some(identity.name) }
+}
+
+async fn take_over(shared: &Shared, standby: &Standby, plan: Plan, requester: &Requester) -> Page {
+    let cluster_id = plan.cluster_id;
+    let result = ask(standby, |reply| StandbyCall::Takeover(plan, reply)).await;
+    let status = match &result {
+        Some(Ok(())) => Status::OK,
+        Some(Err(refusal)) => Status::new(Code::FailedPrecondition, refusal.to_string()),
+        None => Error::Stopped.into(),
+    };
+    record(shared, requester, cluster_id, &status);
+    answer(result)
+}
+
+fn record(shared: &Shared, requester: &Requester, cluster_id: u64, status: &Status) {
+    if let Some(log) = shared.activity.access_log() {
+        log.record_takeover(requester, cluster_id, status);
+    }
+}
+
+async fn ask<T>(
+    standby: &Standby,
+    call: impl FnOnce(oneshot::Sender<T>) -> StandbyCall,
+) -> Option<T> {
+    let (reply, answer) = oneshot::channel();
+    standby.calls.try_send(call(reply)).ok()?;
+    answer.await.ok()
+}
+
+fn answer(value: Option<impl serde::Serialize>) -> Page {
+    match value {
+        Some(value) => admin::json_page(&value),
+        None => error(StatusCode::SERVICE_UNAVAILABLE, "the member is busy or restarts; try again"),
+    }
+}

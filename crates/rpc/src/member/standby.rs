@@ -1,0 +1,52 @@
+//! What the front door knows about a member with `--standby`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cluster::standby::takeover::Plan;
+use cluster::standby::{Lag, Refusal, Report};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+/// The most requests to `/standby` that wait for the server.
+const CALLS_MAX: usize = 16;
+
+/// A request to `/standby`, with the channel for its answer.
+#[derive(Debug)]
+pub enum StandbyCall {
+    /// Asks for the member's state.
+    Report(oneshot::Sender<Report>),
+    /// Asks the member to leave its cluster for a new one.
+    Takeover(Plan, oneshot::Sender<Result<(), Refusal>>),
+}
+
+/// The lag of a standby, which the server measures, and the queue for requests to it.
+#[derive(Debug)]
+pub struct Standby {
+    lag: Mutex<Lag>,
+    started: Instant,
+    pub(crate) calls: mpsc::Sender<StandbyCall>,
+    /// The page compares one password at a time, so that guesses cannot take all processors.
+    pub(crate) password_turn: Arc<Semaphore>,
+}
+
+impl Standby {
+    /// Also returns the receiving end of the queue.
+    #[must_use]
+    pub fn new(lag: Lag) -> (Self, mpsc::Receiver<StandbyCall>) {
+        let (calls, queue) = mpsc::channel(CALLS_MAX);
+        let password_turn = Semaphore::new(1).into();
+        (Self { lag: Mutex::new(lag), started: Instant::now(), calls, password_turn }, queue)
+    }
+
+    /// Locks the lag.
+    pub fn lag(&self) -> MutexGuard<'_, Lag> {
+        self.lag.lock()
+    }
+
+    /// The present time for the methods of [`Lag`].
+    #[must_use]
+    pub fn now(&self) -> Duration {
+        self.started.elapsed()
+    }
+}

@@ -1,0 +1,138 @@
+//! Answers the requests to `/standby`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use api::etcdserverpb::AlarmType;
+use cluster::standby::takeover::Plan;
+use cluster::standby::{Contact, Refusal, Report, Seat};
+use rpc::StandbyCall;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{sleep, timeout};
+use tracing::{error, warn};
+use transport::Connections;
+
+use super::{RestartToTakeOver, Role, lag};
+use crate::peers::requests::PeerRequests;
+use crate::peers::version_page;
+use crate::shared::fatal::end_with;
+
+/// How long a cluster that has a quorum may take for a linearizable read.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time in which the answer leaves before the restart. A command that misses it asks again.
+const ANSWER_TIME: Duration = Duration::from_millis(200);
+/// The most requests that are worked on at a time.
+const RUNNING_MAX: usize = 16;
+
+/// Runs as long as the runtime.
+pub(super) async fn serve(
+    role: Arc<Role>,
+    requests: Arc<PeerRequests>,
+    mut calls: mpsc::Receiver<StandbyCall>,
+) {
+    let mut running = JoinSet::new();
+    while let Some(call) = calls.recv().await {
+        if running.len() == RUNNING_MAX {
+            running.join_next().await;
+        }
+        running.spawn(answer(Arc::clone(&role), Arc::clone(&requests), call));
+    }
+}
+
+async fn answer(role: Arc<Role>, requests: Arc<PeerRequests>, call: StandbyCall) {
+    match call {
+        // A report would be out of date at once, and make the command repeat its plan.
+        StandbyCall::Report(_) if role.contact() == Contact::Busy => {}
+        StandbyCall::Report(reply) => {
+            let members = requests.state.cluster().members().cloned().map(Seat::from).collect();
+            let _ = reply.send(report(&role, &requests, members).await);
+        }
+        StandbyCall::Takeover(plan, reply) => take_over(&role, &requests, plan, reply).await,
+    }
+}
+
+/// Asks these members and the quorum, and then looks at this member.
+async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Report {
+    let state = &requests.state;
+    let connections = Connections::new(Some(&requests.tls));
+    let asking: JoinSet<_> = members.into_iter().map(|it| ask(it, connections.clone())).collect();
+    let has_quorum = timeout(READ_TIMEOUT, lag::read(role, requests)).await.unwrap_or(false);
+    let mut members = asking.join_all().await;
+    members.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+    let is_own_damage = |alarm: &apply::Alarm| {
+        alarm.member_id == state.member_id && alarm.alarm == i32::from(AlarmType::Corrupt)
+    };
+    let lag = *role.standby.lag();
+    let now = role.standby.now();
+    let applied = state.applied.load(Ordering::Relaxed);
+    let reader = requests.reader();
+    let alarms = state.alarms.read().clone();
+    Report {
+        id: state.member_id,
+        cluster_id: state.cluster_id,
+        applied,
+        revision: reader.current_revision(),
+        age: lag.age(now),
+        revisions_behind: lag.revisions(applied, now).filter(|it| has_quorum || *it > 0),
+        has_quorum,
+        is_damaged: reader.has_met_damage() || alarms.iter().any(is_own_damage),
+        has_alarm: !alarms.is_empty(),
+        members,
+        takeover: role.takeover.clone(),
+    }
+}
+
+async fn ask(seat: Seat, connections: Connections) -> Seat {
+    let page = version_page::fetch(&seat.clone().into(), &connections, false).await;
+    Seat { contact: page.map_or(Contact::Silent, |page| version_page::contact(&page)), ..seat }
+}
+
+/// Ends the process, unless the plan is refused. A plan that arrives while another is examined gets no answer.
+async fn take_over(
+    role: &Role,
+    requests: &PeerRequests,
+    plan: Plan,
+    reply: oneshot::Sender<Result<(), Refusal>>,
+) {
+    if role.is_busy.swap(true, Ordering::SeqCst) {
+        return;
+    }
+    if let Err(refusal) = prepare(role, requests, &plan).await {
+        role.is_busy.store(false, Ordering::SeqCst);
+        warn!(%refusal, "standby: refused a takeover");
+        let _ = reply.send(Err(refusal));
+        return;
+    }
+    warn!(
+        "new-cluster-id" = cluster::hex(plan.cluster_id),
+        source = plan.source_name(),
+        "kept-revision" = plan.kept_revision,
+        "old-files" = %role.files.aside(&plan).display(),
+        "standby: leaving the cluster for a takeover"
+    );
+    let files = role.files.clone();
+    let id = requests.state.member_id;
+    match spawn_blocking(move || files.accept(id, &plan)).await {
+        Ok(Ok(())) => drop(reply.send(Ok(()))),
+        Ok(Err(error)) => error!(%error, "standby: failed to record the takeover; check the disk"),
+        // The member is stopping.
+        Err(_) => return,
+    }
+    sleep(ANSWER_TIME).await;
+    end_with(RestartToTakeOver)
+}
+
+/// Checks a plan, and has all that is applied written to the database's file.
+async fn prepare(role: &Role, requests: &PeerRequests, plan: &Plan) -> Result<(), Refusal> {
+    let own = report(role, requests, plan.members_to_ask(&requests.state.cluster())).await;
+    plan.accept(&own)?;
+    let files = role.files.clone();
+    if let Ok(Err(error)) = spawn_blocking(move || files.check_room()).await {
+        return Err(Refusal::Disk(own.name(), error.to_string()));
+    }
+    // Apply refuses a command only while many entries wait.
+    let written = requests.command(apply::Command::View).await;
+    written.map(drop).ok_or_else(|| Refusal::Changed(own.name()))
+}

@@ -1,0 +1,67 @@
+//! The metrics of a standby.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use metrics::Metrics;
+use prometheus::Gauge;
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::MetricFamily;
+use rpc::{Standby, State};
+
+/// Adds the metrics `etcd_server_standby_*`. They are shown while the member is a learner.
+pub(super) fn show(metrics: &Metrics, state: &Arc<State>, standby: &Arc<Standby>) {
+    let gauge = |name: &str, help: &str| {
+        Gauge::new(format!("etcd_server_standby_{name}"), help).expect("a fixed description")
+    };
+    metrics.show(vec![Box::new(LagCollector {
+        state: Arc::clone(state),
+        standby: Arc::clone(standby),
+        seconds: gauge(
+            "lag_seconds",
+            "This standby has all writes that are older than this; +Inf if unknown.",
+        ),
+        revisions: gauge(
+            "lag_revisions",
+            "The most revisions that this standby lacks; +Inf while it is cut off.",
+        ),
+        bound: gauge(
+            "max_staleness_seconds",
+            "The lag beyond which this standby refuses serializable reads.",
+        ),
+    })]);
+}
+
+/// Computes the lag at each scrape, so that it grows whatever has stopped.
+struct LagCollector {
+    state: Arc<State>,
+    standby: Arc<Standby>,
+    seconds: Gauge,
+    revisions: Gauge,
+    bound: Gauge,
+}
+
+impl LagCollector {
+    fn gauges(&self) -> impl Iterator<Item = &Gauge> {
+        [&self.seconds, &self.revisions, &self.bound].into_iter()
+    }
+}
+
+impl Collector for LagCollector {
+    fn desc(&self) -> Vec<&Desc> {
+        self.gauges().flat_map(Collector::desc).collect()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        if !self.state.is_learner.load(Ordering::Relaxed) {
+            return Vec::new();
+        }
+        let lag = *self.standby.lag();
+        let now = self.standby.now();
+        let revisions = lag.revisions(self.state.applied.load(Ordering::Relaxed), now);
+        self.seconds.set(lag.age(now).map_or(f64::INFINITY, |age| age.as_secs_f64()));
+        self.revisions.set(revisions.map_or(f64::INFINITY, |count| count as f64));
+        self.bound.set(lag.bound().as_secs_f64());
+        self.gauges().flat_map(Collector::collect).collect()
+    }
+}
