@@ -115,6 +115,7 @@ fn mode(name: &str) -> &'static str {
     match name.split_once('-') {
         Some(("heal", _)) => "--mistakes",
         Some(("space", _)) => "--space",
+        Some(("standby", _)) => "--standby",
         _ => "--no-rest",
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::corruption::{LOSSES, REPLACED};
 use crate::nemesis::KINDS;
 use crate::run::Options;
-use crate::{healing, mistakes};
+use crate::{healing, mistakes, standby};
 
 /// The number of seeds from which on everything must have happened.
 pub const SEEDS_MANY: u64 = 300;
@@ -48,6 +48,7 @@ const OTHERS: [&str; 28] = [
 pub fn missing(counts: &BTreeMap<&'static str, u64>, options: &Options) -> Vec<&'static str> {
     let kinds = KINDS.iter().map(|(_, name)| *name);
     let all: Vec<_> = match options {
+        Options { has_standbys: true, .. } => standby::EVENTS.into(),
         Options { has_mistakes: true, .. } => mistakes::EVENTS.into(),
         Options { is_short_of_space: true, .. } => crate::space::EVENTS.into(),
         Options { heals: true, .. } => healing::EVENTS.into(),

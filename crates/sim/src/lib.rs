@@ -39,6 +39,7 @@ pub mod rng;
 pub mod run;
 pub mod shrink;
 pub mod space;
+pub mod standby;
 pub mod trace;
 pub mod users;
 pub mod watchers;

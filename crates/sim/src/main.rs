@@ -92,6 +92,9 @@ fn repeat(options: &Options, seed: u64, run: &run::Options) -> String {
     if run.heals {
         line.push_str(" --heal");
     }
+    if run.has_standbys {
+        line.push_str(" --standby");
+    }
     if run.has_mistakes {
         line.push_str(" --mistakes");
     }

@@ -8,7 +8,7 @@ use sim::run;
 pub(crate) const USAGE: &str =
     "usage: sim [--seed S] [--seeds N] [--first-seed F] [--minutes M] [--threads T]
            [--traces] [--first-failure] [--story] [--shrink] [--faults LIST] [--calls LIST] [--no-rest] [--space]
-           [--known-bug NAME] [--quiet-hour] [--heal] [--mistakes]
+           [--known-bug NAME] [--quiet-hour] [--heal] [--standby] [--mistakes]
   --seed S         run one seed, and print its checksum
   --seeds N        run N seeds (100), from the first on
   --first-seed F   start at seed F (1)
@@ -24,6 +24,7 @@ pub(crate) const USAGE: &str =
   --no-rest        end when the members agree, without the long rest
   --space          short runs in which databases fill up and free themselves, and tenants meet quotas
   --heal           short runs in which members lose data, and heal themselves
+  --standby        short runs with a second site: moves and takeovers, with an operator's mistakes
   --mistakes       short runs with an operator's mistakes, each with self-healing and without
   --quiet-hour     measure the CPU cost of simulating three idle members for an hour
   --known-bug NAME reintroduce a bug; only in a build with `--cfg known_bug`";
@@ -80,6 +81,7 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
             "--quiet-hour" => options.is_quiet = true,
             "--space" => options.run.is_short_of_space = true,
             "--heal" => options.run.heals = true,
+            "--standby" => options.run.has_standbys = true,
             "--mistakes" => options.run.has_mistakes = true,
             "--shrink" => options.shrinks = true,
             "--faults" => options.run.mask.faults = Some(list(value()?)?),

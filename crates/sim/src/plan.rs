@@ -207,6 +207,7 @@ impl Plan {
                 election_ticks: *rng.pick(&[10, 10, 5]),
                 tick: Duration::from_millis(*rng.pick(&[100, 100, 50])),
                 pre_vote: !rng.chance(150_000),
+                max_learners: 1,
                 snapshot_count: if is_forgetful { 10 } else { *rng.pick(&[10, 50, 200, 10_000]) },
                 catchup_entries: if is_forgetful { 0 } else { *rng.pick(&[0, 5, 100, 5_000]) },
                 log_bytes: (own.below(6) == 5).then(|| *own.pick(&[200, 2_000, 20_000])),

@@ -74,6 +74,8 @@ pub struct Options {
     pub heals: bool,
     /// Whether they are those of [`Plan::space`].
     pub is_short_of_space: bool,
+    /// Whether the runs are those of [`crate::standby`].
+    pub has_standbys: bool,
     /// Whether they are those of [`Plan::mistakes`], each with a twin.
     pub has_mistakes: bool,
 }
@@ -86,6 +88,7 @@ impl Default for Options {
             has_rest: true,
             heals: false,
             is_short_of_space: false,
+            has_standbys: false,
             has_mistakes: false,
         }
     }
@@ -94,6 +97,9 @@ impl Default for Options {
 /// Runs a seed.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Report {
+    if options.has_standbys {
+        return crate::standby::run(seed, options);
+    }
     if options.has_mistakes {
         return crate::mistakes::run(seed, options);
     }

@@ -143,7 +143,7 @@ pub struct World {
     queue: Queue<Action>,
 }
 
-fn initial_cluster(members: usize) -> Cluster {
+pub(crate) fn initial_cluster(members: usize) -> Cluster {
     let urls = (0..members).map(|number| format!("m{number}=http://m{number}:2380"));
     let initial = InitialCluster::parse(&urls.collect::<Vec<_>>().join(","));
     Cluster::bootstrap(&initial.expect("these are URLs"), "sim").expect("these are members")

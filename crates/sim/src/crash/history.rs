@@ -125,6 +125,7 @@ pub fn settings(history: &History, rng: &mut Rng) -> Settings {
         election_ticks: 10,
         tick: Duration::from_millis(100),
         pre_vote: true,
+        max_learners: 1,
         has_priorities: false,
         hands_over_when_slow: false,
         snapshot_count: history.snapshot_count.unwrap_or(*rng.pick(&[7, 10_000])),

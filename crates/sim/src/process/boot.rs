@@ -38,6 +38,8 @@ pub struct Settings {
     pub tick: Duration,
     /// Whether pre-vote is on.
     pub pre_vote: bool,
+    /// How many learners the cluster may have.
+    pub max_learners: usize,
     /// Whether members have different priorities; see [`Settings::priority_of`].
     pub has_priorities: bool,
     /// Whether a slow leader hands over. The consensus stage must then run at [`Replica::pace_due`].
@@ -169,6 +171,7 @@ impl Process {
                 .map_err(disk_error)?;
             (backend, committer, log, found(&identity)?)
         };
+        start.cluster.set_max_learners(settings.max_learners);
         if manner == Manner::Forced {
             let id = identity.metadata.node_id;
             super::force::new_cluster(id, &mut start.boot, &mut log)?;
