@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
+use faults::network::Network;
 use harness::grpc::{Address, Channel};
 use harness::server::{Member, Server, free_port};
 use harness::{Cluster, Node, Wait};
@@ -12,7 +13,6 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::timeout;
 
 use super::access::{self, Access};
-use super::network::Network;
 
 /// The longest wait for anything that takes a while.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);

@@ -18,7 +18,6 @@ mod holders;
 mod judge;
 mod lease_stories;
 mod load;
-mod network;
 mod recorded;
 mod stories;
 mod story;

@@ -25,18 +25,18 @@ const CHUNK_BYTES: usize = 16 << 10;
 
 /// The faults of the link from one member to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Link {
+pub struct Link {
     /// Whether nothing passes.
-    pub(super) is_cut: bool,
+    pub is_cut: bool,
     /// The least and the most delay of each chunk.
-    pub(super) delay_ms: (u64, u64),
+    pub delay_ms: (u64, u64),
     /// Of 1,000 chunks, how many are lost and sent again: they and all chunks after them are
     /// delayed by 200 ms to 1 s.
-    pub(super) lost: u64,
+    pub lost: u64,
     /// Of 1,000 chunks, how many reset the connection.
-    pub(super) reset: u64,
+    pub reset: u64,
     /// The number of bytes that pass in 10 ms; 0 for no limit.
-    pub(super) bytes_per_10_ms: usize,
+    pub bytes_per_10_ms: usize,
 }
 
 /// All links, by sender and receiver.
@@ -49,7 +49,7 @@ struct Links {
 
 /// The proxies of all members.
 #[derive(Debug)]
-pub(super) struct Network {
+pub struct Network {
     links: watch::Sender<Links>,
     callers: Arc<Mutex<Vec<u32>>>,
     /// For each member, the advertised port and its own.
@@ -60,7 +60,7 @@ pub(super) struct Network {
 
 impl Network {
     /// A network without faults. `ports` are the advertised port and its own port for each member.
-    pub(super) fn new(ports: Vec<(u16, u16)>, seed: u64) -> Self {
+    pub fn new(ports: Vec<(u16, u16)>, seed: u64) -> Self {
         let count = ports.len();
         let links = Links { links: vec![vec![Link::default(); count]; count], resets: 0 };
         Self {
@@ -73,7 +73,7 @@ impl Network {
     }
 
     /// Opens the port of a member. [`Network::is_process`] must then tell its process.
-    pub(super) async fn open(&mut self, member: usize) -> Result<(), String> {
+    pub async fn open(&mut self, member: usize) -> Result<(), String> {
         if self.proxies[member].is_some() {
             return Ok(());
         }
@@ -101,21 +101,21 @@ impl Network {
     }
 
     /// Closes the port of a member whose process has ended, so that connections are refused as without a proxy.
-    pub(super) fn close(&mut self, member: usize) {
+    pub fn close(&mut self, member: usize) {
         if let Some(proxy) = self.proxies[member].take() {
             proxy.abort();
         }
     }
 
     /// Notes the process of a member, so that its connections can be recognised.
-    pub(super) fn is_process(&self, member: usize, pid: u32) {
+    pub fn is_process(&self, member: usize, pid: u32) {
         if let Ok(mut callers) = self.callers.lock() {
             callers[member] = pid;
         }
     }
 
     /// Changes the links from each member of `from` to each member of `to`.
-    pub(super) fn set(&self, from: &[usize], to: &[usize], link: Link) {
+    pub fn set(&self, from: &[usize], to: &[usize], link: Link) {
         self.links.send_modify(|links| {
             for from in from {
                 for to in to.iter().filter(|to| *to != from) {
@@ -125,19 +125,19 @@ impl Network {
         });
     }
 
-    pub(super) fn cut(&self, from: &[usize], to: &[usize]) {
+    pub fn cut(&self, from: &[usize], to: &[usize]) {
         self.set(from, to, Link { is_cut: true, ..Link::default() });
     }
 
     /// Ends all faults. Data that was held back arrives.
-    pub(super) fn heal(&self) {
+    pub fn heal(&self) {
         self.links.send_modify(|links| {
             links.links.iter_mut().flatten().for_each(|link| *link = Link::default());
         });
     }
 
     /// Resets all connections. Data that was held back is lost.
-    pub(super) fn reset(&self) {
+    pub fn reset(&self) {
         self.links.send_modify(|links| links.resets += 1);
     }
 }
@@ -243,7 +243,10 @@ impl Pump {
             if chance(&mut self.rng, link.lost) {
                 delay += self.rng.between(200, 1000);
             }
-            tokio::time::sleep_until(read_at + Duration::from_millis(delay)).await;
+            // A timer that is due already may still wait for the next millisecond.
+            if delay > 0 {
+                tokio::time::sleep_until(read_at + Duration::from_millis(delay)).await;
+            }
             if link.bytes_per_10_ms == 0 {
                 self.passable().await?;
                 to.write_all(&chunk).await?;

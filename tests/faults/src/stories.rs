@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use faults::network::Link;
 use tokio::time::sleep;
 
 use super::access::Manner;
@@ -10,7 +11,6 @@ use super::disk::{Injection, SmallDisk};
 use super::healing::Loss;
 use super::holders::TTL;
 use super::lease_stories::MANY_OPERATIONS;
-use super::network::Link;
 use super::story::{FAR, Story};
 
 /// How long a fault lasts if nothing else ends it. This is longer than an election takes.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
+use faults::network::Network;
 use harness::grpc::{Address, Channel};
 use sim::rng::Rng;
 use tokio::time::{Instant, sleep};
@@ -16,7 +17,6 @@ use super::history::{Call, Change, Heard, History, Keys, Operation, Watched};
 use super::holders::Holders;
 use super::judge::{self, Verdict};
 use super::load::Load;
-use super::network::Network;
 use super::stories::Kind;
 use super::watchers::{self, Habit, Watcher};
 

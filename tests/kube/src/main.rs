@@ -7,6 +7,7 @@
 
 mod apiserver;
 mod restarts;
+mod standby;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -14,7 +15,7 @@ use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use harness::certificates::Certificates;
-use harness::{Outcome, our_binary, process};
+use harness::{Outcome, our_binary, our_tool, process};
 use lexopt::prelude::{Long, ValueExt as _};
 
 const USAGE: &str = "usage: cargo xtask kube [--ours PATH] [--count N] [--only STORY]";
@@ -25,6 +26,11 @@ type Story = fn(&Setup, &Path) -> Result<(), String>;
 
 #[rustfmt::skip]
 const STORIES: &[(&str, Story)] = &[
+    ("move", standby::move_ours),
+    ("move-etcd", standby::move_etcd),
+    ("takeover", standby::takeover_ours),
+    ("takeover-etcd", standby::takeover_etcd),
+    ("standby-latency", standby::latency::run),
     ("restarts", restarts::run),
 ];
 
@@ -38,6 +44,7 @@ struct Options {
 struct Setup {
     /// The server under test.
     ours: PathBuf,
+    etcdctl: PathBuf,
     apiserver: PathBuf,
     certificates: Certificates,
     /// The number of objects in the story `restarts`.
@@ -55,8 +62,11 @@ fn main() -> ExitCode {
 fn run(Options { ours, count, only }: Options) -> Result<bool, String> {
     let work = harness::root().join("target/conformance/work/kube");
     let _ = fs::remove_dir_all(&work);
+    let is_given = ours.is_some();
+    let ours = our_binary(ours)?;
     let setup = Setup {
-        ours: our_binary(ours)?,
+        etcdctl: our_tool("etcdctl", &ours, is_given)?,
+        ours,
         apiserver: find_apiserver()?,
         certificates: Certificates::make(&work.join("certificates"))?,
         count,

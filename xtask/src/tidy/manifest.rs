@@ -18,6 +18,7 @@ const RANKS: &[&[&str]] = &[
     &["benchmark", "etcd", "etcdctl", "etcdutl", "raftexample"],
     &["testkit"],
     &["harness"],
+    &["faults"],
     &[
         "bench",
         "cases",
@@ -25,7 +26,6 @@ const RANKS: &[&[&str]] = &[
         "conformance",
         "cost",
         "dist",
-        "faults",
         "kube",
         "manual",
         "peers",

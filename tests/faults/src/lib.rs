@@ -1,0 +1,3 @@
+//! The part of the fault tests that other suites use, too.
+
+pub mod network;

@@ -1,0 +1,170 @@
+//! An API server goes through a move and through a takeover, with voters of ours and of etcd.
+
+pub(crate) mod latency;
+mod sites;
+mod watcher;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::thread;
+
+use harness::{Wait, tools};
+
+use self::sites::{FIRST, SECOND, Sites};
+use self::watcher::{OBJECTS, Watcher};
+use crate::Setup;
+use crate::apiserver::{ApiServer, PATIENCE};
+
+/// The number of objects that each part of a story creates.
+const BATCH: usize = 20;
+
+pub(crate) fn move_ours(setup: &Setup, work: &Path) -> Result<(), String> {
+    Story::begin(setup, &setup.ours, work)?.relocate()
+}
+
+pub(crate) fn move_etcd(setup: &Setup, work: &Path) -> Result<(), String> {
+    Story::begin(setup, &etcd()?, work)?.relocate()
+}
+
+pub(crate) fn takeover_ours(setup: &Setup, work: &Path) -> Result<(), String> {
+    Story::begin(setup, &setup.ours, work)?.take_over()
+}
+
+pub(crate) fn takeover_etcd(setup: &Setup, work: &Path) -> Result<(), String> {
+    Story::begin(setup, &etcd()?, work)?.take_over()
+}
+
+fn etcd() -> Result<PathBuf, String> {
+    let program = tools::folders()?.bin("etcd");
+    if !program.exists() {
+        tools::prepare(&mut Vec::new())?;
+    }
+    Ok(program)
+}
+
+struct Story {
+    sites: Sites,
+    /// It has the endpoints of both sites, and is never restarted.
+    apiserver: ApiServer,
+    watcher: Watcher,
+    /// The objects that must exist.
+    expected: BTreeSet<String>,
+}
+
+impl Story {
+    fn begin(setup: &Setup, voter: &Path, work: &Path) -> Result<Self, String> {
+        let mut sites = Sites::found(setup, voter, work)?;
+        sites.add_standbys(&[])?;
+        let endpoints = sites.urls(FIRST.start..SECOND.end);
+        let apiserver =
+            ApiServer::start(&setup.apiserver, &setup.certificates, &endpoints, &[], work)?;
+        let watcher = Watcher::list(&apiserver)?;
+        let mut story = Self { sites, apiserver, watcher, expected: BTreeSet::new() };
+        story.create_and_watch("before")?;
+        Ok(story)
+    }
+
+    fn relocate(mut self) -> Result<(), String> {
+        thread::scope(|scope| {
+            let moving = scope.spawn(|| self.sites.etcdctl(SECOND, "standby move --yes"));
+            while !moving.is_finished() {
+                let name = format!("during-{}", self.expected.len());
+                create(&self.apiserver, &name)?;
+                self.expected.insert(name);
+            }
+            moving.join().expect("the thread only runs a program").map(|text| print!("{text}"))
+        })?;
+        FIRST.for_each(|number| self.sites.kill(number));
+        self.create_and_watch("after")?;
+        match self.watcher.relists {
+            0 => self.check_end(),
+            _ => Err("the watcher had to list again after a move".to_owned()),
+        }
+    }
+
+    fn take_over(mut self) -> Result<(), String> {
+        self.lose_writes()?;
+        let text = self.sites.etcdctl(SECOND, "standby takeover --yes")?;
+        print!("{text}");
+        self.create_and_watch("after")?;
+        self.check_end()?;
+
+        // The API server must not reach the old members when they return.
+        drop(self.apiserver);
+        self.sites.start(FIRST)?;
+        let (_, command) = text.trim().rsplit_once("OLD_MEMBERS ").ok_or("no advice")?;
+        let lost = self.sites.etcdctl(FIRST, command)?;
+        let kept =
+            self.sites.etcdctl(SECOND, "get --prefix --keys-only /registry/configmaps/default/")?;
+        let counts = |text: &str| {
+            ["lost", "after"].map(|it| text.matches(&format!("/default/{it}-")).count())
+        };
+        match [counts(&lost), counts(&kept)] {
+            [[BATCH, 0], [0, BATCH]] => Ok(()),
+            _ => Err(format!("the old members report:\n{lost}\nThe new cluster has:\n{kept}")),
+        }
+    }
+
+    /// Ends the first site after changes that the watcher has seen, and the standbys have not.
+    fn lose_writes(&mut self) -> Result<(), String> {
+        let kept = self.expected.clone();
+        SECOND.into_iter().try_for_each(|number| self.sites.stop_when_current(number))?;
+        change(&self.apiserver, "DELETE", &format!("{OBJECTS}/before-0"), "", [200, 404])?;
+        self.expected.remove("before-0");
+        self.create_and_watch("lost")?;
+        FIRST.for_each(|number| self.sites.kill(number));
+        self.expected = kept;
+        SECOND.into_iter().try_for_each(|number| self.sites.launch(number))?;
+        let status = || self.sites.etcdctl(SECOND, "standby status");
+        Wait::new(PATIENCE).until("the standbys", status).map(drop)
+    }
+
+    /// Creates objects, and waits until the watcher has exactly the expected ones.
+    fn create_and_watch(&mut self, prefix: &str) -> Result<(), String> {
+        for number in 0..BATCH {
+            let name = format!("{prefix}-{number}");
+            create(&self.apiserver, &name)?;
+            self.expected.insert(name);
+        }
+        Wait::new(PATIENCE).until("the watcher", || {
+            self.watcher.follow(&self.apiserver)?;
+            self.watcher.compare(&self.expected)
+        })
+    }
+
+    fn check_end(&self) -> Result<(), String> {
+        Wait::new(PATIENCE)
+            .until("a list", || Watcher::list(&self.apiserver))?
+            .compare(&self.expected)?;
+        let Watcher { relists, .. } = self.watcher;
+        println!(
+            "kube: the watcher has all {} objects and no others; further lists: {relists}",
+            self.expected.len()
+        );
+        Ok(())
+    }
+}
+
+fn create(apiserver: &ApiServer, name: &str) -> Result<(), String> {
+    change(
+        apiserver,
+        "POST",
+        OBJECTS,
+        &format!(r#"{{"metadata":{{"name":"{name}"}}}}"#),
+        [201, 409],
+    )
+}
+
+/// Repeats a request until it has one of two statuses: that of success, or that which shows the success of an earlier attempt.
+fn change(
+    apiserver: &ApiServer,
+    method: &str,
+    path: &str,
+    json: &str,
+    statuses: [u16; 2],
+) -> Result<(), String> {
+    Wait::new(PATIENCE).until(path, || {
+        let response = apiserver.request(method, path, json)?;
+        if statuses.contains(&response.status) { Ok(()) } else { Err(response.body) }
+    })
+}
