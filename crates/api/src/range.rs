@@ -33,7 +33,7 @@ pub fn parse_prefix(text: &str) -> Option<Vec<u8>> {
 pub fn show_prefix(prefix: &[u8]) -> String {
     let mut text = String::with_capacity(prefix.len());
     for byte in prefix {
-        if byte.is_ascii_graphic() && !br#"\,*"'"#.contains(byte) {
+        if byte.is_ascii_graphic() && !br#"\,*#"'"#.contains(byte) {
             text.push(char::from(*byte));
         } else {
             let _ = write!(text, "\\x{byte:02x}");

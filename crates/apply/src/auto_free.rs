@@ -29,6 +29,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const DEFRAG_PAUSE: Duration = Duration::from_secs(60);
 /// The time in which a replaced file gives its space back to the disk.
 const RELEASE_TIME: Duration = Duration::from_secs(30);
+/// How often a member with room names the members whose alarms stay.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(15);
 /// The least time between two surveys of the keys, unless the alarm is raised in between.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -57,6 +59,8 @@ pub enum SpaceEvent {
     Raise,
     /// It has proposed to clear the alarm of this member: its own, or that of a removed one.
     Clear(u64),
+    /// It has room, but the alarms of these members have stayed.
+    Waiting(Vec<u64>),
     /// The database is nearly full, and has these current keys.
     Survey(Vec<mvcc::PrefixSize>),
 }
@@ -89,6 +93,8 @@ pub(crate) struct AutoFree {
     /// The size of the file plus the free space, when there was no such copy.
     disk_for_file: Option<u64>,
     survey_paused_until: Duration,
+    /// When to say that only other members keep the alarm raised.
+    reminder_at: Option<Duration>,
 }
 
 impl AutoFree {
@@ -208,6 +214,14 @@ impl AutoFree {
     fn handle_new_file(&mut self, now: Duration) {
         self.is_defrag_due = false;
         self.released_at = now + RELEASE_TIME;
+    }
+
+    /// Whether to name the other members whose alarms stay.
+    pub(crate) fn take_reminder(&mut self, now: Duration, facts: &Facts) -> bool {
+        let is_waiting = facts.has_any_alarm && !facts.has_own_alarm;
+        let is_due = self.reminder_at.take_if(|at| now >= *at).is_some();
+        self.reminder_at = is_waiting.then(|| self.reminder_at.unwrap_or(now + REMINDER_INTERVAL));
+        is_waiting && is_due
     }
 
     /// Begins a survey of the keys if the database is nearly full.

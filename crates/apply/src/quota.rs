@@ -51,18 +51,18 @@ fn branch_cost(ops: &[pb::RequestOp]) -> u64 {
         .sum()
 }
 
-/// The keys that a transaction may put, in any branch. The quotas by prefix must admit all of them.
+/// The keys and values that a transaction may put, in any branch. The quotas by prefix must admit all of them.
 #[must_use]
-pub fn put_keys(request: &pb::TxnRequest) -> Vec<&[u8]> {
-    let mut keys = Vec::new();
+pub fn puts(request: &pb::TxnRequest) -> Vec<(&[u8], &[u8])> {
+    let mut found = Vec::new();
     for op in request.success.iter().chain(&request.failure) {
         match &op.request {
-            Some(Request::RequestPut(put)) => keys.push(&put.key[..]),
-            Some(Request::RequestTxn(nested)) => keys.extend(put_keys(nested)),
+            Some(Request::RequestPut(put)) => found.push((&put.key[..], &put.value[..])),
+            Some(Request::RequestTxn(nested)) => found.extend(puts(nested)),
             _ => {}
         }
     }
-    keys
+    found
 }
 
 /// Whether a backend of `size` bytes has room for `cost` more. A request without cost always fits.

@@ -245,6 +245,9 @@ fn needing_restart() -> impl Iterator<Item = &'static Declaration> {
 fn check(name: &str, value: &str) -> Result<Given, String> {
     let advice = "`etcdctl settings list` shows the settings that can change";
     let setting = settings::find(name).ok_or_else(|| {
+        if matches!(name, "bytes" | "keys" | "written") {
+            return format!("unknown setting {name:?}; put quotes around 'prefix-quotas=...'");
+        }
         let meant = commandline::advice(name, Place::Change);
         format!("unknown setting {name:?}; {}", meant.as_deref().unwrap_or(advice))
     })?;

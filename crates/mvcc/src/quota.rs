@@ -95,11 +95,13 @@ impl Reader {
         self.shared.quotas.has_refusals.load(Ordering::Relaxed)
     }
 
-    /// Whether the quotas allow a put of this key.
+    /// Whether the quotas allow this put.
     #[must_use]
-    pub fn admits(&self, key: &[u8]) -> bool {
-        let level = self.shared.quotas.ledger.read().level(key);
-        level.admits(|| self.shared.index.read().get(key, i64::MAX).is_some())
+    pub fn admits(&self, key: &[u8], value: &[u8]) -> bool {
+        // The writer never waits for the ledger while it holds the index.
+        let current = || self.shared.index.read().get(key, i64::MAX).map(|found| found.modified);
+        let ledger = self.shared.quotas.ledger.read();
+        ledger.account(key).is_none_or(|account| account.admits(size(key, value), current))
     }
 
     /// Counts a request that was refused because of this key.

@@ -292,6 +292,7 @@ impl Observer {
             SpaceEvent::Clear(id) => {
                 ("alarm ended by itself", id == cluster.local_id() && has_room)
             }
+            SpaceEvent::Waiting(_) => ("alarm of another member", true),
             SpaceEvent::Survey(_) => ("survey of keys", true),
         };
         *self.space_events.entry(name).or_default() += 1;

@@ -77,6 +77,9 @@ impl Applier {
         if space.survey.is_none() {
             space.survey = space.auto_free.survey(now, &facts);
         }
+        if space.auto_free.take_reminder(now, &facts) {
+            out.space_events.push(SpaceEvent::Waiting(alarmed.clone()));
+        }
         // An operator may need the history to compare members, and etcd 3.5 forgets CORRUPT when NOSPACE changes.
         if !self.has_leader || self.alarms.is_raised(CORRUPT) {
             return;

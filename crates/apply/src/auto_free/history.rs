@@ -5,7 +5,6 @@ use std::time::Duration;
 
 /// The samples in one retention. At most so many compactions follow in that time.
 const SAMPLES: u32 = 8;
-const STEP_MIN: Duration = Duration::from_millis(50);
 
 /// Times at which this member had applied a revision. A member that is behind, or has just started, takes revisions for younger than they are.
 #[derive(Debug, Default)]
@@ -18,7 +17,7 @@ pub(super) struct History {
 impl History {
     /// The time between two samples.
     pub(super) fn step(&self) -> Duration {
-        (self.retention / SAMPLES).max(STEP_MIN)
+        self.retention / SAMPLES
     }
 
     pub(super) fn note(&mut self, now: Duration, revision: i64) {

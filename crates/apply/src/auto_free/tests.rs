@@ -106,3 +106,14 @@ fn a_file_of_current_keys_is_defragmented_again_only_after_a_compaction() {
     auto_free.check(at(9001), &facts);
     assert!(auto_free.is_defrag_due());
 }
+
+#[test]
+fn a_member_with_room_keeps_naming_the_alarms_of_others() {
+    let (mut auto_free, mut facts) = member();
+    let reminders = (0..100).filter(|second| {
+        facts.has_own_alarm = *second < 20;
+        facts.has_any_alarm = *second < 60;
+        auto_free.take_reminder(at(*second), &facts)
+    });
+    assert_eq!(reminders.collect::<Vec<_>>(), [35, 50]);
+}

@@ -38,7 +38,7 @@ pub(super) fn alarms(cluster: &Cluster<'_>, sheet: &mut Sheet) {
         let (effect, mut remedy) = match kind {
             "NOSPACE" => {
                 evidence.extend(cluster.seen.iter().map(|seen| space::sizes(*seen)));
-                ("the cluster refuses writes that need space", space::make_room(cluster))
+                ("the cluster refuses writes that need space", space::end_alarm(cluster, &ids))
             }
             "CORRUPT" => {
                 let named = cluster.members.iter().filter(|it| ids.contains(&it.entry.id));

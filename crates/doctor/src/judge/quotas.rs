@@ -44,11 +44,12 @@ fn prefixes(pages: &[(Seen<'_>, &Metrics)], sheet: &mut Sheet) {
         (Info, "prefixes near their quota, or beyond one that only reports", others),
     ];
     for (severity, what, found) in findings.into_iter().filter(|(.., found)| !found.is_empty()) {
+        let more = (found.len() > PREFIXES_MAX).then(|| "and more".to_owned());
         sheet.find(
             severity,
             format!("{what}: {}", found.len()),
-            found.into_iter().take(PREFIXES_MAX).map(describe),
-            ["# Delete keys there, or raise --prefix-quotas.".to_owned(), seen.command("usage")],
+            found.into_iter().take(PREFIXES_MAX).map(describe).chain(more),
+            ["# Raise --prefix-quotas, or delete keys there. Written bytes count until their period ends.".to_owned(), seen.command("usage")],
         );
     }
 }
@@ -61,8 +62,12 @@ fn describe(quota: &PrefixQuota) -> String {
     format!("{}: {}", quota.prefix, figures.collect::<Vec<_>>().join(", "))
 }
 
+/// The seconds of `--auto-free-retention`, if it is on.
+pub(super) fn retention(metrics: &Metrics) -> Option<i64> {
+    metrics.number("etcd_server_auto_free_retention_seconds")
+}
+
 fn retentions(pages: &[(Seen<'_>, &Metrics)], sheet: &mut Sheet) {
-    let retention = |metrics: &Metrics| metrics.number("etcd_server_auto_free_retention_seconds");
     if pages.windows(2).all(|pair| retention(pair[0].1) == retention(pair[1].1)) {
         return;
     }

@@ -1,5 +1,8 @@
 //! The sizes of the databases, and what makes them grow.
 
+use std::collections::BTreeSet;
+
+use super::quotas::retention;
 use super::{Cluster, Seen, Sheet};
 use crate::Severity::{Critical, Info, Warning};
 use crate::text::{DAY, MINUTE, size, span};
@@ -53,7 +56,7 @@ fn defrag(seen: Seen<'_>) -> String {
 }
 
 /// The steps that make all databases as small as they can be.
-pub(super) fn make_room(cluster: &Cluster<'_>) -> Vec<String> {
+fn make_room(cluster: &Cluster<'_>) -> Vec<String> {
     let revision = cluster.newest().map_or(0, |seen| seen.last.revision());
     let mut steps = vec![
         "# Delete the keys that are not needed, or raise --quota-backend-bytes. This drops all history:".to_owned(),
@@ -64,6 +67,20 @@ pub(super) fn make_room(cluster: &Cluster<'_>) -> Vec<String> {
     voters.sort_by_key(|seen| seen.last.status.leader == seen.member.entry.id);
     steps.extend(voters.into_iter().map(|seen| defrag(*seen)));
     steps
+}
+
+/// The steps before NOSPACE of these members can be cleared. Members that free space have none left to gain for one that is down.
+pub(super) fn end_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec<String> {
+    let frees_space =
+        |seen: &Seen<'_>| seen.last.metrics.as_ref().is_ok_and(|it| retention(it).is_some());
+    if !cluster.seen.iter().all(frees_space) {
+        return make_room(cluster);
+    }
+    if !cluster.seen.iter().any(|seen| ids.contains(&seen.member.entry.id)) {
+        return vec!["# Only members that do not answer have it. Start them with --auto-free-retention, or remove them. To write until then:".to_owned()];
+    }
+    let wait = "# The members free space by themselves, and their logs say what is in the way. If that takes too long:";
+    [wait.to_owned()].into_iter().chain(make_room(cluster)).collect()
 }
 
 pub(super) fn quota(cluster: &Cluster<'_>, sheet: &mut Sheet) {

@@ -153,6 +153,19 @@ fn quotas_by_prefix_and_tight_disks_are_judged_and_settings_compared() {
 }
 
 #[test]
+fn no_history_is_dropped_for_the_alarm_of_a_member_that_is_down() {
+    for (alarmed, compacts) in [(1, false), (3, true)] {
+        let mut facts = changed(|it| {
+            it.last.metrics = page("etcd_server_auto_free_retention_seconds 300");
+            it.last.status.errors = vec![format!("memberID:{alarmed} alarm:NOSPACE")];
+        });
+        (1..=2).for_each(|id| member(&mut facts, id).observation = Err(Failure::new("refused")));
+        let found = report(&facts).findings.into_iter().find(|it| it.check == "alarms");
+        assert_eq!(found.expect("an alarm").remedy.contains("compaction"), compacts);
+    }
+}
+
+#[test]
 fn no_check_passes_without_the_facts_that_it_needs() {
     let mut facts = healthy();
     member(&mut facts, 2).observation = Err(Failure::new("refused"));

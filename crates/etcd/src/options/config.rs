@@ -46,6 +46,7 @@ pub(super) fn read(values: &Values, notes: &mut Vec<Note>) -> Result<Config, Str
     security::complete(&mut config.client_tls, &security::CLIENTS, values, notes)?;
     let ratio = values.text(&table::AUTO_DEFRAG_RATIO).parse();
     config.auto_defrag_ratio = ratio.map_err(|why| format!("--auto-defrag-ratio: {why}"))?;
+    check_space(values)?;
     config.auto_compaction = auto_compaction(values)?;
     config.access_log = logging::access_log(values)?;
     config.tracing = traces::read(values)?;
@@ -166,3 +167,19 @@ fn validate(values: &Values, config: &Config) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests;
+
+/// Refuses what would silently leave a protection off. The server checks the values themselves.
+fn check_space(values: &Values) -> Result<(), String> {
+    if values.nanos(&table::AUTO_FREE_RETENTION) < 0 {
+        return Err(
+            "--auto-free-retention is negative; give a time like 5m, or 0 to turn it off".into()
+        );
+    }
+    if values.all(&table::PREFIX_QUOTAS).count() > 1 {
+        return Err(
+            "--prefix-quotas is given twice; put all rules into one, with commas between them"
+                .into(),
+        );
+    }
+    Ok(())
+}

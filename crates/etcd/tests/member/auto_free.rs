@@ -37,7 +37,7 @@ fn the_alarm_ends_when_the_last_member_has_freed_its_database() {
         assert_eq!(client.put(b"k", b""), Err(no_space()));
         crate::live_settings::set(
             cluster.server(number),
-            &serde_json::json!({"auto-free-retention": "500ms"}),
+            &serde_json::json!({"auto-free-retention": "1s"}),
         );
         eventually("one alarm less", || (alarms() == 2 - number).then_some(()));
     }
@@ -48,8 +48,7 @@ fn the_alarm_ends_when_the_last_member_has_freed_its_database() {
 #[test]
 fn current_keys_stay_and_the_log_names_their_prefix() {
     let scratch = Scratch::new("auto-free-live");
-    let flags =
-        ["--unsafe-no-fsync", "--quota-backend-bytes=3000000", "--auto-free-retention=500ms"];
+    let flags = ["--unsafe-no-fsync", "--quota-backend-bytes=3000000", "--auto-free-retention=1s"];
     let mut server = Launch::new(&scratch.data()).flags(&flags).start();
     let client = server.client();
     let key = |number| format!("/registry/events/{number}/e");
@@ -67,7 +66,7 @@ fn current_keys_stay_and_the_log_names_their_prefix() {
 fn writes_stop_while_the_disk_has_room_for_a_defragmentation() {
     let scratch = Scratch::new("auto-free-disk");
     let Some(launch) = on_small_disk(&scratch, 400) else { return };
-    let mut server = launch.flags(&["--auto-free-retention=500ms"]).start();
+    let mut server = launch.flags(&["--auto-free-retention=1s"]).start();
     let client = server.client();
     let count = fill(&client, 256 << 10, |number| number.to_string());
     server.wait_for_text("the disk is nearly full");
@@ -78,4 +77,17 @@ fn writes_stop_while_the_disk_has_room_for_a_defragmentation() {
         client.delete(number.to_string().as_bytes()).expect("a deletion");
     }
     eventually("room", || client.put(b"k", b"").ok());
+}
+
+#[test]
+fn settings_that_would_drop_history_or_rules_by_mistake_are_refused() {
+    let scratch = Scratch::new("auto-free-mistakes");
+    for (flags, expected) in [
+        (&["--auto-free-retention=300ns"][..], "would keep no history"),
+        (&["--auto-free-retention=-5m"], "is negative"),
+        (&["--prefix-quotas=/a keys=1", "--prefix-quotas=/b keys=1"], "is given twice"),
+    ] {
+        let log = Launch::new(&scratch.data()).flags(flags).end().log();
+        assert!(log.contains(expected), "{log}");
+    }
 }

@@ -131,10 +131,11 @@ fn quota_lines(quotas: &Quotas) -> String {
             100.. => " (full)",
             _ => "",
         };
+        let rest = if quota.prefix.ends_with('*') { ", keys in no child" } else { "" };
         let used = format!("{}%", quota.percent());
         let keys = amount(quota.keys, |keys| keys.to_string());
         let figures = [&*used, &amount(quota.bytes, size), &keys, &amount(quota.written, size)];
-        out += &line(figures, &(escape(&quota.prefix) + remark));
+        out += &line(figures, &(escape(&quota.prefix) + rest + remark));
     }
     if quotas.counting {
         out += "The member still counts the stored keys, so these figures may be too low.\n";

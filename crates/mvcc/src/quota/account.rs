@@ -8,18 +8,14 @@ use crate::Rev;
 
 /// Which puts a prefix takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Level {
+enum Level {
     Open,
     /// It has reached a limit. Keys that exist can still be changed, because Kubernetes updates a pod in order to delete it.
     UpdatesOnly,
-    /// Updates have added another tenth.
+    /// Updates have added another tenth to its bytes.
+    NoGrowth,
+    /// They have written another tenth.
     Closed,
-}
-
-impl Level {
-    pub(super) fn admits(self, key_exists: impl FnOnce() -> bool) -> bool {
-        self == Self::Open || (self == Self::UpdatesOnly && key_exists())
-    }
 }
 
 /// What a prefix uses.
@@ -60,10 +56,10 @@ pub(super) struct Account {
     pub(super) usage: Usage,
     /// Whether it has no rule of its own, and exists only while it is used.
     pub(super) is_child: bool,
-    pub(super) level: Level,
+    level: Level,
     /// The size of each current row. The index does not have it, and reading a replaced row would cost more than the put.
     sizes: FxHashMap<RowId, u32>,
-    /// The bytes at which updates end, while the limit of bytes is reached. It follows what was stored then, so that
+    /// The bytes at which growth ends, while the limit of bytes is reached. It follows what was stored then, so that
     /// a quota far below that leaves a margin, too.
     ceiling: Option<u64>,
     /// Whether the log has said that a limit is reached, and the usage has stayed near it.
@@ -98,6 +94,16 @@ impl Account {
 
     pub(super) fn prefix(&self) -> &[u8] {
         &self.usage.scope.prefix
+    }
+
+    /// Whether it takes a put of this size. `current` finds the row that the put would replace.
+    pub(super) fn admits(&self, size: u32, current: impl FnOnce() -> Option<Rev>) -> bool {
+        match self.level {
+            Level::Open => true,
+            Level::UpdatesOnly => current().is_some(),
+            Level::NoGrowth => current().and_then(|rev| self.sizes.get(&rev.into())) >= Some(&size),
+            Level::Closed => false,
+        }
     }
 
     pub(super) fn is_unused(&self) -> bool {
@@ -161,12 +167,12 @@ impl Account {
         let ceiling = self.ceiling.unwrap_or(u64::MAX).min(with_margin(bytes));
         self.ceiling = limits.bytes.is_some_and(|limit| bytes >= limit).then_some(ceiling);
         let is_reached = self.reaches_limit(|used| used);
-        let has_used_margin = bytes >= ceiling
-            || limits.written.is_some_and(|(limit, _)| written >= with_margin(limit));
         let level = if !is_reached || (limits.is_report_only && !known_bug!("space-report-only")) {
             Level::Open
-        } else if has_used_margin {
+        } else if limits.written.is_some_and(|(limit, _)| written >= with_margin(limit)) {
             Level::Closed
+        } else if bytes >= ceiling {
+            Level::NoGrowth
         } else {
             Level::UpdatesOnly
         };

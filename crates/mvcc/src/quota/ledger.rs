@@ -5,7 +5,7 @@ use std::time::Duration;
 use known_bugs::known_bug;
 
 use super::Report;
-use super::account::{Account, Level, Totals};
+use super::account::{Account, Totals};
 use super::prefix_map::PrefixMap;
 use super::rules::{Rules, Scope};
 use crate::Rev;
@@ -121,9 +121,10 @@ impl Ledger {
         Some(self.tenants.insert(Account::new(scope, parent.usage.limits, true)))
     }
 
-    pub(super) fn level(&self, key: &[u8]) -> Level {
+    /// The account that a put of this key would count for, if it exists already.
+    pub(super) fn account(&self, key: &[u8]) -> Option<&Account> {
         let parent = || self.parents.get(key).filter(|it| self.new_child(it, key).is_none());
-        self.tenants.get(key).or_else(parent).map_or(Level::Open, |account| account.level)
+        self.tenants.get(key).or_else(parent)
     }
 
     pub(super) fn count_refusal(&mut self, key: &[u8]) {

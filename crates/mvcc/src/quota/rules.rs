@@ -11,7 +11,7 @@ const RULES_MAX: usize = 4096;
 /// A child with a longer name has no account of its own, because the name goes into metrics.
 const CHILD_NAME_BYTES_MAX: usize = 256;
 const PERIOD_MIN: Duration = Duration::from_secs(1);
-const EXAMPLE: &str = "write rules like \"/tenants/* bytes=1GiB keys=100000 written=50MiB/1m report-only\", with commas only between rules";
+const EXAMPLE: &str = "write rules like \"/tenants/* bytes=1GiB keys=100000 written=50MiB/1m report-only\", with commas only between rules, or nothing for no quotas";
 
 /// The limits of a prefix. Bytes are those of keys and values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub enum RulesError {
     },
     /// Two rules are about the same keys.
     #[error(
-        "the prefixes {0} and {1} overlap, but a key can have only one quota; remove one rule, or end the prefixes with a slash. Only a rule for one child, like /tenants/a/, may stand beside /tenants/*"
+        "the prefixes {0} and {1} overlap, but a key can have only one quota; remove or narrow one rule. Only a rule for one child, like /tenants/a/, may stand beside /tenants/*"
     )]
     Overlap(String, String),
     /// There are too many rules.
@@ -62,14 +62,14 @@ pub enum RulesError {
 }
 
 impl Rules {
-    /// Reads rules. Each text may have several, one on each line.
+    /// Reads rules. Each text may have several, one on each line. Lines that begin with `#` are comments.
     ///
     /// # Errors
     /// If a rule is malformed, or two overlap.
     pub fn parse(texts: &[impl AsRef<str>]) -> Result<Self, RulesError> {
         let mut rules = BTreeMap::new();
         let lines = texts.iter().flat_map(|text| text.as_ref().lines());
-        for line in lines.map(str::trim).filter(|line| !line.is_empty()) {
+        for line in lines.map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let (scope, limits) = parse_rule(line)?;
             if rules.insert(scope.clone(), limits).is_some() {
                 return Err(RulesError::Overlap(scope.to_string(), scope.to_string()));
@@ -164,13 +164,15 @@ impl Limits {
 
 fn parse_bytes(text: &str) -> Result<u64, &'static str> {
     let bytes = text.parse().ok().or_else(|| platform::parse_size(text));
-    bytes.filter(|bytes| *bytes > 0).ok_or("needs a size above 0")
+    bytes
+        .filter(|bytes| *bytes > 0)
+        .ok_or("needs a size above 0, in bytes or with a unit like kB, MB, MiB or GiB")
 }
 
 fn parse_period(text: &str) -> Result<Duration, &'static str> {
     let nanos = gotext::parse_duration(text).ok().and_then(|nanos| u64::try_from(nanos).ok());
     let period = nanos.map(Duration::from_nanos).filter(|period| *period >= PERIOD_MIN);
-    period.ok_or("needs a period of at least a second, like /30s, /5m or /24h")
+    period.ok_or("needs a period of at least a second in s, m or h, like /5m or /24h")
 }
 
 impl fmt::Display for Limits {

@@ -47,7 +47,7 @@ fn delete(member: &mut Member, prefix: &str) {
 
 fn admits<const N: usize>(member: &Member, keys: [&str; N]) -> [bool; N] {
     let reader = member.store.reader();
-    keys.map(|key| !reader.has_full_prefix() || reader.admits(key.as_bytes()))
+    keys.map(|key| !reader.has_full_prefix() || reader.admits(key.as_bytes(), &[0; 2000]))
 }
 
 /// The keys and bytes of each account.
@@ -57,7 +57,7 @@ fn used(member: &Member) -> BTreeMap<String, (u64, u64)> {
 }
 
 #[test]
-fn a_full_child_gets_no_new_keys_and_then_no_updates_until_it_deletes() {
+fn a_full_child_gets_no_new_keys_and_then_no_growth_until_it_deletes() {
     let mut member = with_rules("t/* bytes=1000\nt/big/ bytes=1MB");
     let keys = ["t/a/1", "t/a/new", "t/b/new", "t/big/new", "other"];
     put(&mut member, "t/big/1", 5000);
@@ -67,6 +67,7 @@ fn a_full_child_gets_no_new_keys_and_then_no_updates_until_it_deletes() {
         put(&mut member, "t/a/1", size);
         assert_eq!(admits(&member, keys), [updates, creates, true, true, true], "{size}");
     }
+    assert!(member.store.reader().admits(b"t/a/1", &[0; 1101 - 5]), "it keeps its size");
     let mut reached = Vec::new();
     member.store.take_reached_quotas(&mut reached);
     assert_eq!(reached.iter().map(|usage| usage.name()).collect::<Vec<_>>(), ["t/a/"]);
@@ -186,7 +187,10 @@ fn mistakes_in_rules_are_named() {
         assert!(error.contains(expected), "{error}");
     }
     let checksum = rules("/a bytes=1024 keys=1\n/b written=1/60s").checksum();
-    assert_eq!(rules("/b\twritten=1B/1m\r\n\r\n /\\x61 keys=1 bytes=1KiB").checksum(), checksum);
+    assert_eq!(
+        rules("/b\twritten=1B/1m\r\n\r\n#/c keys=1\n /\\x61 keys=1 bytes=1KiB").checksum(),
+        checksum
+    );
     assert_ne!(rules("/a bytes=1024 keys=1\n/b written=1/61s").checksum(), checksum);
 }
 

@@ -162,7 +162,7 @@ pub(crate) fn put(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Resu
     }
     check_put(&put)?;
     if core.link.reader.has_full_prefix() {
-        quota::check_prefixes(core, call, &[put.key])?;
+        quota::check_prefixes(core, call, &[(put.key, put.value)])?;
     }
     core.observer.begin_request(call, || operation::put(put.key));
     ask::propose(core, call, OpRef::Put(request))

@@ -35,13 +35,18 @@ pub(super) fn refuse(core: &mut CoreState, call: &CallInfo) -> Result<Next> {
     Ok(Next::Wait)
 }
 
-/// Refuses a request that may put these keys if the quota of a prefix does not admit one of them. No alarm is raised.
-pub(super) fn check_prefixes(core: &mut CoreState, call: &CallInfo, keys: &[&[u8]]) -> Result<()> {
-    let Some(refused) = keys.iter().find(|key| !core.link.reader.admits(key)) else {
+/// Refuses a request that may put these keys and values if the quota of a prefix does not admit one of them. No alarm is raised.
+pub(super) fn check_prefixes(
+    core: &mut CoreState,
+    call: &CallInfo,
+    puts: &[(&[u8], &[u8])],
+) -> Result<()> {
+    let Some((refused, _)) = puts.iter().find(|(key, value)| !core.link.reader.admits(key, value))
+    else {
         return Ok(());
     };
     // Otherwise the error would tell another tenant that the key does not exist.
-    keys.iter().try_for_each(|key| core.users.check_write(call.credentials, key))?;
+    puts.iter().try_for_each(|(key, _)| core.users.check_write(call.credentials, key))?;
     core.link.reader.count_refusal(refused);
     Err(Error::NoSpace.into())
 }

@@ -37,7 +37,7 @@ pub(crate) fn txn(core: &mut CoreState, call: &CallInfo, request: &[u8]) -> Resu
     }
     check(&txn, max_ops)?;
     if core.link.reader.has_full_prefix() {
-        quota::check_prefixes(core, call, &apply::quota::put_keys(&txn))?;
+        quota::check_prefixes(core, call, &apply::quota::puts(&txn))?;
     }
     core.observer.begin_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {

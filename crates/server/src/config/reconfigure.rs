@@ -45,7 +45,7 @@ impl Reconfigurer {
     /// Like [`Reconfigurer::reconfigure`], and also takes the changeable ones of the `extra` settings.
     ///
     /// # Errors
-    /// As [`Reconfigurer::reconfigure`], and if the quotas by prefix are malformed.
+    /// As [`Reconfigurer::reconfigure`], and if one of them is not valid.
     pub fn reconfigure_with(
         &mut self,
         wanted: &Config,

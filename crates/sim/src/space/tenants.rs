@@ -91,12 +91,12 @@ impl Tenants {
         let site = *self.rng.pick(&serving);
         let folder = *self.rng.pick(&FOLDERS);
         let key = format!("{folder}{}", self.rng.below(self.keys));
+        let value = bytes::Bytes::from(vec![b'.'; self.rng.below(8000) as usize]);
         match self.rng.below(30) {
             0 => self.delete(world, site, folder),
             1..=3 => self.delete(world, site, &key),
             4..=7 => self.check_ledger(world, site),
-            _ if self.is_admitted(world, site, &key) => {
-                let value = vec![b'.'; self.rng.below(8000) as usize].into();
+            _ if self.is_admitted(world, site, &key, &value) => {
                 let put = pb::PutRequest { key: key.into(), value, ..Default::default() };
                 self.send(world, site, OpRef::Put(&put.encode_to_vec()));
             }
@@ -129,11 +129,11 @@ impl Tenants {
     }
 
     /// Asks a member as its front door does, and checks the answer against the member's own figures.
-    fn is_admitted(&self, world: &mut World, site: usize, key: &str) -> bool {
+    fn is_admitted(&self, world: &mut World, site: usize, key: &str, value: &[u8]) -> bool {
         let Some(reader) = world.sites[site].process.as_ref().map(|it| &it.reader) else {
             return false;
         };
-        let is_admitted = !reader.has_full_prefix() || reader.admits(key.as_bytes());
+        let is_admitted = !reader.has_full_prefix() || reader.admits(key.as_bytes(), value);
         let usage = reader.quotas().and_then(|report| {
             let name = account_of(self.layouts[&report.rules_checksum], key)?;
             report.usages.into_iter().find(|usage| usage.name() == name)

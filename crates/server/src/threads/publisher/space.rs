@@ -111,6 +111,8 @@ pub(super) fn log(out: &mut Output, room: Room) {
 fn log_quota(usage: &Usage) {
     let message = if usage.limits.is_report_only {
         "a prefix has reached its quota, which only reports"
+    } else if usage.limits.written.is_some_and(|(limit, _)| usage.written >= limit) {
+        "a prefix has written its quota for this period; wait for the next, or raise --prefix-quotas"
     } else {
         "a prefix has reached its quota, and gets no new keys; delete some, or raise --prefix-quotas"
     };
@@ -138,6 +140,10 @@ fn log_event(event: &SpaceEvent, room: Room) {
             "auto-free: raising NOSPACE, because this member has no room either"
         ),
         SpaceEvent::Clear(id) => info!("member-id" = hex(*id), "auto-free: clearing NOSPACE"),
+        SpaceEvent::Waiting(ids) => warn!(
+            "member-ids" = ids.iter().map(|id| hex(*id)).collect::<Vec<_>>().join(","),
+            "auto-free: other members keep NOSPACE raised; see \"If the alarm stays\" in docs/tasks/auto-free.md"
+        ),
         SpaceEvent::Survey(prefixes) => log_survey(prefixes, room),
     }
 }
@@ -148,7 +154,7 @@ fn log_survey(prefixes: &[PrefixSize], room: Room) {
     let message = if current >= room.in_use * 2 / 5 {
         "auto-free: current keys fill the database; delete some, or raise --quota-backend-bytes"
     } else {
-        "auto-free: recent history fills the database; shorten --auto-free-retention, or raise --quota-backend-bytes"
+        "auto-free: recent history fills the database; wait, shorten --auto-free-retention, or raise --quota-backend-bytes"
     };
     let describe = |it: &PrefixSize| {
         let name =
