@@ -7,6 +7,7 @@
 
 mod apiserver;
 mod restarts;
+mod space;
 mod standby;
 
 use std::path::{Path, PathBuf};
@@ -31,6 +32,8 @@ const STORIES: &[(&str, Story)] = &[
     ("takeover", standby::takeover_ours),
     ("takeover-etcd", standby::takeover_etcd),
     ("standby-latency", standby::latency::run),
+    ("tenants", space::tenants),
+    ("auto-free", space::auto_free),
     ("restarts", restarts::run),
 ];
 
