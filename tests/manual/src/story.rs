@@ -12,7 +12,7 @@ use crate::{Result, prometheus};
 type Chapter = fn(&mut Reader<'_>, &Machines) -> Result;
 
 /// Each chapter begins in a new shell, with the cluster that the one before has left.
-pub(crate) const CHAPTERS: [(&str, Chapter); 23] = [
+pub(crate) const CHAPTERS: [(&str, Chapter); 25] = [
     ("back up, break and restore one member", backup::walk),
     ("three machines with TLS", set_up),
     ("the ports admit only whom the page says", check_ports),
