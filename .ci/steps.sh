@@ -15,8 +15,8 @@ readonly DEFAULT=("${CHECKS[@]}" build clippy raft-scripts peers manual chart-sa
 readonly BACKGROUND=clippy BACKGROUND_UNTIL=tests
 readonly ALL=(
     "${CHECKS[@]}" clippy doc portable clippy-plain oldest-rust build tests tests-threads client-features raft-scripts peers manual
-    release chart cost dist conformance cases suite faults robustness
-    sim sim-heal sim-mistakes sim-space sim-twice sim-found sim-quiet crash semver
+    release chart kube cost dist conformance cases suite faults robustness
+    sim sim-heal sim-mistakes sim-space sim-standby sim-twice sim-found sim-quiet crash semver
 )
 
 export CARGO_TERM_COLOR=never
@@ -226,6 +226,14 @@ step_chart() {
     "$debug/chart" --ours "$target/release/etcd"
 }
 
+step kube 45m 'real API servers with quotas, a full database, moves and takeovers' --needs 'build release' --totals 'kube: '
+step_kube() {
+    from_debian curl
+    # Without micromamba, the test compiles the API server.
+    from_conda kubernetes-server 1.34.3 || true
+    "$debug/kube" --ours "$target/release/etcd"
+}
+
 # Samples of the long suites.
 
 step chart-sample 15m 'the values of the Helm chart, and one pod on a real Kubernetes' --needs build --totals 'chart: '
@@ -314,6 +322,9 @@ step_sim_mistakes() { cargo xtask sim --mistakes --seeds 300; }
 
 step sim-space 15m 'full databases and quotas by prefix' --totals ''
 step_sim_space() { cargo xtask sim --space --seeds 300; }
+
+step sim-standby 15m 'moves and takeovers' --totals ''
+step_sim_standby() { cargo xtask sim --standby --seeds 1000; }
 
 step sim-twice 15m 'a seed gives the same run in two processes' --totals 'twice: '
 step_sim_twice() { cargo xtask sim --twice 50; }

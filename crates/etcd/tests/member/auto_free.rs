@@ -54,7 +54,8 @@ fn current_keys_stay_and_the_log_names_their_prefix() {
     let key = |number| format!("/registry/events/{number}/e");
     let count = fill(&client, 20_000, key);
     server.wait_for_text(r#""prefixes":"/registry/events/ grew by"#);
-    server.wait_for("finished defragmenting directory");
+    let compacted = || server.metrics()["etcd_debugging_mvcc_compact_revision"];
+    eventually("a compaction", || (compacted() >= count as f64).then_some(()));
     assert!(client.all().expect("the keys").1.len() >= count);
     for number in 0..count {
         client.delete(key(number).as_bytes()).expect("a deletion");
