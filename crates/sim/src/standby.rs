@@ -17,7 +17,7 @@ use crate::process::panic_text;
 use crate::run::{Options, Report};
 
 /// What must happen in a run over many seeds.
-pub const EVENTS: [&str; 12] = [
+pub const EVENTS: [&str; 13] = [
     "completed move",
     "interrupted move",
     "move held up",
@@ -27,6 +27,7 @@ pub const EVENTS: [&str; 12] = [
     "refused: a member answers",
     "refused: a standby is forgotten",
     "refused: another takeover",
+    "second source",
     "crash during a takeover",
     "lost write that was named",
     "write in the old cluster afterwards",

@@ -4,6 +4,7 @@ mod initial;
 mod membership;
 mod proposal;
 mod repair;
+mod standby;
 mod stored;
 
 use std::path::Path;

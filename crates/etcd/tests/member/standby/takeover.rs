@@ -152,3 +152,24 @@ fn only_root_takes_over_although_no_login_is_possible() {
     assert_eq!(server.client().with(&old_token).put(b"new", b"v"), Err(invalid));
     assert_eq!(server.client().with(&login(server, "root")).get(b"first"), Ok(Some("v".into())));
 }
+
+#[test]
+fn a_cluster_with_users_and_a_separate_log_moves_back_after_a_takeover() {
+    let mut cluster = sites("standby-back", 1, 0, &[]);
+    add_learner(&cluster, 1);
+    let wal_dir = format!("--wal-dir={}", cluster.scratch.join("log").display());
+    cluster.insert(1, standby(&cluster, 1).flags(&[&wal_dir]).start());
+    cluster.take(0).kill();
+    run(&cluster, 1..2, TAKEOVER).expect("a takeover");
+
+    fs::remove_dir_all(cluster.data(0)).expect("an empty disk");
+    let add = format!("member add n0 --learner --peer-urls={}", cluster.peer_url(0));
+    run(&cluster, 1..2, &add).expect("a learner");
+    cluster.insert(0, cluster.launch(0, 2, "existing").flags(&["--standby"]).start());
+    add_users(&cluster.server(0).client());
+    enable(&cluster.server(0).client());
+    run(&cluster, 0..1, &format!("standby move --yes --user=root:{PASSWORD}")).expect("a move");
+    assert_eq!(cluster.take(1).wait().code(), 0);
+    let server = cluster.server(0);
+    assert_eq!(server.client().with(&login(server, "root")).get(b"first"), Ok(Some("v".into())));
+}
