@@ -23,6 +23,7 @@ fn new_commands_are_listed_completed_and_suggested() {
         (&[][..], "doctor"),
         (&[], "migrate"),
         (&[], "settings"),
+        (&[], "standby"),
         (&[], "top"),
         (&[], "ui"),
         (&[], "usage"),

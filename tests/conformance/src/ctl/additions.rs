@@ -4,8 +4,18 @@
 use crate::cli::{Answer, Step};
 
 /// The commands that the official tool lacks.
-const OWN_COMMANDS: [&str; 9] =
-    ["apply", "doctor", "migrate", "scale", "self-heal", "settings", "top", "ui", "usage"];
+const OWN_COMMANDS: [&str; 10] = [
+    "apply",
+    "doctor",
+    "migrate",
+    "scale",
+    "self-heal",
+    "settings",
+    "standby",
+    "top",
+    "ui",
+    "usage",
+];
 
 const LIST_TITLE: &str = "Additional Commands:\n";
 const SUGGESTIONS_TITLE: &str = "\n\nDid you mean this?\n";
