@@ -6,7 +6,7 @@ use known_bugs::known_bug;
 use raft::{ConfChange, ConfChangeType};
 
 use crate::releases::{ONE_LEARNER, UPDATE_REPLAYED, UnsafeRelease};
-use crate::{Cluster, Member, Version};
+use crate::{Cluster, ConfChangeError, Member, Version};
 
 /// What another member runs, according to its page `/version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +112,14 @@ impl Cluster {
     /// Whether a change needs [`Cluster::check_proposal`], with the current members and their releases.
     pub fn must_check_proposal(&self, change: &ConfChange) -> bool {
         match change.change_type {
-            ConfChangeType::AddLearnerNode => self.max_learners() > 1,
+            // An entry that all members refuse now would be accepted by one that replays it with a higher `--max-learners`.
+            ConfChangeType::AddLearnerNode => {
+                self.max_learners() > 1
+                    || matches!(
+                        self.validate_conf_change(change),
+                        Err(ConfChangeError::TooManyLearners)
+                    )
+            }
             // A voter never becomes a learner, so outdated members can show that an update is safe.
             ConfChangeType::UpdateNode => {
                 UPDATE_REPLAYED.concerns(self.version())
@@ -144,7 +151,13 @@ impl Cluster {
             return Ok(());
         }
         if change.change_type == ConfChangeType::AddLearnerNode {
-            return self.check_room_for_learner(releases);
+            // This member counts, too, because it may be a standby.
+            let own = Some(PeerRelease::Quorate { max_learners: self.max_learners() });
+            let local = self.member(self.local_id).map(|member| (member, own));
+            return check_room_for_learner(
+                self.learner_limit(),
+                self.others(releases).chain(local),
+            );
         }
         self.member(change.node_id).ok_or(ProposalError::NotFound)?;
         // A learner with a wrong URL keeps a new cluster from getting its version, so the members' releases count then.

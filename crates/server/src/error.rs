@@ -116,6 +116,9 @@ pub enum LaunchError {
     /// This release does not support the version of the data, or a combination of settings.
     #[error("{0}")]
     Unsupported(String),
+    /// The cluster has more learners than `--max-learners` permits.
+    #[error("{}", cluster::ConfChangeError::TooManyLearners)]
+    TooManyLearners,
 }
 
 impl LaunchError {
@@ -189,6 +192,7 @@ mod tests {
             (LaunchError::ClusterUnreachable("timeout".into()), Some("needs a running member")),
             (LaunchError::OtherMembers("{}: unequal".into()), Some("before its first start")),
             (LaunchError::AlreadyBootstrapped(0xab), Some("has run before")),
+            (LaunchError::TooManyLearners, Some("--max-learners")),
             (LaunchError::Join("too many learners".into()), None),
         ] {
             assert!(matches!(check(error, advice, 1), StartError::Join(_)));

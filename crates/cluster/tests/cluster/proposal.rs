@@ -77,7 +77,19 @@ fn a_second_learner_is_proposed_only_if_all_members_have_room() {
         }
         assert!(!without.needs_releases(&change));
         assert_eq!(with_one.needs_releases(&change), minor != Some(5));
-        assert!(!cluster(minor, 1, &[3]).must_check_proposal(&change));
+        assert!(!cluster(minor, 1, &[]).must_check_proposal(&change));
+    }
+}
+
+#[test]
+fn a_learner_without_room_stays_out_of_the_log_also_if_a_standby_is_asked() {
+    for local in [1, 3] {
+        let mut full = cluster(Some(7), 1, &[3]);
+        full.set_ids(local, 7);
+        let checked = full.check_proposal(&add(&learner(4)), &BTreeMap::new());
+        assert_eq!(checked, Err(ProposalError::NoRoom));
+        // A repeated addition keeps its own error.
+        assert!(!full.must_check_proposal(&add(&learner(3))));
     }
 }
 

@@ -15,6 +15,8 @@ pub(super) const FORBIDDEN_ADDRESS: &str =
 pub(super) const OTHER_MEMBERS: &str = "add a new member with `etcdctl member add NAME --peer-urls=URL` before its first start. --initial-cluster must then list exactly the members that `etcdctl member list` shows";
 pub(super) const CLUSTER_UNREACHABLE: &str = "--initial-cluster-state=existing needs a running member at one of the other peer URLs in --initial-cluster: check these URLs, the firewall and the peers' certificates. The founders of a cluster need --initial-cluster-state=new";
 pub(super) const ALREADY_BOOTSTRAPPED: &str = "this member has run before, and its data directory is empty now. Correct --data-dir if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove`, `etcdctl member add`, then start it with --initial-cluster-state=existing";
+pub(super) const TOO_MANY_LEARNERS: &str =
+    "start this member with the same --max-learners as the others. Standbys count as learners";
 
 impl LaunchError {
     /// What the operator can do about a common mistake; `None` for other errors.
@@ -27,6 +29,7 @@ impl LaunchError {
             Self::OtherMembers(_) => OTHER_MEMBERS,
             Self::ClusterUnreachable(_) => CLUSTER_UNREACHABLE,
             Self::AlreadyBootstrapped(_) => ALREADY_BOOTSTRAPPED,
+            Self::TooManyLearners => TOO_MANY_LEARNERS,
             Self::Initial(error) => about_initial_cluster(error)?,
             Self::DataDir { .. } | Self::Disk { .. } | Self::Wal(_) | Self::Backend(_) => {
                 return is_access_denied(self).then(about_owner);

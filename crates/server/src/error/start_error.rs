@@ -72,6 +72,7 @@ impl From<LaunchError> for StartError {
             LaunchError::ClusterUnreachable(_)
             | LaunchError::OtherMembers(_)
             | LaunchError::AlreadyBootstrapped(_)
+            | LaunchError::TooManyLearners
             | LaunchError::Join(_) => Self::Join(text),
             LaunchError::Corrupt(_) => Self::Corrupt(text),
             LaunchError::Bind { .. }
@@ -95,10 +96,11 @@ const LISTEN: [(&str, &str); 3] = [
 ];
 
 /// Parts of the texts of [`StartError::Join`], and the advice for them.
-const JOIN: [(&str, &str); 3] = [
+const JOIN: [(&str, &str); 4] = [
     ("error validating peerURLs", advice::OTHER_MEMBERS),
     ("cannot fetch cluster info from peer urls", advice::CLUSTER_UNREACHABLE),
     ("has already been bootstrapped", advice::ALREADY_BOOTSTRAPPED),
+    ("too many learner members", advice::TOO_MANY_LEARNERS),
 ];
 
 /// The beginning of the text of [`cluster::Cluster::verify_server_version`], by which that error is recognised.

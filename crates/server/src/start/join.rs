@@ -90,8 +90,7 @@ pub(crate) fn is_bootstrapped(cluster: &Cluster, name: &str, tls: &Tls) -> bool 
 pub(crate) fn check_learners(config: &Config, cluster: &Cluster) -> Result<(), LaunchError> {
     let learners = cluster.members().filter(|member| member.is_learner).count();
     if learners > config.max_learners {
-        let err = cluster::ConfChangeError::TooManyLearners;
-        return Err(LaunchError::Join(err.to_string()));
+        return Err(LaunchError::TooManyLearners);
     }
     Ok(())
 }

@@ -89,3 +89,20 @@ fn a_bound_that_no_read_can_meet_is_refused() {
     let end = Launch::new(&scratch.data()).flags(&["--standby", "--standby-max-staleness=0"]).end();
     assert_says(&refused(&end), "must be at least 100ms");
 }
+
+#[test]
+fn a_refused_learner_does_not_appear_when_the_limit_is_raised() {
+    let mut cluster = sites("standby-limit", 1, 0, &["--max-learners=1"]);
+    add_learner(&cluster, 1);
+    let add = format!("member add n2 --learner --peer-urls={}", cluster.peer_url(2));
+    assert_refused(run(&cluster, 0..1, &add), "too many learner");
+    assert_says(
+        &standby(&cluster, 1).flags(&["--max-learners=0"]).end().log(),
+        "the same --max-learners",
+    );
+
+    // This member replays the whole log.
+    cluster.insert(1, standby(&cluster, 1).flags(&["--max-learners=4"]).start());
+    let list = run(&cluster, 1..2, "member list --consistency=s").expect("a list");
+    assert!(!list.contains(&cluster.peer_url(2)), "{list}");
+}
