@@ -3,6 +3,7 @@
 //! A standby is a learner that was started with `--standby`. The log does not know that, so the voters may run etcd. [`Lag`] says how
 //! far one is behind. [`relocation`] moves a working cluster to the standbys, and [`takeover`] makes a new cluster of them.
 
+mod concern;
 mod lag;
 mod refusal;
 pub mod relocation;
@@ -10,6 +11,7 @@ mod report;
 mod survey;
 pub mod takeover;
 
+pub use concern::Concern;
 pub use lag::Lag;
 pub use refusal::Refusal;
 pub use report::{Contact, Report, Seat};

@@ -21,10 +21,11 @@ const PROBED_MAX: usize = 3;
 
 /// Parts of etcd's error texts, and the hints for them.
 #[rustfmt::skip]
-const KNOWN: [(&str, &str); 6] = [
+const KNOWN: [(&str, &str); 7] = [
     ("database space exceeded", "if `etcdctl alarm list` shows NOSPACE: `etcdctl compaction REVISION`, `etcdctl defrag`, then `etcdctl alarm disarm`; otherwise `etcdctl usage` shows the prefix that is full"),
     ("user name is empty", "authentication is on: give --user NAME[:PASSWORD]"),
     ("permission denied", "`etcdctl user get NAME` and `etcdctl role get ROLE` show the permissions"),
+    ("not supported for learner", "ask a voter; at a standby, use `member list --consistency=s`, and --endpoints instead of --cluster"),
     ("no leader", "`etcdctl endpoint status --cluster` shows which members are up; a majority is required"),
     ("revision has been compacted", "older revisions are gone: `etcdctl get KEY -w fields` shows the current one"),
     ("no available endpoints", "name one with --endpoints, such as 127.0.0.1:2379"),

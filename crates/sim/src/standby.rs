@@ -17,12 +17,13 @@ use crate::process::panic_text;
 use crate::run::{Options, Report};
 
 /// What must happen in a run over many seeds.
-pub const EVENTS: [&str; 13] = [
+pub const EVENTS: [&str; 14] = [
     "completed move",
     "interrupted move",
     "move held up",
     "completed takeover",
     "resumed takeover",
+    "abandoned takeover",
     "takeover during a move",
     "refused: a member answers",
     "refused: a standby is forgotten",

@@ -115,7 +115,7 @@ impl Story {
         FIRST.for_each(|number| self.sites.kill(number));
         self.expected = kept;
         SECOND.into_iter().try_for_each(|number| self.sites.launch(number))?;
-        let status = || self.sites.etcdctl(SECOND, "standby status");
+        let status = || self.sites.etcdctl(SECOND, "endpoint status");
         Wait::new(PATIENCE).until("the standbys", status).map(drop)
     }
 

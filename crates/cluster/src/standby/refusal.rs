@@ -7,14 +7,10 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
     /// One of the given endpoints has not answered.
-    #[error(
-        "not all endpoints answer as standbys. Start each with --standby; if one is lost, drop it from --endpoints and name it in --without"
-    )]
+    #[error("not all endpoints answer; the lines above say what to do")]
     Unanswered,
     /// Two of the given members have different cluster ids.
-    #[error(
-        "{0} and {1} belong to different clusters. Give only the standbys of one in --endpoints"
-    )]
+    #[error("{0} and {1} belong to different clusters. `etcdctl standby status` says why")]
     OtherCluster(String, String),
     /// Two endpoints lead to the same member.
     #[error("{0} answers at two endpoints. Give each standby's own URL once, and no load balancer")]
@@ -36,7 +32,7 @@ pub enum Refusal {
     Forgotten(String),
     /// A member that a takeover would leave behind is running.
     #[error(
-        "{0} still answers, and may have newer data. If the first site works, use `etcdctl standby move`. Otherwise stop that member, or add it to --endpoints if it is a standby"
+        "{0} still answers, and may have newer data. If the first site works, use `etcdctl standby move`. If it is a standby, add it to --endpoints. Otherwise keep its data as in docs/tasks/lost-quorum.md, or stop it to give that up"
     )]
     Answers(String),
     /// The cluster can commit, or the given members are a quorum of it.
@@ -68,6 +64,21 @@ pub enum Refusal {
         "{0} keeps its data until a member of the new cluster answers it. Check that the first of them runs"
     )]
     NotFounded(String),
+    /// The old cluster answers again, and the new one, with this source, has never served.
+    #[error(
+        "the first site is back, and the cluster that {0} has founded has never served. To abandon it, stop {0}, move its data directory away, and remove and add it anew at the first site. Do the same for any standby that has followed it"
+    )]
+    SiteIsBack(String),
+    /// The first member has more revisions than the second, the source of a cluster that has never served.
+    #[error(
+        "{0} has newer data than the cluster that {1} has founded, which has never served. Stop {1}, drop it from --endpoints, and take over with --without={1}. Do the same for any standby that has followed it"
+    )]
+    Newer(String, String),
+    /// One of the two cases above, but the new cluster may have served.
+    #[error(
+        "{0} has heard from the first site since the takeover began, and cannot tell whether the new cluster has served. Start all other standbys"
+    )]
+    InDoubt(String),
     /// The plan contradicts itself.
     #[error("the plan of the takeover is not valid. Use the etcdctl of this member's release")]
     Invalid,
@@ -75,11 +86,13 @@ pub enum Refusal {
     #[error("{0} cannot prepare the takeover: {1}. Make room on its disk, or leave it out")]
     Disk(String, String),
     /// A member that is to vote is not current.
-    #[error("{0} is down or behind. It has to catch up first; see `etcdctl standby status`")]
+    #[error(
+        "{0} is down or behind. Move when `etcdctl standby status` shows that it has caught up"
+    )]
     Behind(String),
     /// The leader or a majority of the voters is not known to be current.
     #[error(
-        "the leader and a majority of the voters must answer at their client URLs. If the first site is gone, use `etcdctl standby takeover`"
+        "the leader and a majority of the voters must answer at their client URLs. Move when they do, or use `etcdctl standby takeover` if the first site is gone"
     )]
     NoQuorum,
     /// A member has got a vote during a move.
@@ -87,7 +100,15 @@ pub enum Refusal {
     NewVoter(String),
     /// A move would leave this many voters.
     #[error(
-        "the move would leave only {0} of the voters, so the cluster could lose none. Give all standbys in --endpoints, or add --allow-fewer"
+        "the move would leave only {0} of the voters, so any one failure would stop the cluster. Give all standbys in --endpoints, or add --allow-fewer"
     )]
     TooFew(usize),
+}
+
+impl Refusal {
+    /// Whether the operator is to give up a takeover that has begun.
+    #[must_use]
+    pub fn abandons_takeover(&self) -> bool {
+        matches!(self, Self::SiteIsBack(_) | Self::Newer(..))
+    }
 }

@@ -112,7 +112,7 @@ impl Plan {
     /// The command's next step.
     ///
     /// # Errors
-    /// If a member has gone to another cluster.
+    /// If a member has gone to another cluster, or the takeover has to be abandoned.
     pub fn next_step(&self, survey: &Survey) -> Result<Step, Refusal> {
         if let Some(stranger) = survey.reports.iter().find(|report| !self.covers(report)) {
             return Err(Refusal::Overtaken(stranger.name()));
@@ -123,6 +123,15 @@ impl Plan {
         Ok(if !is_founded {
             if remaining.contains(&self.source) { Step::Found } else { Step::Wait }
         } else if !remaining.is_empty() {
+            // One follower could make a majority, after which the newer data of another would be lost.
+            let verdicts = remaining
+                .iter()
+                .filter_map(|id| survey.report(*id))
+                .map(|it| self.accept_as_follower(it));
+            if let Some(refusal) = verdicts.filter_map(Result::err).find(Refusal::abandons_takeover)
+            {
+                return Err(refusal);
+            }
             Step::Follow(remaining)
         } else if survey.has_gaps || survey.reports.iter().any(|report| !report.has_quorum) {
             Step::Wait
@@ -177,8 +186,31 @@ impl Plan {
             0 => Err(Refusal::NotFounded(own.name())),
             // The new cluster serves already, so it no longer matters whether the first site is back.
             moved if is_majority(moved, self.members.len()) => Ok(()),
-            _ => self.check_silence(own),
+            _ => self.check_not_outdated(own),
         }
+    }
+
+    /// Checks that the first site has not come back since the source left it.
+    fn check_not_outdated(&self, own: &Report) -> Result<(), Refusal> {
+        let refusal = if self.check_silence(own).is_err() {
+            Refusal::SiteIsBack(self.source_name())
+        } else if self.drops_data_of(own) && !own.is_damaged && !known_bug!("standby-newer") {
+            Refusal::Newer(own.name(), self.source_name())
+        } else {
+            return Ok(());
+        };
+        // Only a cluster that has never had a majority can be abandoned without a loss.
+        let has_stayed = |seat: &&Seat| seat.contact == Contact::Standby(self.old_cluster_id);
+        let stayed = 1 + self.partners(own).filter(has_stayed).count();
+        let may_have_served =
+            is_majority(self.members.len().saturating_sub(stayed), self.members.len());
+        Err(if may_have_served { Refusal::InDoubt(own.name()) } else { refusal })
+    }
+
+    /// Whether a member has revisions of the old cluster that the new one lacks.
+    #[must_use]
+    pub fn drops_data_of(&self, report: &Report) -> bool {
+        report.cluster_id == self.old_cluster_id && report.revision > self.kept_revision
     }
 
     /// Checks that a member has heard from none of those that are left behind.
@@ -235,7 +267,7 @@ impl Plan {
         own.members.iter().filter(|seat| seat.id != own.id && self.has(seat.id))
     }
 
-    fn has(&self, id: u64) -> bool {
+    pub(super) fn has(&self, id: u64) -> bool {
         self.members.iter().any(|seat| seat.id == id)
     }
 

@@ -71,5 +71,21 @@ fn a_source_gives_way_to_another_and_a_follower_waits_for_its_source() {
     follower.members[2].contact = Contact::Standby(plan.cluster_id);
     assert_eq!(plan.accept(&follower), Ok(()));
     follower.members[0].contact = Contact::Ordinary;
-    assert!(matches!(plan.accept(&follower), Err(Refusal::Answers(_))));
+    assert!(matches!(plan.accept(&follower), Err(Refusal::SiteIsBack(_))));
+}
+
+#[test]
+fn newer_data_is_given_up_only_for_a_cluster_that_has_a_majority() {
+    let mut plan = plan_for([2, 3].map(report));
+    let third = Seat { id: 4, ..plan.members[0].clone() };
+    plan.members.push(third.clone());
+    let verdict = |contact| {
+        let mut follower = Report { revision: plan.kept_revision + 1, ..report(2) };
+        follower.members[2].contact = Contact::Standby(plan.cluster_id);
+        follower.members.push(Seat { contact, ..third.clone() });
+        plan.accept(&follower)
+    };
+    assert!(matches!(verdict(Contact::Standby(CLUSTER)), Err(Refusal::Newer(..))));
+    assert!(matches!(verdict(Contact::Silent), Err(Refusal::InDoubt(_))));
+    assert_eq!(verdict(Contact::Standby(plan.cluster_id)), Ok(()));
 }

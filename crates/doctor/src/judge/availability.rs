@@ -1,6 +1,6 @@
 //! Whether the members answer, and can serve.
 
-use super::{Cluster, Seen, Sheet};
+use super::{Cluster, Seen, Sheet, standby};
 use crate::Severity::{Critical, Warning};
 use crate::facts::{Failure, Member};
 use crate::text::shell_word;
@@ -18,6 +18,13 @@ pub(super) fn reachability(cluster: &Cluster<'_>, sheet: &mut Sheet) {
     silent_endpoints(cluster, sheet);
     for member in cluster.members.iter().filter(|member| member.has_started()) {
         match (member.wrong_urls.first(), &member.observation) {
+            // A takeover keeps the ids of the members.
+            (Some((url, other)), _) if other.member_id == member.entry.id => sheet.find(
+                Critical,
+                format!("{} has left for another cluster, as in a takeover", member.name()),
+                [format!("it answers at {url} in the cluster {:x}", other.cluster_id)],
+                [standby::AFTER_TAKEOVER],
+            ),
             (Some((url, other)), _) => sheet.find(
                 Warning,
                 format!("{} advertises a client URL that leads to another member", member.name()),
@@ -76,6 +83,9 @@ fn silent_member(member: &Member, failure: &Failure, sheet: &mut Sheet) {
 }
 
 pub(super) fn quorum(cluster: &Cluster<'_>, sheet: &mut Sheet) {
+    if standby::lost_site(cluster, sheet) {
+        return;
+    }
     let leaderless = cluster.facts.endpoints.iter().filter(|endpoint| endpoint.lacks_leader);
     let evidence: Vec<_> =
         leaderless.map(|it| format!("{}: etcd_server_has_leader is 0", it.url)).collect();

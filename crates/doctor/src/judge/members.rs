@@ -77,8 +77,9 @@ fn strangers(cluster: &Cluster<'_>, sheet: &mut Sheet) {
             "the endpoints belong to different clusters",
             answered().map(|(url, identity)| format!("{url}: cluster {:x}", identity.cluster_id)),
             [
-                format!("# Only cluster {cluster_id:x} was examined. Take the other endpoints from all clients."),
-                "# A member that has founded a cluster by mistake must be emptied, and added with etcdctl member add.".to_owned(),
+                standby::AFTER_TAKEOVER.to_owned(),
+                format!("# Only cluster {cluster_id:x} was examined. Give clients only the endpoints of the right one."),
+                "# If there was no takeover, a member that has founded a cluster by mistake must be emptied, and added with etcdctl member add.".to_owned(),
             ],
         );
     }

@@ -1,13 +1,34 @@
 //! How far the standbys are behind.
 
 use super::{Cluster, Seen, Sheet};
-use crate::Severity::{Info, Warning};
+use crate::Severity::{Critical, Info, Warning};
 use crate::facts::Member;
 use crate::text::span;
 
 const SECONDS: &str = "etcd_server_standby_lag_seconds";
 const REVISIONS: &str = "etcd_server_standby_lag_revisions";
 const BOUND: &str = "etcd_server_standby_max_staleness_seconds";
+
+/// The first advice wherever two clusters are found, since the one that was examined may be the outdated one.
+pub(super) const AFTER_TAKEOVER: &str = "# After a takeover, the former standbys have the live data. Change nothing before you have asked them with etcdctl standby status; see docs/tasks/standby.md.";
+
+/// Reports the loss of the first site: only standbys answer, and none of them is current. Returns whether that is so.
+pub(super) fn lost_site(cluster: &Cluster<'_>, sheet: &mut Sheet) -> bool {
+    let is_cut_off = |seen: &Seen<'_>| {
+        is_standby(seen.member) == Some(true)
+            && (seen.last.status.leader == 0 || value(*seen, REVISIONS).is_none())
+    };
+    let is_lost = !cluster.seen.is_empty() && cluster.seen.iter().all(is_cut_off);
+    if is_lost {
+        sheet.find(
+            Critical,
+            "no voter answers, and the standbys are cut off",
+            cluster.seen.iter().map(|seen| format!("{} hears from no leader", seen.name())),
+            ["# Start the voters, or repair the link. Only if their site is gone, take over as in docs/tasks/standby.md."],
+        );
+    }
+    is_lost
+}
 
 /// Whether a member is a standby; `None` for a learner without metrics.
 pub(super) fn is_standby(member: &Member) -> Option<bool> {

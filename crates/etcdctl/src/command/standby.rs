@@ -93,7 +93,9 @@ impl Patience {
 
     fn wait(&mut self, reason: &str) -> Result<(), Exit> {
         if self.stepped_at.elapsed() >= self.limit {
-            return Err(failure(format!("{reason}. Run the same command again to go on")));
+            return Err(failure(format!(
+                "stopped after --wait; the command can be repeated. Held up by: {reason}"
+            )));
         }
         let shown = self.shown.as_ref();
         if shown.is_none_or(|(last, at)| last != reason || at.elapsed() > REMINDER_INTERVAL) {

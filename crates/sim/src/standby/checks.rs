@@ -1,6 +1,5 @@
 //! The rules of runs with standbys. They look at the members' stores and disks, and not at what the members report.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use cluster::standby::relocation::{Step, View};
@@ -89,16 +88,23 @@ impl Sites {
         })
     }
 
+    /// Checks that a follower gives up newer data only for a cluster that has a majority without it.
+    pub(super) fn check_follower(&self, plan: &Plan, follower: &Running) -> Verdict {
+        let running = self.second.clone().filter_map(|number| self.running(number));
+        let moved = running.filter(|it| it.cluster().id() == plan.cluster_id).count();
+        require(follower.revision() <= plan.kept_revision || moved > plan.members.len() / 2, || {
+            "a follower gives up newer data for a cluster that has never served".to_owned()
+        })
+    }
+
     /// Checks that these members are the only voters, and have each write from before `since` that no takeover has named.
-    pub(super) fn check_end(&self, numbers: Range<usize>, since: Duration) -> Verdict {
-        for number in numbers.clone() {
+    pub(super) fn check_end(&self, numbers: &[usize], since: Duration) -> Verdict {
+        for &number in numbers {
             let running = self.running(number).ok_or_else(|| format!("m{number} is down"))?;
             let mut voters: Vec<_> =
                 running.cluster().voters().map(|it| self.number_of(it.id)).collect();
             voters.sort_unstable();
-            require(voters.iter().copied().eq(numbers.clone()), || {
-                format!("m{number} has the voters {voters:?}")
-            })?;
+            require(voters == numbers, || format!("m{number} has the voters {voters:?}"))?;
             for write in self.writes.iter().filter(|it| it.at < since && !self.is_named(it)) {
                 require(running.revision_of(write.key) == Some(write.revision), || {
                     format!("m{number} has lost {write:?}")

@@ -1,6 +1,5 @@
 //! What `etcdctl standby` and the page `/standby` do around the decisions of [`cluster::standby`].
 
-use std::ops::Range;
 use std::time::Duration;
 
 use cluster::standby::relocation::{self, Move, View};
@@ -20,8 +19,15 @@ const READ_TICKS: u32 = 5;
 /// The flags of a command.
 #[derive(Clone)]
 pub(super) struct Flags {
-    pub(super) endpoints: Range<usize>,
+    pub(super) endpoints: Vec<usize>,
     pub(super) without: Vec<String>,
+}
+
+impl Flags {
+    pub(super) fn leave_out(&mut self, number: usize) {
+        self.endpoints.retain(|it| *it != number);
+        self.without.push(format!("m{number}"));
+    }
 }
 
 /// Where a command stands after a step.
@@ -38,7 +44,10 @@ fn seats(running: &Running) -> Vec<Seat> {
 
 impl Sites {
     /// Has members make a linearizable read, and returns when that began.
-    pub(super) fn read_at(&mut self, numbers: Range<usize>) -> Verdict<Duration> {
+    pub(super) fn read_at(
+        &mut self,
+        numbers: impl Iterator<Item = usize> + Clone,
+    ) -> Verdict<Duration> {
         let since = self.now;
         numbers.clone().for_each(|number| self.read(number));
         for _ in 0..READ_TICKS {
@@ -52,8 +61,8 @@ impl Sites {
     }
 
     pub(super) fn survey(&mut self, flags: &Flags) -> Verdict<Survey> {
-        let since = self.read_at(flags.endpoints.clone())?;
-        let running = flags.endpoints.clone().filter_map(|number| self.running(number));
+        let since = self.read_at(flags.endpoints.iter().copied())?;
+        let running = flags.endpoints.iter().copied().filter_map(|number| self.running(number));
         let answering = running.filter(|it| it.serves() && it.offer.is_none());
         let reports: Vec<Report> = answering.map(|it| self.report(it, seats(it), since)).collect();
         Ok(Survey { has_gaps: reports.len() < flags.endpoints.len(), reports })
@@ -151,7 +160,7 @@ impl Sites {
             Ok(Beginning::New(plan)) => self.check_plan(&plan).map(|()| Ok(plan)),
             Ok(Beginning::Resumed(plan)) => {
                 self.count("resumed takeover");
-                Ok(Ok(plan))
+                Ok(plan.next_step(&survey).map(|_| plan))
             }
             Err(refusal) => {
                 self.refused(&refusal);
@@ -227,7 +236,7 @@ impl Sites {
         let own = self.report(running, plan.members_to_ask(running.cluster()), since);
         match plan.accept(&own) {
             Ok(()) if own.id == plan.source => self.check_silence(plan, running).map(|()| true),
-            Ok(()) => Ok(true),
+            Ok(()) => self.check_follower(plan, running).map(|()| true),
             Err(refusal) => {
                 self.refused(&refusal);
                 if own.id == plan.source

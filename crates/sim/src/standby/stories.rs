@@ -95,11 +95,10 @@ impl Sites {
 
     /// The right flags. Sometimes the last standby is lost for good first.
     fn draw_flags(&mut self) -> Flags {
-        let mut flags = Flags { endpoints: self.second.clone(), without: Vec::new() };
+        let mut flags = Flags { endpoints: self.second.clone().collect(), without: Vec::new() };
         if flags.endpoints.len() > 1 && self.rng.chance(150_000) {
-            flags.endpoints.end -= 1;
-            flags.without.push(format!("m{}", flags.endpoints.end));
-            self.switch_off(flags.endpoints.end);
+            flags.leave_out(self.second.end - 1);
+            self.switch_off(self.second.end - 1);
         }
         flags
     }
@@ -116,7 +115,7 @@ impl Sites {
         self.end_faults();
         let is_alone = flags.endpoints.len() == 1
             && self.first.clone().all(|number| self.machines[number].starts_at.is_none());
-        if is_alone && self.has_forgotten_removal(flags.endpoints.start)? {
+        if is_alone && self.has_forgotten_removal(flags.endpoints[0])? {
             // The commit index is not synced, so a power failure can bring back the second of two voters, which has left.
             self.count("known limit: the only voter forgets a removal");
             return self.finish_takeover(flags);
@@ -149,6 +148,9 @@ impl Sites {
         }
         let steps = self.rng.between(1, 6);
         self.push_all(plans, flags, steps)?;
+        if self.rng.chance(200_000) {
+            self.flap(None)?;
+        }
         self.set_outage(true);
         self.finish_takeover(flags)
     }
@@ -169,14 +171,13 @@ impl Sites {
     /// Sometimes tries a takeover without the last standby, which has no vote unless a move has begun.
     fn forget_a_standby(&mut self, flags: &Flags) -> Verdict {
         let mut wrong = flags.clone();
-        wrong.endpoints.end -= 1;
+        let forgotten = wrong.endpoints.pop().expect("there is a standby");
         if wrong.endpoints.is_empty() || !self.rng.chance(200_000) {
             return Ok(());
         }
         if self.rng.chance(500_000) {
-            wrong.without.push(format!("m{}", wrong.endpoints.end));
+            wrong.leave_out(forgotten);
         }
-        let forgotten = wrong.endpoints.end;
         match self.plan_takeover(&wrong)? {
             Ok(_) if self.founded.is_none() && self.running(forgotten).is_some() => {
                 Err(format!("a takeover leaves out m{forgotten}, which runs"))
@@ -218,14 +219,19 @@ impl Sites {
     /// Repeats the command as its messages advise, and then lets the first site return.
     fn finish_takeover(&mut self, flags: &Flags) -> Verdict {
         self.end_faults();
+        let flags = &mut flags.clone();
         self.insist("the takeover", |sites| match sites.plan_takeover(flags)? {
             Ok(plan) => sites.push_all(vec![plan], flags, 20),
+            Err(refusal) if refusal.abandons_takeover() => {
+                sites.abandon(flags);
+                Ok(false)
+            }
             Err(Refusal::HasQuorum) => sites.run_move(flags, 20),
             Err(_) => Ok(false),
         })?;
         let since = self.now;
         self.set_outage(false);
-        self.crash(flags.endpoints.start);
+        self.crash(flags.endpoints[0]);
         self.pause(12)?;
         self.finish(flags)?;
         if self.founded.is_some() {
@@ -240,12 +246,21 @@ impl Sites {
         self.check_apart(since)
     }
 
+    /// Stops the source for good. A write that its cluster has acknowledged would be missed in the end.
+    fn abandon(&mut self, flags: &mut Flags) {
+        self.count("abandoned takeover");
+        let plan = self.founded.take().expect("only a cluster that exists is abandoned");
+        let source = self.number_of(plan.source);
+        self.switch_off(source);
+        flags.leave_out(source);
+    }
+
     fn finish(&mut self, flags: &Flags) -> Verdict {
         let since = self.now;
         self.insist("a read at each member", |sites| {
             let survey = sites.survey(flags)?;
             Ok(!survey.has_gaps && survey.reports.iter().all(|report| report.has_quorum))
         })?;
-        self.check_end(flags.endpoints.clone(), since)
+        self.check_end(&flags.endpoints, since)
     }
 }

@@ -53,4 +53,9 @@ fn a_move_needs_all_standbys_their_flag_and_a_confirmation() {
     cluster.take(2).kill();
     assert_refused(run(&cluster, 1..3, "standby move --yes"), "not all endpoints answer");
     assert_eq!(voters(&cluster, 0), ["n0"]);
+
+    let _: pb::MemberPromoteResponse =
+        cluster.change(0, "Cluster/MemberPromote", &pb::MemberPromoteRequest { id: cluster.id(1) });
+    cluster.agree();
+    assert_refused(run(&cluster, 1..2, "standby status"), "a move that is unfinished");
 }

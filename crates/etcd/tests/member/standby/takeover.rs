@@ -1,8 +1,11 @@
 //! `etcdctl standby takeover` and `etcdctl standby lost`.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, thread};
 
+use serde_json::{Value, json};
 use testkit::etcd::Failure;
 
 use super::*;
@@ -40,6 +43,8 @@ fn the_most_recent_standby_takes_over_and_the_old_member_stays_apart() {
     let mut returned = cluster.launch(0, 1, "new").start_waiting();
     returned.wait_for_text("cluster ID mismatch");
     assert_lost_writes(&cluster, old);
+    assert_refused(run(&cluster, 0..1, "doctor"), "n1 has left for another cluster");
+    assert_refused(run(&cluster, 0..4, "doctor"), "If there was no takeover");
     (1..4).for_each(|number| drop(cluster.take(number).kill()));
     cluster.start_together(1..4, standby);
     cluster.put(1, "new");
@@ -123,6 +128,8 @@ fn a_standby_that_is_a_day_behind_says_so_before_the_confirmation() {
     let metrics = cluster.server(1).metrics();
     assert!(metrics["etcd_server_standby_lag_seconds"] >= DAY.as_secs_f64());
     assert!(metrics["etcd_server_standby_lag_revisions"].is_infinite());
+    assert_refused(run(&cluster, 1..2, "standby status"), "n1 is not current");
+    assert_refused(run(&cluster, 1..2, "doctor"), "no voter answers");
     assert_refused(run(&cluster, 1..2, "standby takeover"), "last known to be current 24h");
     assert_eq!(header(&cluster, 1).cluster_id, old);
 
@@ -130,7 +137,7 @@ fn a_standby_that_is_a_day_behind_says_so_before_the_confirmation() {
     fs::write(&answer, "yes\n").expect("a file");
     let mut command = etcdctl(&cluster, 1..2, "standby takeover");
     command.stdin(fs::File::open(answer).expect("a file"));
-    outcome(command).expect("a takeover");
+    assert_says(&outcome(command).expect("a takeover"), "fewer than three voters");
     assert!(header(&cluster, 1).revision > 100_000 * DAY.as_secs().cast_signed());
 }
 
@@ -144,7 +151,7 @@ fn only_root_takes_over_although_no_login_is_possible() {
     cluster.take(0).kill();
     let as_user = |user: &str| run(&cluster, 1..2, &format!("{TAKEOVER} --user={user}"));
     assert_refused(run(&cluster, 1..2, TAKEOVER), "(401)");
-    assert_refused(as_user("root:wrong"), "(401)");
+    assert_refused(as_user("root:wrong"), "refuses the name or the password");
     assert_refused(as_user(&format!("alice:{PASSWORD}")), "the role root");
     as_user(&format!("root:{PASSWORD}")).expect("a takeover");
     let server = cluster.server(1);
@@ -172,4 +179,73 @@ fn a_cluster_with_users_and_a_separate_log_moves_back_after_a_takeover() {
     assert_eq!(cluster.take(1).wait().code(), 0);
     let server = cluster.server(0);
     assert_eq!(server.client().with(&login(server, "root")).get(b"first"), Ok(Some("v".into())));
+}
+
+/// Does what a takeover of the standbys 1 to 3 does if it is interrupted after these members, of which the first is the source.
+fn begin_takeover(cluster: &Cluster, numbers: &[usize]) {
+    let report: Value =
+        serde_json::from_str(&cluster.server(numbers[0]).page("/standby")).expect("JSON");
+    let mut members = report["members"].as_array().expect("a list")[1..].to_vec();
+    members.iter_mut().for_each(|member| member["is_learner"] = false.into());
+    let plan = json!({
+        "old_cluster_id": report["cluster_id"],
+        "cluster_id": "7",
+        "source": report["id"],
+        "kept_revision": report["revision"],
+        "new_revision": 2_000_000_000,
+        "members": members,
+    });
+    for &number in numbers {
+        post(&cluster.address(number), &json!({ "takeover": plan }).to_string());
+        eventually("the new cluster", || {
+            let (Ok(text) | Err(text)) = run(cluster, number..number + 1, "standby status");
+            text.contains("comes from a takeover").then_some(())
+        });
+    }
+}
+
+fn post(address: &str, json: &str) {
+    let mut socket = TcpStream::connect(address).expect("a connection");
+    let head = format!(
+        "Host: {address}\r\nContent-Type: application/json\r\nContent-Length: {}",
+        json.len()
+    );
+    write!(socket, "POST /standby HTTP/1.0\r\n{head}\r\n\r\n{json}").expect("a request");
+    // The member may restart before it has answered.
+    let _ = socket.read_to_end(&mut Vec::new());
+}
+
+/// A takeover was interrupted after these members. The first site is back, and the standby 2 has a new write of it.
+fn outdated_takeover(name: &str, numbers: &[usize]) -> Cluster {
+    let mut cluster = sites(name, 1, 3, &[]);
+    cluster.agree();
+    cluster.take(0).kill();
+    begin_takeover(&cluster, numbers);
+    cluster.restart(0);
+    cluster.put(2, "newer");
+    cluster
+}
+
+#[test]
+fn an_interrupted_takeover_is_abandoned_if_the_first_site_has_been_back() {
+    let mut cluster = outdated_takeover("standby-abandon", &[3]);
+    assert_refused(run(&cluster, 1..4, "standby status"), "data of n3 is unfinished");
+    assert_refused(run(&cluster, 1..4, TAKEOVER), "To abandon it, stop n3");
+    cluster.take(0).kill();
+    assert_refused(run(&cluster, 1..4, TAKEOVER), "take over with --without=n3");
+    cluster.stop(3);
+    cluster.stop(1);
+    run(&cluster, 2..3, "standby takeover --yes --without=n1,n3").expect("a takeover");
+    assert_eq!(cluster.server(2).client().get(b"newer"), Ok(Some("v".into())));
+
+    cluster.insert(1, standby(&cluster, 1).start());
+    assert_refused(run(&cluster, 1..3, "standby status"), "n1 was left behind");
+    assert_refused(run(&cluster, 1..2, "standby status"), "different clusters");
+}
+
+#[test]
+fn an_interrupted_takeover_that_has_a_majority_names_the_certain_loss() {
+    let cluster = outdated_takeover("standby-certain", &[3, 1]);
+    assert_says(&run(&cluster, 1..4, TAKEOVER).expect("a takeover"), "WILL BE LOST: the revisions");
+    assert_eq!(cluster.server(2).client().get(b"newer"), Ok(None));
 }

@@ -74,13 +74,14 @@ fn most_recent(session: &Session, cluster_id: u64) -> Result<(i64, Client), Exit
             }
             Err(exit) => {
                 let why = exit.message.unwrap_or_default();
-                let line = format!("{endpoint} does not answer, and may have more: {why}");
+                let line =
+                    format!("{endpoint} gives no answer or no login, and may have more: {why}");
                 output::stderr(&(printable::escape(&line) + "\n"));
             }
         }
     }
     found.into_iter().max_by_key(|(revision, _)| *revision).ok_or_else(|| {
-        failure("no old member answers. If they have no quorum, start one with --force-new-cluster on a copy of its data directory")
+        failure("no old member can be read. They need a quorum for a login, and to serve after a restart. Start a majority, or start one with --force-new-cluster on a copy of its data directory")
     })
 }
 

@@ -1,6 +1,6 @@
 //! Asks the standbys at `--endpoints` through their page `/standby`.
 
-use client::Client;
+use client::{Client, Error};
 use cluster::standby::takeover::Plan;
 use cluster::standby::{Refusal, Report, Survey};
 use futures_util::future::join_all;
@@ -15,6 +15,7 @@ use crate::session::Session;
 use crate::{output, printable};
 
 const PAGE: DebugPage = DebugPage { path: "/standby", bytes_max: 1 << 20, alternative: "" };
+const IF_LOST: &str = "A takeover restarts members; only if this one is lost for good, drop it from --endpoints and name it in --without";
 
 /// The standbys that the operator has named.
 pub(super) struct Site<'a> {
@@ -76,6 +77,16 @@ impl<'a> Site<'a> {
             Ok(response) if response.status == 404 => {
                 Err("is not a standby: it runs without --standby, or this port has no KV API"
                     .to_owned())
+            }
+            Ok(response) if response.status == 401 && !self.login.is_null() => {
+                Err("refuses the name or the password of --user (401)".to_owned())
+            }
+            Ok(response) if response.status == 503 => {
+                Err("is busy with a takeover: wait, and then see `etcdctl standby status`"
+                    .to_owned())
+            }
+            result @ Err(Error::Unreachable { .. } | Error::DeadlineExceeded { .. }) => {
+                PAGE.interpret(result, endpoint).map_err(|why| format!("{why}. {IF_LOST}"))
             }
             result => PAGE.interpret(result, endpoint),
         }

@@ -7,8 +7,8 @@ use super::site::Site;
 use super::{age_text, lost, say};
 use crate::exit::{ERROR, Exit};
 use crate::member_pages::{Answer, Row, print};
-use crate::output;
 use crate::session::{Action, Session};
+use crate::{output, printable};
 
 pub(super) const COMMAND: Command<Action> =
     Command::<Action>::new("status", "Prints how far each standby in --endpoints is behind", run);
@@ -25,7 +25,11 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         say(&format!("This cluster comes from a takeover. {}", lost::advice(plan)));
     }
     round.print_failures();
-    if round.failures.is_empty() { Ok(()) } else { Err(Exit::silent(ERROR)) }
+    let concerns = round.survey().concerns();
+    for concern in &concerns {
+        output::stderr(&format!("Warning: {}\n", printable::escape(&concern.to_string())));
+    }
+    if round.failures.is_empty() && concerns.is_empty() { Ok(()) } else { Err(Exit::silent(ERROR)) }
 }
 
 pub(super) fn row(Answer { endpoint, page }: &Answer<Report>) -> Row<'_> {

@@ -94,7 +94,10 @@ fn confirm_new(site: &Site<'_>, round: &Round, plan: Plan, seed: u64) -> Result<
         names(survey.left_behind())
     ));
     say(&format!("New cluster: {}, with the data of {source}.", names(&plan.members)));
-    print_loss(&plan);
+    if plan.members.len() < 3 {
+        say("With fewer than three voters, any one failure stops the cluster. Add members soon.");
+    }
+    print_loss(&plan, &survey);
     say(&match survey.report(plan.source).and_then(|report| report.age) {
         Some(age) => {
             let time = Timestamp::now().checked_sub(age).unwrap_or(Timestamp::MIN);
@@ -120,18 +123,27 @@ fn confirm_new(site: &Site<'_>, round: &Round, plan: Plan, seed: u64) -> Result<
 
 fn confirm_resumed(site: &Site<'_>, round: &Round, plan: Plan) -> Result<Plan, Exit> {
     say(&format!("A takeover with the data of {} has begun already.", plan.source_name()));
-    if plan.next_step(&round.survey()) != Ok(Step::Done) {
-        print_loss(&plan);
+    let survey = round.survey();
+    if plan.next_step(&survey).map_err(unchanged)? != Step::Done {
+        print_loss(&plan, &survey);
         confirm(site.session)?;
     }
     Ok(plan)
 }
 
-fn print_loss(plan: &Plan) {
+fn print_loss(plan: &Plan, survey: &Survey) {
     say(&format!(
         "MAY BE LOST: all writes after revision {}, and the latest changes of leases and users.",
         plan.kept_revision
     ));
+    for report in survey.reports.iter().filter(|report| plan.drops_data_of(report)) {
+        let first = plan.kept_revision + 1;
+        say(&format!(
+            "WILL BE LOST: the revisions {first} to {}, which {} has.",
+            report.revision,
+            report.name()
+        ));
+    }
 }
 
 fn carry_out(site: &Site<'_>, plan: &Plan, mut round: Round) -> Result<(), Exit> {
@@ -167,7 +179,9 @@ fn offer(
             patience.on_step(&format!("{} {deed}", page.name()));
             Ok(())
         }
-        Ok(Err(refusal)) if id == plan.source => Err(failure(refusal)),
+        Ok(Err(refusal)) if id == plan.source || refusal.abandons_takeover() => {
+            Err(failure(refusal))
+        }
         Ok(Err(refusal)) => patience.wait(&format!("{} does not follow: {refusal}", page.name())),
         Err(why) => patience.wait(&format!("{endpoint}: {why}")),
     }
