@@ -34,6 +34,10 @@ pub const EVENTS: [&str; 14] = [
     "write in the old cluster afterwards",
 ];
 
+const FORGOTTEN_REMOVAL: &str = "known limit: the only voter forgets a removal";
+/// How many of a thousand runs may meet each known limit.
+pub(crate) const CEILINGS: [(&str, u64); 1] = [(FORGOTTEN_REMOVAL, 2)];
+
 /// What is wrong, if anything.
 type Verdict<T = ()> = Result<T, String>;
 

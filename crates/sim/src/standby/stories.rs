@@ -117,7 +117,7 @@ impl Sites {
             && self.first.clone().all(|number| self.machines[number].starts_at.is_none());
         if is_alone && self.has_forgotten_removal(flags.endpoints[0])? {
             // The commit index is not synced, so a power failure can bring back the second of two voters, which has left.
-            self.count("known limit: the only voter forgets a removal");
+            self.count(super::FORGOTTEN_REMOVAL);
             return self.finish_takeover(flags);
         }
         self.insist("the move", |sites| sites.run_move(flags, 20))?;

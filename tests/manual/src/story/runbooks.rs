@@ -95,9 +95,12 @@ pub(super) fn auto_free(reader: &mut Reader<'_>, machines: &Machines) -> Result 
     fill(machines, "/large/one")?;
     reader.follow(RUNBOOKS, BEGIN)?;
     reader.follow_with("tasks/auto-free.md", "Let a full database free itself", &[("5m", "1s")])?;
-    machines.eventually(&format!("{LARGE}; large | etcdctl put /large/one"))?;
-    machines.admin("etcdctl settings set --cluster auto-free-retention=0")?;
     check_whole(machines)?;
+    // The next chapter needs a small database, and the members free only as much as they must.
+    machines.admin("etcdctl settings set --cluster auto-free-retention=0")?;
+    machines.admin("etcdctl del /large/one")?;
+    reader.follow(QUOTA, "1. Drop the history")?;
+    reader.follow(QUOTA, "3. Clear the alarm")?;
     await_no_alert(machines, "EtcdNoSpace|EtcdQuotaNearlyFull")
 }
 
