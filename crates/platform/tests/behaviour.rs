@@ -81,8 +81,12 @@ fn check_behaviour<D: Disk>(disk: &D, root: &Path, passes_locks: bool) {
     assert!(!disk.exists(&dir).expect("exists"));
 }
 
+/// Held by the tests that lock a file or start a process. Until its `exec`, a child keeps all open files, and so their locks.
+static FILE_LOCKS: std::sync::Mutex<()> = std::sync::Mutex::new(());
+
 #[test]
 fn os_disk_behaves() {
+    let _alone = FILE_LOCKS.lock();
     check_behaviour(&OsDisk, &scratch("os_disk"), platform::is_linux());
 }
 
@@ -144,6 +148,7 @@ fn os_disk_keeps_the_bytes_of_a_map_whatever_hints_it_gets() {
 #[test]
 #[cfg(debug_assertions)]
 fn the_portable_disk_behaves() {
+    let _alone = FILE_LOCKS.lock();
     let mut tests = std::process::Command::new(std::env::current_exe().expect("this program"));
     let output = tests.env("QUORATE_PORTABLE", "1").arg("os_disk_").output().expect("it starts");
     let report = String::from_utf8_lossy(&output.stdout);
