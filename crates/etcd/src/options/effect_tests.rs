@@ -104,18 +104,18 @@ fn a_running_member_takes_over_the_whole_effect_of_each_changeable_setting() {
 }
 
 /// The compiler does not report a public method that is never called, so this test looks for the call. The front door
-/// gets the settings anew after a change; all other parts of a member see them only at the start.
+/// and apply get the settings anew after a change; all other parts of a member see them only at the start.
 #[test]
 fn each_extra_setting_is_read_where_its_value_arrives() {
     for setting in settings::all() {
         let Destination::Extra(getter) = setting.destination else { continue };
         let readers: &[&str] = match setting.is_changeable() {
-            true => &["rpc"],
-            false => &["rpc", "server"],
+            true => &["rpc/src", "server/src/config/options/apply_settings.rs"],
+            false => &["rpc/src", "server/src"],
         };
         let call = format!(".{getter}()");
         let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let is_read = readers.iter().any(|name| has_code(&crates.join(name).join("src"), &call));
+        let is_read = readers.iter().any(|name| has_code(&crates.join(name), &call));
         assert!(is_read, "{} has no effect: none of {readers:?} calls `{call}`", setting.name);
     }
 }

@@ -1,5 +1,7 @@
 //! Derives the options of each part of a member from the configuration.
 
+mod apply_settings;
+
 use std::time::Duration;
 
 use cluster::Version;
@@ -7,6 +9,7 @@ use platform::{Clock, OsClock, Resources};
 use rpc::{Limits, Login, LoginOptions, RangeMemory};
 use settings::ExtraSettings;
 
+pub(crate) use self::apply_settings::apply_settings;
 use crate::{Config, LaunchError};
 
 /// The most front-door threads unless the configuration asks for more. All writes pass through one thread for consensus and
@@ -129,35 +132,6 @@ pub(crate) fn apply(
             ..mvcc::watch::Options::default()
         },
     }
-}
-
-/// The settings of the state machine that can change while it runs.
-///
-/// # Errors
-/// If the quotas by prefix are malformed, or the retention is too short.
-pub(crate) fn apply_settings(
-    config: &Config,
-    extra: &ExtraSettings,
-) -> Result<apply::Settings, LaunchError> {
-    let auto_free_retention = Some(extra.auto_free_retention()).filter(|time| !time.is_zero());
-    // In a configuration file, a number without a unit is one of nanoseconds.
-    if let Some(time) = auto_free_retention.filter(|time| time.as_secs() == 0) {
-        return Err(LaunchError::Unsupported(format!(
-            "--auto-free-retention is {time:?}, which would keep no history; give at least 1s with its unit, like 5m, or 0 to turn it off"
-        )));
-    }
-    let prefix_quotas = mvcc::quota::Rules::parse(&extra.prefix_quotas())
-        .map_err(|why| LaunchError::Unsupported(format!("--prefix-quotas: {why}")))?;
-    Ok(apply::Settings {
-        quota: config.quota(),
-        compaction_batch_limit: config.compaction_batch_limit,
-        compaction_sleep_interval: config.compaction_sleep_interval,
-        auto_compaction: config.auto_compaction,
-        auto_defrag_ratio: config.auto_defrag_ratio,
-        auto_free_retention,
-        prefix_quotas,
-        warning_duration: config.warning_apply_duration,
-    })
 }
 
 /// The limits of the front door. They hold for all its threads together.

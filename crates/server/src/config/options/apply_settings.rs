@@ -1,0 +1,34 @@
+//! Checks and converts the settings that apply gets at the start, and anew after each change.
+
+use settings::ExtraSettings;
+
+use crate::{Config, LaunchError};
+
+/// The settings of the state machine that can change while it runs.
+///
+/// # Errors
+/// If the quotas by prefix are malformed, or the retention is too short.
+pub(crate) fn apply_settings(
+    config: &Config,
+    extra: &ExtraSettings,
+) -> Result<apply::Settings, LaunchError> {
+    let auto_free_retention = Some(extra.auto_free_retention()).filter(|time| !time.is_zero());
+    // In a configuration file, a number without a unit is one of nanoseconds.
+    if let Some(time) = auto_free_retention.filter(|time| time.as_secs() == 0) {
+        return Err(LaunchError::Unsupported(format!(
+            "--auto-free-retention is {time:?}, which would keep no history; give at least 1s with its unit, like 5m, or 0 to turn it off"
+        )));
+    }
+    let prefix_quotas = mvcc::quota::Rules::parse(&extra.prefix_quotas())
+        .map_err(|why| LaunchError::Unsupported(format!("--prefix-quotas: {why}")))?;
+    Ok(apply::Settings {
+        quota: config.quota(),
+        compaction_batch_limit: config.compaction_batch_limit,
+        compaction_sleep_interval: config.compaction_sleep_interval,
+        auto_compaction: config.auto_compaction,
+        auto_defrag_ratio: config.auto_defrag_ratio,
+        auto_free_retention,
+        prefix_quotas,
+        warning_duration: config.warning_apply_duration,
+    })
+}
