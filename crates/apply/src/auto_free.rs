@@ -124,7 +124,7 @@ impl AutoFree {
         }
         self.had_own_alarm = facts.has_own_alarm;
         let lasting = Facts { room: self.lasting_room(now, facts.room), ..*facts };
-        self.is_defrag_due = now >= self.defrag_paused_until && self.is_worth_defrag(&lasting);
+        self.is_defrag_due = !self.is_defrag_paused(now, facts) && self.is_worth_defrag(&lasting);
         let compaction = self.compaction(now, &lasting);
         let alarm = self.alarm(now, if facts.has_own_alarm { facts } else { &lasting });
         self.checked_revision = Some(facts.revision);
@@ -177,6 +177,13 @@ impl AutoFree {
         }
         self.alarm_paused_until = now + CHECK_INTERVAL;
         Some(is_wanted)
+    }
+
+    /// The pause spares clients, so it ends when their writes have stopped and a compaction has freed more.
+    fn is_defrag_paused(&self, now: Duration, facts: &Facts) -> bool {
+        let has_compacted =
+            self.defragmented.is_some_and(|last| facts.compact_revision > last.compact_revision);
+        now < self.defrag_paused_until && !(facts.has_own_alarm && has_compacted)
     }
 
     /// The free pages alone do not tell: a compaction leaves pages half empty, and its last ones count as free only after the next write.

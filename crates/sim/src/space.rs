@@ -160,11 +160,13 @@ impl Run<'_> {
     fn take_turn(&mut self, site: usize) {
         let now = self.world.clock(site);
         let others = (0..self.machines.len()).filter(|other| *other != site);
-        let answers = others.map(|other| self.ask_for_turn(site, other)).collect();
+        let mut answers: BTreeMap<_, _> =
+            others.map(|other| self.ask_for_turn(site, other)).collect();
         let Machine { turns: Some((_, turns)), has_turn, .. } = &mut self.machines[site] else {
             return;
         };
         let Some(process) = &mut self.world.sites[site].process else { return };
+        answers.retain(|id, _| process.applier.cluster().member(*id).is_some());
         let state = process.applier.defrag_state(now);
         if *has_turn && process.unapplied().0 == 0 && state.need != DefragNeed::Running {
             *has_turn = false;

@@ -117,3 +117,19 @@ fn a_member_with_room_keeps_naming_the_alarms_of_others() {
     });
     assert_eq!(reminders.collect::<Vec<_>>(), [35, 50]);
 }
+
+#[test]
+fn under_its_alarm_a_member_pauses_only_after_a_failed_defragmentation() {
+    for (has_alarm, size, is_due) in
+        [(false, Some(GIB), false), (true, Some(GIB), true), (true, None, false)]
+    {
+        let (mut auto_free, mut facts) = member();
+        auto_free.handle_defragmented(at(0), size);
+        facts.room = Room { quota: Some(GIB), in_use: GIB / 2, ..facts.room };
+        facts.compact_revision = 1000;
+        facts.has_any_alarm = has_alarm;
+        facts.has_own_alarm = has_alarm;
+        auto_free.check(at(1), &facts);
+        assert_eq!(auto_free.is_defrag_due(), is_due);
+    }
+}
