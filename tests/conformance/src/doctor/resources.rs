@@ -83,6 +83,9 @@ pub(super) fn host(lab: &mut Lab) -> Result {
     let leaked: Vec<_> =
         (0..200).map(connect).collect::<std::io::Result<_>>().map_err(|e| e.to_string())?;
     let limit = WAIT.until("the connections", || {
+        // A member accepts in order, so an answer shows that it has all earlier connections.
+        harness::server::http_get(lab.cluster.member(0).client_port, "/version")
+            .map_err(|e| e.to_string())?;
         let open = std::fs::read_dir(format!("/proc/{pid}/fd")).map_err(|e| e.to_string())?.count();
         if open > leaked.len() { Ok(open * 100 / 85) } else { Err(format!("{open} are open")) }
     })?;
