@@ -54,6 +54,8 @@ pub struct Replica {
     /// Membership changes that raft has not accepted yet, with the number of ticks that they may
     /// still wait.
     held_changes: VecDeque<(u32, raft::ConfChange)>,
+    /// A follower's membership change that this leader is too new to accept.
+    early_change: Option<Box<Message>>,
     forwarded: Forwarded,
     reads: Reads,
     /// Set while this member leads.
@@ -120,6 +122,7 @@ impl Replica {
             || self.handed_over() < self.committed
             || !self.held.is_empty()
             || !self.held_changes.is_empty()
+            || self.early_change.is_some()
             || self.leadership.leader.is_none()
             || self.is_stopping
     }
@@ -216,6 +219,10 @@ impl Replica {
                 if matches!(message.msg_type, MessageType::HeartbeatResp | MessageType::TimeoutNow)
                 {
                     self.placement.hear(&message, self.node.basic_status().hard_state.term);
+                }
+                if message.msg_type == MessageType::Prop && self.is_early_change(&message) {
+                    self.early_change = Some(Box::new(message));
+                    return;
                 }
                 // Raft refuses other invalid messages, without any effect.
                 if let Err(err @ raft::Error::LogLost { .. }) = self.node.step(message) {

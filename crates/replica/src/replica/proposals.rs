@@ -59,11 +59,16 @@ impl Replica {
     /// Proposes the waiting membership changes. A leader refuses them until it has applied the
     /// entries that were in its log when it was elected.
     pub(super) fn propose_held_changes(&mut self) {
-        if self.held_changes.is_empty() {
+        if self.held_changes.is_empty() && self.early_change.is_none() {
             return;
         }
-        let is_settled =
-            self.node.storage().term(self.applied).is_ok_and(|it| it == self.leadership.term);
+        let is_settled = self.is_settled();
+        if !self.leads() {
+            self.early_change = None;
+        } else if let Some(message) = self.early_change.take_if(|_| is_settled) {
+            // If raft refuses, the client's request times out.
+            let _ = self.node.step(*message);
+        }
         while let Some((_, change)) = self.held_changes.front()
             && self.leadership.leader.is_some()
             && is_settled
@@ -71,6 +76,24 @@ impl Replica {
         {
             self.held_changes.pop_front();
         }
+    }
+
+    /// Whether an entry of the current term is applied.
+    fn is_settled(&self) -> bool {
+        self.node.storage().term(self.applied).is_ok_and(|it| it == self.leadership.term)
+    }
+
+    /// Whether raft would drop a forwarded membership change only because this leader is new. One that follows an unapplied
+    /// change is still dropped, since its sender may have checked it against the earlier members.
+    // DIFF(etcd): there a change times out if it reaches a new leader before that has applied its log.
+    pub(super) fn is_early_change(&self, message: &Message) -> bool {
+        let is_change = |entry: &Entry| entry.entry_type.is_conf_change();
+        let first_unapplied = || self.node.storage().first_index().max(self.applied + 1);
+        matches!(&message.entries[..], [entry] if is_change(entry))
+            && self.early_change.is_none()
+            && self.leads()
+            && !self.is_settled()
+            && !self.entries_from(first_unapplied()).iter().any(is_change)
     }
 
     /// Why a learner must not be promoted, if so. It needs nine tenths of the leader's log, as in

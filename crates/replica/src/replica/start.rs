@@ -169,6 +169,7 @@ impl Replica {
             node,
             held: VecDeque::new(),
             held_changes: VecDeque::new(),
+            early_change: None,
             applying: Applying::default(),
             acknowledged: AppendAck::default(),
             leader_ack: LeaderAck::default(),
