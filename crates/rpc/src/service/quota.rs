@@ -41,12 +41,6 @@ pub(super) fn check_prefixes(
     call: &CallInfo,
     puts: &[(&[u8], &[u8])],
 ) -> Result<()> {
-    let Some((refused, _)) = puts.iter().find(|(key, value)| !core.link.reader.admits(key, value))
-    else {
-        return Ok(());
-    };
-    // Otherwise the error would tell another tenant that the key does not exist.
-    puts.iter().try_for_each(|(key, _)| core.users.check_write(call.credentials, key))?;
-    core.link.reader.count_refusal(refused);
-    Err(Error::NoSpace.into())
+    let check_write = |key: &[u8]| core.users.check_write(call.credentials, key);
+    Ok(apply::quota::check_prefixes(&core.link.reader, puts, check_write)?)
 }
