@@ -199,16 +199,24 @@ async fn count(store: &Store, spans: &[Span]) -> Result<(i64, u64)> {
     Ok((revision, keys))
 }
 
-/// The file of the member that answers first.
-async fn file(store: &Store) -> Option<File> {
-    let ask = |endpoint: String| {
-        Box::pin(async move { store.client.status(&endpoint).await.map(|it| (endpoint, it)) })
-    };
-    let calls: Vec<_> = store.client.endpoints().into_iter().map(ask).collect();
+/// Asks all endpoints, and returns the first success.
+async fn first_answer<T, E, F>(store: &Store, ask: impl Fn(String) -> F) -> Option<T>
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let calls: Vec<_> = store.client.endpoints().into_iter().map(ask).map(Box::pin).collect();
     if calls.is_empty() {
         return None;
     }
-    let ((endpoint, status), _) = select_ok(calls).await.ok()?;
+    Some(select_ok(calls).await.ok()?.0)
+}
+
+/// The file of the member that answers first.
+async fn file(store: &Store) -> Option<File> {
+    let ask = |endpoint: String| async move {
+        store.client.status(&endpoint).await.map(|status| (endpoint, status))
+    };
+    let (endpoint, status) = first_answer(store, ask).await?;
     let bytes = |bytes| u64::try_from(bytes).unwrap_or_default();
     Some(File {
         endpoint,
@@ -221,14 +229,9 @@ async fn file(store: &Store) -> Option<File> {
 
 /// The quotas of the member that answers first, as far as they overlap `spans`.
 async fn quotas(store: &Store, spans: &[Span], rows: usize) -> Option<Quotas> {
-    let ask = |endpoint: String| {
-        Box::pin(async move { store.client.http(&endpoint, "/metrics", None).await })
-    };
-    let calls: Vec<_> = store.client.endpoints().into_iter().map(ask).collect();
-    if calls.is_empty() {
-        return None;
-    }
-    let (page, _) = select_ok(calls).await.ok()?;
+    let ask =
+        |endpoint: String| async move { store.client.http(&endpoint, "/metrics", None).await };
+    let page = first_answer(store, ask).await?;
     let mut quotas = Quotas::read(metrics::text::samples(&String::from_utf8_lossy(&page.body)))?;
     quotas.prefixes.retain(|quota| {
         let own = Span::of_prefix(&quota.prefix_bytes().into());
