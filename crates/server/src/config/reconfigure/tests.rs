@@ -12,7 +12,7 @@ use super::*;
 fn handed_over(config: &Config, extra: &ExtraSettings) -> String {
     let resources = Resources::new(1, None);
     let limits = options::front_door(config, extra, resources);
-    let apply = options::apply_settings(config, extra);
+    let apply = options::apply_settings(config, extra).expect("valid settings");
     let sides = files::sides(config);
     format!("{limits:?} {apply:?} {:?}", sides.each_ref().map(files::paths))
 }
@@ -24,6 +24,7 @@ fn with_other_value(setting: &'static Declaration) -> (Config, ExtraSettings) {
         Kind::Bool => "true",
         Kind::Duration => "77s",
         Kind::Urls => "http://127.0.0.1:77",
+        _ if setting.name == "prefix-quotas" => "/a/ keys=77",
         _ => "77",
     };
     let values =
