@@ -20,7 +20,7 @@ use crate::rng::Rng;
 use crate::world::World;
 
 /// What must happen in a run over many seeds.
-pub const EVENTS: [&str; 11] = [
+pub const EVENTS: [&str; 13] = [
     "alarm raised",
     "alarm ended by itself",
     "alarm for a full disk",
@@ -29,6 +29,8 @@ pub const EVENTS: [&str; 11] = [
     "survey of keys",
     "settings differ",
     "tenant refused",
+    "transaction refused",
+    "refusal hidden from another tenant",
     "update within the margin",
     "ledger checked",
     "installed snapshot",

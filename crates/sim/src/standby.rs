@@ -7,7 +7,9 @@ mod checks;
 mod commands;
 mod faults;
 mod machine;
+mod serving;
 mod sites;
+mod space;
 mod stories;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,7 +19,7 @@ use crate::process::panic_text;
 use crate::run::{Options, Report};
 
 /// What must happen in a run over many seeds.
-pub const EVENTS: [&str; 14] = [
+pub const EVENTS: [&str; 21] = [
     "completed move",
     "interrupted move",
     "move held up",
@@ -32,6 +34,13 @@ pub const EVENTS: [&str; 14] = [
     "crash during a takeover",
     "lost write that was named",
     "write in the old cluster afterwards",
+    "stale read served",
+    "stale read refused",
+    "leader forgotten",
+    "tenant refused",
+    "refused: an alarm is raised",
+    "takeover during an alarm",
+    "compacted for room",
 ];
 
 const FORGOTTEN_REMOVAL: &str = "known limit: the only voter forgets a removal";

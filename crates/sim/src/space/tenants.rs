@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use api::Error;
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::key_value::KeyValueRef;
 use api::range::prefix_end;
+use bytes::Bytes;
 use mvcc::quota::{Rules, Usage};
 use mvcc::{RangeArgs, Reader};
+use pb::request_op::Request;
 use prost::Message as _;
 
 use crate::front_door::Write;
@@ -91,16 +94,55 @@ impl Tenants {
         let site = *self.rng.pick(&serving);
         let folder = *self.rng.pick(&FOLDERS);
         let key = format!("{folder}{}", self.rng.below(self.keys));
-        let value = bytes::Bytes::from(vec![b'.'; self.rng.below(8000) as usize]);
+        let value = Bytes::from(vec![b'.'; self.rng.below(8000) as usize]);
         match self.rng.below(30) {
             0 => self.delete(world, site, folder),
             1..=3 => self.delete(world, site, &key),
             4..=7 => self.check_ledger(world, site),
+            8..=13 => self.transact(world, site, &key, &value),
             _ if self.is_admitted(world, site, &key, &value) => {
                 let put = pb::PutRequest { key: key.into(), value, ..Default::default() };
                 self.send(world, site, OpRef::Put(&put.encode_to_vec()));
             }
             _ => world.count_fault("tenant refused"),
+        }
+    }
+
+    /// Sends a transaction that puts `key`, and has a put of any tenant's key in its other branch.
+    fn transact(&mut self, world: &mut World, site: usize, key: &str, value: &Bytes) {
+        let other = format!("{}{}", self.rng.pick(&FOLDERS), self.rng.below(self.keys));
+        let branch = |request| vec![pb::RequestOp { request: Some(request) }];
+        let put = |key: &str| {
+            let put = pb::PutRequest {
+                key: key.to_owned().into(),
+                value: value.clone(),
+                ..Default::default()
+            };
+            branch(Request::RequestPut(put))
+        };
+        let mut txn =
+            pb::TxnRequest { success: put(key), failure: put(&other), compare: Vec::new() };
+        for _ in 0..self.rng.below(3) {
+            txn =
+                pb::TxnRequest { success: branch(Request::RequestTxn(txn)), ..Default::default() };
+        }
+        let is_denied = self.rng.chance(200_000);
+        let check_write = |key: &[u8]| match is_denied && key == other.as_bytes() {
+            true => Err(Error::PermissionDenied),
+            false => Ok(()),
+        };
+        let fits = [key, &other].iter().all(|key| self.is_admitted(world, site, key, value));
+        let Some(process) = &world.sites[site].process else { return };
+        match apply::quota::check_prefixes(&process.reader, &apply::quota::puts(&txn), check_write)
+        {
+            Ok(()) if fits => self.send(world, site, OpRef::Txn(&txn.encode_to_vec())),
+            Err(Error::NoSpace) if !fits && !is_denied => world.count_fault("transaction refused"),
+            Err(Error::PermissionDenied) if !fits && is_denied => {
+                world.count_fault("refusal hidden from another tenant");
+            }
+            answer => world
+                .observer
+                .violation(format!("m{site} answers {answer:?} for {key} and {other}")),
         }
     }
 
@@ -133,7 +175,8 @@ impl Tenants {
         let Some(reader) = world.sites[site].process.as_ref().map(|it| &it.reader) else {
             return false;
         };
-        let is_admitted = !reader.has_full_prefix() || reader.admits(key.as_bytes(), value);
+        let is_admitted = !reader.has_full_prefix()
+            || apply::quota::check_prefixes(reader, &[(key.as_bytes(), value)], |_| Ok(())).is_ok();
         let usage = reader.quotas().and_then(|report| {
             let name = account_of(self.layouts[&report.rules_checksum], key)?;
             report.usages.into_iter().find(|usage| usage.name() == name)

@@ -21,7 +21,7 @@ pub(super) struct Write {
     pub(super) at: Duration,
 }
 
-fn require(holds: bool, violation: impl FnOnce() -> String) -> Verdict {
+pub(super) fn require(holds: bool, violation: impl FnOnce() -> String) -> Verdict {
     if holds { Ok(()) } else { Err(violation()) }
 }
 
@@ -45,7 +45,7 @@ impl Sites {
         Ok(())
     }
 
-    fn has_writes_before(&self, running: &Running, time: Duration) -> bool {
+    pub(super) fn has_writes_before(&self, running: &Running, time: Duration) -> bool {
         let revision = running.revision();
         let own = self.writes.iter().filter(|write| write.cluster_id == running.cluster().id());
         own.take_while(|write| write.at < time).all(|write| write.revision <= revision)

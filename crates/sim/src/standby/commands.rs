@@ -84,6 +84,7 @@ impl Sites {
             revision: running.revision(),
             age: running.lag.age(self.now),
             has_quorum: running.has_read(since, self.now),
+            has_alarm: running.has_alarm(),
             members,
             takeover: running.takeover.clone(),
             ..Report::default()
@@ -95,6 +96,7 @@ impl Sites {
         self.count(match refusal {
             Refusal::Answers(_) => "refused: a member answers",
             Refusal::Forgotten(_) => "refused: a standby is forgotten",
+            Refusal::Alarm => "refused: an alarm is raised",
             Refusal::Overtaken(_) => "refused: another takeover",
             Refusal::Behind(_) | Refusal::NoQuorum => "move held up",
             _ => "refused for another reason",
@@ -157,7 +159,12 @@ impl Sites {
     pub(super) fn plan_takeover(&mut self, flags: &Flags) -> Verdict<Result<Plan, Refusal>> {
         let survey = self.survey(flags)?;
         match takeover::begin(&survey, &flags.without, self.rng.draw()) {
-            Ok(Beginning::New(plan)) => self.check_plan(&plan).map(|()| Ok(plan)),
+            Ok(Beginning::New(plan)) => {
+                if survey.reports.iter().any(|report| report.has_alarm) {
+                    self.count("takeover during an alarm");
+                }
+                self.check_plan(&plan).map(|()| Ok(plan))
+            }
             Ok(Beginning::Resumed(plan)) => {
                 self.count("resumed takeover");
                 Ok(plan.next_step(&survey).map(|_| plan))

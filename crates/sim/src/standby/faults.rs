@@ -1,4 +1,4 @@
-//! Crashes, failing disks, and trouble on the links between the sites.
+//! Crashes, full or failing disks, and trouble on the links between the sites.
 
 use std::io;
 use std::time::Duration;
@@ -55,7 +55,9 @@ impl Sites {
     pub(super) fn draw_fault(&mut self) {
         let Some(mut rng) = self.faults.strike(70_000) else { return };
         let number = rng.below(self.machines.len() as u64) as usize;
-        if rng.chance(500_000) {
+        if self.space.is_some() && rng.chance(400_000) {
+            self.set_disk_full(number, !self.machines[number].is_disk_full);
+        } else if rng.chance(500_000) {
             self.say(|| format!("the link of m{number} is clogged"));
             self.faults.clogged_until[number] = self.now + TICK * rng.between(3, 25) as u32;
         } else if self.running(number).is_some() {
@@ -96,7 +98,10 @@ impl Sites {
     pub(super) fn end_faults(&mut self) {
         self.faults.are_on = false;
         self.faults.clogged_until.fill(Duration::ZERO);
-        self.machines.iter().for_each(|machine| machine.disk.set_fault(None));
+        for number in 0..self.machines.len() {
+            self.machines[number].disk.set_fault(None);
+            self.set_disk_full(number, false);
+        }
     }
 
     /// Whether the second site, where the operator is, reaches a machine.

@@ -11,14 +11,16 @@ use platform::MemDisk;
 use replica::heal::Files;
 use replica::standby::StandbyFiles;
 
+use super::space::key_of;
 use crate::observer::Observer;
 use crate::process::{Death, Identity, Manner, Output, Process, STAGES, Settings, Stage};
 
-const STALENESS_MAX: Duration = Duration::from_secs(2);
+pub(super) const STALENESS_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Machine {
     pub(super) identity: Identity,
     pub(super) disk: MemDisk,
+    pub(super) is_disk_full: bool,
     pub(super) running: Option<Running>,
     /// When a supervisor starts the member, if it is down.
     pub(super) starts_at: Option<Duration>,
@@ -30,6 +32,8 @@ pub(super) struct Machine {
 pub(super) struct Running {
     pub(super) process: Box<Process>,
     pub(super) lag: Lag,
+    /// When the last message has arrived.
+    pub(super) heard_at: Duration,
     /// When each open read began, by its id.
     pub(super) reads: BTreeMap<u64, Duration>,
     /// The puts whose clients wait. A restart answers earlier ones again.
@@ -52,7 +56,14 @@ pub(super) enum Decision {
 
 impl Machine {
     pub(super) fn new(identity: Identity) -> Self {
-        Self { identity, disk: MemDisk::new(), running: None, starts_at: None, refusal: None }
+        Self {
+            identity,
+            disk: MemDisk::new(),
+            is_disk_full: false,
+            running: None,
+            starts_at: None,
+            refusal: None,
+        }
     }
 
     pub(super) fn id(&self) -> u64 {
@@ -84,6 +95,7 @@ impl Machine {
         self.running = Some(Running {
             process: Box::new(process),
             lag: Lag::new(STALENESS_MAX, None),
+            heard_at: now,
             reads: BTreeMap::new(),
             puts: BTreeSet::new(),
             takeover,
@@ -105,7 +117,7 @@ impl Running {
     /// The revision at which a key was written, if it is there.
     pub(super) fn revision_of(&self, key: u64) -> Option<i64> {
         let mut revision = None;
-        let args = RangeArgs { key: &key.to_be_bytes(), ..RangeArgs::default() };
+        let args = RangeArgs { key: &key_of(key), ..RangeArgs::default() };
         let read = self.process.reader.range(&args, |row| {
             revision = KeyValueRef::decode(&row).ok().map(|row| row.mod_revision);
         });

@@ -17,6 +17,7 @@ use super::Verdict;
 use super::checks::Write;
 use super::faults::Faults;
 use super::machine::{Decision, Machine, Running};
+use super::space;
 use crate::observer::Observer;
 use crate::process::{Death, Identity, Output, Settings};
 use crate::queue::Queue;
@@ -50,6 +51,8 @@ pub(super) struct Sites {
     pub(super) writes: Vec<Write>,
     /// The takeover that a member has carried out.
     pub(super) founded: Option<Plan>,
+    /// The settings about space, if the run has any.
+    pub(super) space: Option<apply::Settings>,
     settings: Settings,
     /// The time that a message takes between the sites.
     distance: Duration,
@@ -81,6 +84,7 @@ impl Sites {
             faults: Faults::new(all, rng.fork(), options.mask.clone()),
             writes: Vec::new(),
             founded: None,
+            space: space::draw_settings(&mut rng),
             settings: settings(&mut rng),
             distance: TICK * rng.below(2) as u32,
             parcels: Queue::default(),
@@ -125,14 +129,19 @@ impl Sites {
         );
     }
 
-    /// Writes a new key, which is the id of its request.
+    /// Writes a new key, which has the id of its request.
     pub(super) fn put(&mut self, number: usize) {
         // A member answers only the requests whose ids begin with a part of its own.
         let id = (self.machines[number].id() << 48) | self.next_id();
-        if let Some(running) = &mut self.machines[number].running {
-            running.puts.insert(id);
+        let Some(running) = &mut self.machines[number].running else { return };
+        let key = space::key_of(id);
+        if apply::quota::check_prefixes(&running.process.reader, &[(&key, b"")], |_| Ok(()))
+            .is_err()
+        {
+            return self.count("tenant refused");
         }
-        let put = pb::PutRequest { key: id.to_be_bytes().to_vec().into(), ..Default::default() };
+        running.puts.insert(id);
+        let put = pb::PutRequest { key: key.into(), ..Default::default() };
         self.propose(number, id, OpRef::Put(&put.encode_to_vec()));
     }
 
@@ -156,11 +165,12 @@ impl Sites {
         match self.rng.below(3) {
             0 => self.put(chosen),
             1 => self.read(chosen),
-            _ => {}
+            _ => self.read_stale(chosen)?,
         }
         for number in 0..self.machines.len() {
             self.supervise(number)?;
             self.decide(number)?;
+            self.watch_leader(number)?;
             self.work(number, true)?;
         }
         while let Some((_, parcel)) = self.parcels.next_until(self.now.as_nanos() as u64) {
@@ -176,6 +186,7 @@ impl Sites {
         }
         let started = machine.start(&self.settings, self.rng.draw(), self.now);
         self.say(|| format!("m{number} starts"));
+        self.tell_space(number);
         self.survive(number, started)
     }
 
@@ -261,6 +272,7 @@ impl Sites {
             self.switch_off(from);
             return Ok(());
         }
+        running.heard_at = self.now;
         running.lag.on_message(&message, self.now);
         match database {
             Some(database) => {

@@ -113,6 +113,10 @@ impl Sites {
 
     fn finish_move(&mut self, flags: &Flags) -> Verdict {
         self.end_faults();
+        if flags.endpoints.len() == 1 {
+            // A member that was down at its removal starts once more before it learns of that.
+            (0..20).try_for_each(|_| self.tick())?;
+        }
         let is_alone = flags.endpoints.len() == 1
             && self.first.clone().all(|number| self.machines[number].starts_at.is_none());
         if is_alone && self.has_forgotten_removal(flags.endpoints[0])? {
@@ -137,6 +141,9 @@ impl Sites {
             self.push_all(plans, flags, 2)?;
         }
         self.set_outage(true);
+        if self.rng.chance(300_000) {
+            self.pause(40)?;
+        }
         self.forget_a_standby(flags)?;
         let mut plans: Vec<Plan> = self.plan_takeover(flags)?.into_iter().collect();
         if self.rng.chance(400_000) {
@@ -226,7 +233,10 @@ impl Sites {
                 sites.abandon(flags);
                 Ok(false)
             }
-            Err(Refusal::HasQuorum) => sites.run_move(flags, 20),
+            Err(Refusal::HasQuorum) => {
+                sites.disarm_lost_site(flags.endpoints[0]);
+                sites.run_move(flags, 20)
+            }
             Err(_) => Ok(false),
         })?;
         let since = self.now;
@@ -261,6 +271,12 @@ impl Sites {
             let survey = sites.survey(flags)?;
             Ok(!survey.has_gaps && survey.reports.iter().all(|report| report.has_quorum))
         })?;
+        for &number in &flags.endpoints {
+            self.insist("the end of the alarms", |sites| sites.is_space_in_order(number))?;
+        }
+        if self.observers.values().any(|it| it.space_events.contains_key("compaction for room")) {
+            self.count("compacted for room");
+        }
         self.check_end(&flags.endpoints, since)
     }
 }
