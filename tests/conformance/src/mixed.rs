@@ -11,6 +11,7 @@ pub(crate) mod altered;
 mod downgrade;
 mod old;
 mod secure;
+mod space;
 mod users;
 
 use std::fs;
@@ -44,6 +45,7 @@ enum Story {
     Secure([Kind; 3]),
     Users([Kind; 3]),
     MoveWithUsers,
+    Space(Kind),
 }
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
@@ -59,10 +61,12 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
         ("TLS, one 3.7.5, two ours", Story::Secure([Kind::Etcd37, Kind::Ours, Kind::Ours])),
         ("users, one 3.7.5, two ours", Story::Users([Kind::Etcd37, Kind::Ours, Kind::Ours])),
         ("users, rolling move", Story::MoveWithUsers),
+        ("space, one 3.7.5, two ours", Story::Space(Kind::Etcd37)),
     ];
     if tools.has_35() {
         stories.extend([
             ("rolling move from 3.5.1", Story::MoveFromOld),
+            ("space, one 3.5.1, two ours", Story::Space(Kind::Etcd351)),
             ("two 3.5.1, one ours", Story::Together([Kind::Etcd351, Kind::Etcd351, Kind::Ours])),
             ("one 3.5.1, two ours", Story::Together([Kind::Etcd351, Kind::Ours, Kind::Ours])),
         ]);
@@ -93,6 +97,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
             Story::Secure(kinds) => trial.live_secured(kinds),
             Story::Users(kinds) => trial.live_with_users(kinds),
             Story::MoveWithUsers => trial.move_with_users(),
+            Story::Space(kind) => trial.live_short_of_space(kind),
         };
         if let Err(why) = told {
             trial.cases.add("the rest", Err(why));
