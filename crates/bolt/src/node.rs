@@ -216,6 +216,12 @@ impl Node {
         Err(pages.damaged(page, "tree too deep"))
     }
 
+    /// The node under the `index`-th row of a branch, if it has been loaded.
+    pub(crate) fn loaded_child(&self, index: usize) -> Option<&Self> {
+        let Rows::Branch(rows) = &self.rows else { panic!("a leaf has no nodes under it") };
+        rows[index].child.as_deref()
+    }
+
     /// Returns the node under the `index`-th row of a branch, and loads it if necessary.
     pub(crate) fn child_mut(&mut self, pages: &Pages, index: usize) -> Result<&mut Self, Error> {
         let Rows::Branch(rows) = &mut self.rows else { panic!("a leaf has no nodes under it") };

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use known_bugs::known_bug;
+
 use crate::Error;
 use crate::freelist::Freelist;
 use crate::layout::{
@@ -41,7 +43,7 @@ struct Threshold {
 }
 
 /// Merges the nodes under `root` that have lost rows and become too small: at most half of what a split leaves on a
-/// page, as in bbolt.
+/// page, as in bbolt. Afterwards no loaded branch has fewer than two children, and no loaded leaf but the root is empty.
 pub(crate) fn rebalance(
     root: &mut Node,
     pages: &Pages,
@@ -51,7 +53,7 @@ pub(crate) fn rebalance(
     let page_size = pages.meta.page_size as usize;
     let threshold = Threshold { bytes: fill_bytes(page_size, fill_percent) / 2, page_size };
     rebalance_children(root, pages, freed, threshold)?;
-    while !root.is_leaf() && root.len() <= 1 && root.unbalanced {
+    while !root.is_leaf() && root.len() <= 1 {
         let page = root.page;
         let mut heir = if root.len() == 0 {
             Node::empty_leaf()
@@ -84,8 +86,7 @@ fn rebalance_children(
     for turn in if has_small { [1, 0].as_slice() } else { &[] } {
         let mut index = 0;
         while index < node.len() {
-            let Rows::Branch(rows) = &node.rows else { break };
-            let child = rows[index].child.as_deref().filter(|child| {
+            let child = node.loaded_child(index).filter(|child| {
                 child.page.map_or(0, |(id, _)| id % 2) == *turn && is_small(child, threshold)
             });
             match child {
@@ -99,6 +100,33 @@ fn rebalance_children(
                 }
                 _ => index += 1,
             }
+        }
+    }
+    merge_narrow(node, pages, freed)
+}
+
+/// Merges each child of a branch that is too narrow for bbolt with a neighbour. An only child has to stay. The branch is then
+/// too narrow itself, and its own merge gives that child neighbours.
+fn merge_narrow(
+    node: &mut Node,
+    pages: &Pages,
+    freed: &mut BTreeMap<u64, u64>,
+) -> Result<(), Error> {
+    let mut index = 0;
+    while index < node.len() && !known_bug!("single-child") {
+        match node.loaded_child(index) {
+            Some(child) if child.len() == 0 => {
+                free_page(child.page, freed);
+                node.remove_child(index);
+            }
+            Some(child) if child.len() == 1 && !child.is_leaf() => {
+                if index > 0 && merge(node, index - 1, pages, freed)? {
+                    index -= 1;
+                } else if index + 1 == node.len() || !merge(node, index, pages, freed)? {
+                    index += 1;
+                }
+            }
+            _ => index += 1,
         }
     }
     Ok(())
@@ -140,7 +168,11 @@ fn merge(
     }
     let right = *node.remove_child(index + 1).expect("loaded above");
     free_page(right.page, freed);
-    node.child_mut(pages, index)?.append(right);
+    let left = node.child_mut(pages, index)?;
+    left.append(right);
+    if !left_is_leaf {
+        merge_narrow(left, pages, freed)?;
+    }
     Ok(true)
 }
 
