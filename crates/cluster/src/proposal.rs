@@ -16,7 +16,7 @@ pub enum PeerRelease {
         /// Its `--max-learners`.
         max_learners: usize,
     },
-    /// It is etcd, or a release of quorate up to 0.2.0, which cannot be told from etcd.
+    /// It is etcd, or quorate up to the first build of 0.2.0, which cannot be told from etcd.
     Other(Version),
     /// It answers without a version.
     Unnamed,
@@ -30,7 +30,7 @@ impl PeerRelease {
             Self::Quorate { .. } => None,
             Self::Other(version) => UnsafeRelease::of(version).map(|release| match version.patch {
                 0 => format!(
-                    "{release}. If the member is quorate 0.2.0 with --max-cluster-version, which reports the same version, upgrade quorate there"
+                    "{release}. If the member is the first build of quorate 0.2.0 with --max-cluster-version, which reports the same version, upgrade quorate there"
                 ),
                 _ => release.to_string(),
             }),

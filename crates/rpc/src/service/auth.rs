@@ -117,7 +117,7 @@ pub(crate) fn change_password(
     })
 }
 
-/// Spells a client's hash so that members of release 0.2.0, which accept other forms of base64 than etcd, read it as etcd does.
+/// Spells a client's hash so that members of the first build of 0.2.0, which accept other forms of base64 than etcd, read it as etcd does.
 /// Apply still refuses an invalid one, after the checks that come first in etcd.
 fn unambiguous(hashed: &str) -> String {
     let Some(hash) = auth::decode_hash(hashed.as_bytes()) else { return "!".to_owned() };
@@ -273,7 +273,7 @@ mod tests {
         assert!(check_length(&"é".repeat(NAME_BYTES_MAX / 2 + 1)).is_err());
     }
 
-    /// Release 0.2.0 decodes a hash as the JSON gateway does.
+    /// The first build of 0.2.0 decodes a hash as the JSON gateway does.
     #[test]
     fn a_proposed_hash_means_the_same_to_every_member() {
         for given in ["", "YQ==", "YR==", "YQ==\n", "\n", "YQ", "YQ=", "-_-_", "+/+/"] {

@@ -29,7 +29,7 @@ pub(super) fn check(steps: &[Step], goal: Goal, is_allowed: bool) -> Check {
         let old_quorate = steps.iter().filter(|step| has_etcd && is_old_quorate(step));
         lines.extend(old_quorate.clone().map(|step| {
             format!(
-                "{}: quorate 0.2.0 and earlier copy clients' bytes into the log, where etcd can read them differently; upgrade it to the quorate of this etcdctl",
+                "{}: quorate 0.1.0 and the first build of 0.2.0 copy clients' bytes into the log, where etcd can read them differently; upgrade it to the quorate of this etcdctl",
                 step.name
             )
         }));
