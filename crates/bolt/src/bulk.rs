@@ -8,9 +8,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::layout::{FLAG_BRANCH, Page, PageHeader};
+use crate::page_set::PageSet;
 use crate::pages::{Pages, Source};
 use crate::readahead::{GAP_BYTES_MAX, join};
-use crate::walk::PageSet;
 
 /// How many bytes a pass may add to the cache. Beyond that, it evicts the oldest quarter.
 const FETCHED_BYTES_MAX: u64 = 32 << 20;
@@ -23,18 +23,10 @@ const PART_BYTES: u64 = 2 << 20;
 /// How far beyond the wanted pages that is asked. The kernel reads ahead by itself, and those pages must not count as cached.
 const SURVEY_BYTES: u64 = 8 << 20;
 
-/// The order in which a pass visits the children of a branch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
-    Ascending,
-    Descending,
-}
-
 /// Fetches the pages that one pass over one state is about to read, and evicts them afterwards. Pages that the cache had
 /// before are left alone. It only gives hints, so it verifies nothing. All ranges are of page ids.
 #[derive(Clone, Debug)]
 pub(crate) struct BulkRead {
-    order: Order,
     source: Arc<dyn Source>,
     page_size: u64,
     high_water: u64,
@@ -55,14 +47,13 @@ pub(crate) struct BulkRead {
 
 impl BulkRead {
     /// `None` if the whole file fits in the cache, where it then had better stay.
-    pub(crate) fn new(pages: &Pages, order: Order) -> Option<Self> {
+    pub(crate) fn new(pages: &Pages) -> Option<Self> {
         if pages.source.map().fits_in_cache(pages.meta.size()) {
             return None;
         }
         let page_size = u64::from(pages.meta.page_size);
         let high_water = pages.meta.high_water;
         Some(Self {
-            order,
             source: Arc::clone(&pages.source),
             page_size,
             high_water,
@@ -79,22 +70,19 @@ impl BulkRead {
     /// Prepares for reading the `index`-th child of a branch, and then those after it. `depth` pages lie above the branch.
     pub(crate) fn before_child(&mut self, branch: Page<'_>, index: usize, depth: usize) {
         self.path.resize(depth + 1, (0, 0));
-        let order = self.order;
         let count = branch.count();
         if index >= count {
             return;
         }
-        let turn = move |at: usize| if order == Order::Ascending { at } else { count - 1 - at };
-        let passed = turn(index);
-        if self.path[depth].0 == branch.id && passed < self.path[depth].1 {
+        if self.path[depth].0 == branch.id && index < self.path[depth].1 {
             return;
         }
         self.make_room();
         // A branch may have been evicted while the pages below it were read.
         self.fetch(branch.id..branch.id + branch.bytes().len() as u64 / self.page_size);
         let high_water = self.high_water;
-        let children = (passed..count)
-            .map_while(|at| Some(branch.branch_row(turn(at))?.1))
+        let children = (index..count)
+            .map_while(|at| Some(branch.branch_row(at)?.1))
             .take_while(|id| (2..high_water).contains(id));
         let Some(first) = children.clone().next() else { return };
         self.fetch_all(children.clone().take(1).map(|id| id..id + 1).collect());
@@ -112,7 +100,7 @@ impl BulkRead {
                 break;
             }
         }
-        self.path[depth] = (branch.id, passed + group.len());
+        self.path[depth] = (branch.id, index + group.len());
         self.fetch_all(group);
     }
 

@@ -1,10 +1,9 @@
 //! Checks a whole database for damage.
 
-use crate::bounds::Bounds;
-use crate::bulk::{BulkRead, Order};
-use crate::layout::{FREELIST_NONE, Page, Pointer, freelist_ids};
+use crate::layout::{FREELIST_NONE, Pointer, freelist_ids};
+use crate::page_set::PageSet;
 use crate::pages::Pages;
-use crate::walk::{PageSet, bucket_root};
+use crate::walk::{Place, Walk};
 use crate::{Damage, Error, ReadTx};
 
 /// The most problems that are reported, as a single damaged page can cause thousands.
@@ -21,29 +20,19 @@ pub enum Scope {
     Subtree(u64),
 }
 
-/// A page that is still to be checked, and the range of keys that it may hold.
-#[derive(Debug)]
-struct Ahead<'a> {
-    page: Pointer,
-    bounds: Bounds<'a>,
-    /// How many pages lie above it.
-    depth: usize,
-    /// The branch and the row that refer to it.
-    parent: Option<(Page<'a>, usize)>,
-}
-
 #[derive(Debug)]
 struct Checker<'a> {
     pages: &'a Pages,
-    reached: PageSet,
-    ahead: Vec<Ahead<'a>>,
+    walk: Walk<'a>,
+    /// For each bucket around the current page, the level of its leaves, once one of them was read.
+    leaf_levels: Vec<Option<usize>>,
     problems: Vec<Damage>,
 }
 
 /// Looks for damage in a database, as `bbolt check` does: wrong checksums, pages that are reached twice, out of
 /// range or of the wrong kind, keys that are out of order or outside the range given by the
 /// branch above, and, if the file has a list of free pages, pages that are both free and
-/// reached, or neither.
+/// reached, or neither. Unlike bbolt, it also finds leaves at different depths, and values among the top-level buckets.
 ///
 /// Returns the problems found: an empty list for a sound database. Never fails,
 /// whatever the bytes are.
@@ -68,24 +57,16 @@ pub fn check_with(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> V
         Scope::Subtree(id) => Pointer::unchecked(id),
         Scope::File | Scope::Buckets => meta.root.root,
     };
-    let mut checker = Checker {
-        pages,
-        reached: PageSet::new(meta.high_water),
-        ahead: vec![Ahead { page, bounds: Bounds::ALL, depth: 0, parent: None }],
-        problems: Vec::new(),
-    };
+    let walk = Walk::new(pages, page);
+    let mut checker = Checker { pages, walk, leaf_levels: Vec::new(), problems: Vec::new() };
     let free =
         (meta.freelist != FREELIST_NONE && scope != Scope::Buckets).then(|| checker.free_pages());
-    let mut bulk = BulkRead::new(pages, Order::Descending);
-    while let Some(ahead) = checker.ahead.pop() {
+    while let Some(place) = checker.walk.next() {
         if checker.problems.len() >= PROBLEMS_MAX {
             break;
         }
         before_page();
-        if let Some((bulk, (branch, index))) = bulk.as_mut().zip(ahead.parent) {
-            bulk.before_child(branch, index, ahead.depth - 1);
-        }
-        let result = checker.page(&ahead);
+        let result = checker.page(&place, scope);
         checker.note(result);
     }
     if let Some(free) = free {
@@ -96,11 +77,7 @@ pub fn check_with(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> V
 
 impl<'a> Checker<'a> {
     fn note(&mut self, result: Result<(), Error>) {
-        match result {
-            Ok(()) => {}
-            Err(Error::Damaged(damage)) => self.problems.push(*damage),
-            Err(other) => self.problem(0, other.to_string()),
-        }
+        self.problems.extend(result.err().map(|error| error.into_damage(&self.pages.path, 0)));
     }
 
     fn problem(&mut self, page: u64, what: impl Into<String>) {
@@ -110,49 +87,27 @@ impl<'a> Checker<'a> {
         }
     }
 
-    fn page(&mut self, ahead: &Ahead<'a>) -> Result<(), Error> {
-        let pages = self.pages;
-        let (header, bytes) = pages.raw(ahead.page)?;
-        for id in header.id..=header.id + u64::from(header.overflow) {
-            if !self.reached.insert(id) {
-                return Err(pages.damaged(id, "page is reached twice"));
-            }
-        }
-        let page = Page::new(header.id, bytes).map_err(|what| pages.damaged(header.id, what))?;
-        self.keys(page, ahead.bounds)?;
-        let depth = ahead.depth + 1;
-        for index in 0..page.count() {
-            if page.is_leaf() {
-                let row = pages.leaf_row(page, index)?;
-                if !row.bucket {
-                    continue;
-                }
-                match bucket_root(pages, page.id, row.value)? {
-                    Some(root) => self.ahead.push(Ahead {
-                        page: root,
-                        bounds: Bounds::ALL,
-                        depth,
-                        parent: None,
-                    }),
-                    None => {
-                        let inline = Page::inline(page.id, row.value)
-                            .map_err(|what| pages.damaged(page.id, what))?;
-                        self.keys(inline, Bounds::ALL)?;
-                    }
-                }
-            } else {
-                let (child, bounds) = ahead.bounds.child(pages, page, index)?;
-                self.ahead.push(Ahead { page: child, bounds, depth, parent: Some((page, index)) });
-            }
-        }
-        Ok(())
-    }
-
-    fn keys(&mut self, page: Page<'a>, bounds: Bounds<'_>) -> Result<(), Error> {
-        bounds.check(self.pages, page, |what| {
+    fn page(&mut self, place: &Place<'a>, scope: Scope) -> Result<(), Error> {
+        self.leaf_levels.truncate(place.nesting + usize::from(place.level > 0));
+        self.leaf_levels.resize(place.nesting + 1, None);
+        let page = self.walk.read(place)?;
+        place.bounds.check(self.pages, page, |what| {
             self.problem(page.id, what);
             Ok(())
-        })
+        })?;
+        self.walk.descend(place, page)?;
+        if !page.is_leaf() || page.count() == 0 {
+            return Ok(());
+        }
+        if *self.leaf_levels[place.nesting].get_or_insert(place.level) != place.level {
+            self.problem(page.id, "leaf lies at another depth than the first leaf of its bucket");
+        }
+        let is_value = |index| page.leaf_row(index).is_some_and(|row| !row.bucket);
+        let is_top = place.nesting == 0 && !matches!(scope, Scope::Subtree(_));
+        if is_top && (0..page.count()).any(is_value) {
+            self.problem(page.id, "a value among the top-level buckets");
+        }
+        Ok(())
     }
 
     /// Reads the file's list of free pages, and marks the pages of the list itself as reached.
@@ -169,7 +124,7 @@ impl<'a> Checker<'a> {
         let (header, bytes) = pages.raw(Pointer::unchecked(id))?;
         let listed = freelist_ids(bytes).map_err(|what| pages.damaged(id, what))?;
         for id in id..=id + u64::from(header.overflow) {
-            self.reached.insert(id);
+            self.walk.reached.insert(id);
         }
         for page in listed {
             if !(2..pages.meta.high_water).contains(&page) {
@@ -183,7 +138,7 @@ impl<'a> Checker<'a> {
 
     fn compare(&mut self, free: &PageSet, scope: Scope) {
         for id in 2..self.pages.meta.high_water {
-            match (self.reached.contains(id), free.contains(id)) {
+            match (self.walk.reached.contains(id), free.contains(id)) {
                 (true, true) => self.problem(id, "page is free and reached"),
                 (false, false) if scope == Scope::File => {
                     self.problem(id, "page is neither free nor reached")

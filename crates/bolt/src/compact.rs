@@ -2,13 +2,12 @@
 
 use platform::Disk;
 
+use crate::walk::NESTING_MAX;
 use crate::{Bucket, BucketMut, Cursor, Db, Error, ReadTx, WriteTx};
 
 /// How full a split leaves the pages of the copy. Rows are written in order, so a finished page
 /// never gets more of them.
 const FILL_PERCENT: f64 = 0.9;
-/// How deep buckets may be nested.
-pub(crate) const NESTING_MAX: usize = 64;
 /// How many rows a transaction of the copy may hold.
 const TX_ROWS_MAX: usize = 10_000;
 

@@ -1,6 +1,6 @@
 //! Walking a bucket in order.
 
-use crate::bulk::{BulkRead, Order};
+use crate::bulk::BulkRead;
 use crate::layout::Page;
 use crate::pages::{DEPTH_MAX, Pages};
 use crate::{Error, Leaves};
@@ -53,7 +53,7 @@ impl<'tx> Cursor<'tx> {
     /// what it reads does not stay there. A row should be used before the cursor has moved on by megabytes.
     #[must_use]
     pub fn in_bulk(self) -> Self {
-        Self { bulk: BulkRead::new(self.pages, Order::Ascending).map(Box::new), ..self }
+        Self { bulk: BulkRead::new(self.pages).map(Box::new), ..self }
     }
 
     /// Makes this cursor remember the leaves that it reads, for [`Cursor::into_leaves`].
@@ -215,9 +215,10 @@ impl<'tx> Cursor<'tx> {
         if let Some(bulk) = &mut self.bulk {
             bulk.before_child(page, index, self.stack.len() - 1);
         }
-        let child = self.pages.page(self.pages.child(page, index)?.1)?;
+        let (key, pointer) = self.pages.child(page, index)?;
+        let child = self.pages.page(pointer)?;
         if let Some(leaves) = &mut self.leaves {
-            leaves.add(self.pages, child);
+            leaves.add(self.pages, key, child);
         }
         Ok(child)
     }

@@ -15,8 +15,9 @@ use crate::layout::{
 };
 use crate::pages::{Mapped, Pages};
 use crate::read::{ReadTx, Snapshot};
+use crate::shape::survey;
 use crate::write::WriteTx;
-use crate::{Error, Leaves};
+use crate::{Error, Leaves, Misshapen};
 
 /// How many bytes are copied together for a single write, when pages are adjacent in the file but not in memory.
 const GATHER_BYTES_MAX: usize = 1 << 20;
@@ -62,6 +63,8 @@ pub struct Db<D: Disk> {
     snapshots: Vec<Arc<Snapshot>>,
     /// The free pages, which the first write transaction finds.
     freelist: Option<Freelist>,
+    /// The pages that were found with the free ones, and that the next commit reshapes.
+    pub(crate) misshapen: Vec<Misshapen>,
     /// The buffer for the pages of a commit, which the next commit reuses.
     buffer: Vec<u8>,
     /// Set while a commit or a renaming is in progress; stays set if it fails.
@@ -97,6 +100,7 @@ impl<D: Disk> Db<D> {
             readers: Arc::new(()),
             snapshots: vec![Arc::new(Snapshot { pages, free_pages: 0 })],
             freelist: None,
+            misshapen: Vec::new(),
             buffer: Vec::new(),
             failed: false,
         })
@@ -111,15 +115,25 @@ impl<D: Disk> Db<D> {
     /// Finds the free pages without reading `leaves` again, which spares the first [`Db::begin_write`] its walk. Does nothing if the
     /// free pages are known, or if the leaves are of another state. Fails if the tree is damaged.
     pub fn find_free_pages(&mut self, leaves: &Leaves) -> Result<(), Error> {
-        let pages = &self.last().pages;
-        if self.freelist.is_none() && leaves.belong_to(pages) {
-            self.freelist = Some(Freelist::rebuild(pages, Some(leaves))?);
+        if leaves.belong_to(&self.last().pages) {
+            self.survey_once(Some(leaves))?;
         }
         Ok(())
     }
 
+    /// Returns the free pages. The first call walks the tree to find them, and the misshapen pages.
+    fn survey_once(&mut self, known: Option<&Leaves>) -> Result<&mut Freelist, Error> {
+        if self.freelist.is_none() {
+            let pages = &self.last().pages;
+            let (used, misshapen) = survey(pages, known)?;
+            self.freelist = Some(Freelist::without(&used, pages.meta.high_water));
+            self.misshapen = misshapen;
+        }
+        Ok(self.freelist.as_mut().expect("set above"))
+    }
+
     /// Begins the transaction that can change the database. The first one after opening walks the
-    /// whole tree to find the free pages, and fails if the tree is damaged.
+    /// whole tree to find the free pages, and fails if the tree is damaged. Its commit reshapes the [`Misshapen`] pages.
     pub fn begin_write(&mut self) -> Result<WriteTx<'_, D>, Error> {
         if self.failed {
             return Err(Error::Failed(self.path.to_path_buf()));
@@ -134,13 +148,11 @@ impl<D: Disk> Db<D> {
         // reuse its pages.
         self.snapshots.retain_mut(|snapshot| Arc::get_mut(snapshot).is_none());
         let readers: Vec<u64> = self.snapshots.iter().map(|s| s.pages.meta.txid).collect();
-        let freelist = match &mut self.freelist {
-            Some(freelist) => freelist,
-            none => none.insert(Freelist::rebuild(&last.pages, None)?),
-        };
+        let is_withheld = self.has_former_readers;
+        let freelist = self.survey_once(None)?;
         freelist.release(&readers);
-        freelist.set_withheld(self.has_former_readers);
-        Ok(WriteTx::new(self, last.pages.clone()))
+        freelist.set_withheld(is_withheld);
+        WriteTx::new(self, last.pages.clone())
     }
 
     /// The database's file.

@@ -58,6 +58,14 @@ impl Error {
         move |source| Self::Disk { operation, path: path.to_owned(), source }
     }
 
+    /// The damage that this error stands for. An error of another kind is put down to `page`.
+    pub(crate) fn into_damage(self, path: &Path, page: u64) -> Damage {
+        match self {
+            Self::Damaged(damage) => *damage,
+            other => Damage { path: path.to_owned(), page, what: other.to_string() },
+        }
+    }
+
     #[cold]
     pub(crate) fn damaged(path: &Path, page: u64, what: impl Into<String>) -> Self {
         Self::Damaged(Box::new(Damage { path: path.to_owned(), page, what: what.into() }))

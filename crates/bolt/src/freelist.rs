@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::layout::{FREELIST_NONE, Pointer, freelist_ids};
-use crate::pages::Pages;
-use crate::walk::{PageSet, walk};
-use crate::{Error, Leaves, ReadTx};
+use crate::page_set::PageSet;
+use crate::shape::survey;
+use crate::{Error, ReadTx};
 
 /// The free pages in ascending order: those in the file's list, or those that no bucket reaches if it has no list.
 pub fn free_pages(tx: &ReadTx) -> Result<Vec<u64>, Error> {
     let pages = tx.pages();
     let list = pages.meta.freelist;
     if list == FREELIST_NONE {
-        let runs = Freelist::rebuild(pages, None)?.runs;
+        let runs = Freelist::without(&survey(pages, None)?.0, pages.meta.high_water).runs;
         return Ok(runs.into_iter().flat_map(|(id, length)| id..id + length).collect());
     }
     let (_, bytes) = pages.raw(Pointer::unchecked(list))?;
@@ -48,20 +48,8 @@ struct Freed {
 }
 
 impl Freelist {
-    /// Finds the free pages of a file by walking the tree: all pages that the tree does not reach.
-    pub(crate) fn rebuild(pages: &Pages, known: Option<&Leaves>) -> Result<Self, Error> {
-        let high_water = pages.meta.high_water;
-        let mut used = PageSet::new(high_water);
-        let mut claim = |id: u64, count: u64| {
-            let fresh = (id..id + count).all(|page| used.insert(page));
-            if fresh { Ok(()) } else { Err(pages.damaged(id, "page is used twice")) }
-        };
-        if pages.meta.freelist != FREELIST_NONE {
-            // Until the first commit is durable, the old meta page refers to this list.
-            let (header, _) = pages.raw(Pointer::unchecked(pages.meta.freelist))?;
-            claim(pages.meta.freelist, u64::from(header.overflow) + 1)?;
-        }
-        walk(pages, pages.meta.root.root, known, claim)?;
+    /// All pages below `high_water`, except the meta pages and those that are used.
+    pub(crate) fn without(used: &PageSet, high_water: u64) -> Self {
         let mut list = Self::empty();
         let mut start = None;
         for id in 2..=high_water {
@@ -74,7 +62,7 @@ impl Freelist {
                 _ => {}
             }
         }
-        Ok(list)
+        list
     }
 
     fn empty() -> Self {

@@ -1,6 +1,6 @@
 //! A committed state as the bytes of a file, which is what a snapshot sends.
 
-use crate::bulk::{BulkRead, Order};
+use crate::bulk::BulkRead;
 use crate::scrub::{Medium, Scrub};
 use crate::{Error, ReadTx};
 
@@ -26,7 +26,7 @@ impl ReadTx {
         Image {
             tx: self.clone(),
             scrub: Scrub::new(Medium::Map),
-            bulk: BulkRead::new(self.pages(), Order::Ascending),
+            bulk: BulkRead::new(self.pages()),
         }
     }
 }
@@ -71,7 +71,7 @@ impl Image {
     /// Goes on until pages of this many bytes are verified, or all.
     fn verify(&mut self, bytes: u64) -> Result<(), Error> {
         while self.scrub.bytes() < bytes && !self.scrub.is_done() {
-            let holes = self.scrub.step_with(&self.tx, STEP_BYTES, self.bulk.as_mut());
+            let holes = self.scrub.step_with(&self.tx, STEP_BYTES, &mut self.bulk);
             if let Some(hole) = holes.into_iter().next() {
                 // A caller that tries again must meet the damage again.
                 self.scrub = Scrub::from_hole(Medium::Map, &hole);

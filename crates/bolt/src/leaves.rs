@@ -6,10 +6,10 @@
 use std::sync::{Arc, Weak};
 
 use crate::layout::Page;
+use crate::page_set::PageSet;
 use crate::pages::{Pages, Source};
-use crate::walk::PageSet;
 
-/// Some verified leaves of one state of one file, none of which holds a bucket. It takes two bits for each page of the file.
+/// Some verified leaves of one state of one file, none of which holds a bucket or is misshapen. It takes two bits for each page of the file.
 #[derive(Clone, Debug)]
 pub struct Leaves {
     source: Weak<dyn Source>,
@@ -37,10 +37,14 @@ impl Leaves {
         self.txid == pages.meta.txid && self.source.ptr_eq(&Arc::downgrade(&pages.source))
     }
 
-    /// Adds a verified page of the map, if it is a leaf that refers to no other page.
-    pub(crate) fn add(&mut self, pages: &Pages, page: Page<'_>) {
+    /// Adds a verified page of the map, if it is a leaf that refers to no other page, and begins with `key`, which its parent has for it.
+    pub(crate) fn add(&mut self, pages: &Pages, key: &[u8], page: Page<'_>) {
         let is_value = |index| page.leaf_row(index).is_some_and(|row| !row.bucket);
-        if page.is_leaf() && (0..page.count()).all(is_value) {
+        if page.is_leaf()
+            && page.count() > 0
+            && page.key(0) == Some(key)
+            && (0..page.count()).all(is_value)
+        {
             let (id, count) = pages.extent(page);
             self.firsts.insert(id);
             self.lasts.insert(id + count - 1);

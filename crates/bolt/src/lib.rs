@@ -17,7 +17,8 @@
 //! The list of free pages is not kept in the file (bbolt's `NoFreelistSync`, which etcd sets): the
 //! first write transaction finds them by walking the tree, also in a file that has such a list.
 //! That walk also protects the writer from a damaged tree, as it fails if a page is used twice.
-//! [`Db::find_free_pages`] does it without reading the [`Leaves`] that a cursor has verified.
+//! [`Db::find_free_pages`] does it without reading the [`Leaves`] that a cursor has verified. The walk also finds the
+//! [`Misshapen`] pages, on which bbolt could not go on writing, and the first commit replaces them.
 //!
 //! [`Db::seal`] gives each page a checksum, which is kept with the pointer to the page. So it also shows a page whose last
 //! write was lost or went elsewhere. bbolt still opens such a file. [`Scrub`] verifies the pages that no one reads,
@@ -46,12 +47,14 @@ mod layout;
 mod leaves;
 mod mend;
 mod node;
+mod page_set;
 mod pages;
 pub mod raw;
 mod read;
 mod readahead;
 mod scrub;
 mod seal;
+mod shape;
 mod spill;
 mod stats;
 pub mod surgery;
@@ -70,6 +73,7 @@ pub use mend::LEAF_PAGES_MAX;
 pub use read::{Bucket, ReadTx};
 pub use readahead::Readahead;
 pub use scrub::{Hole, Medium, Scrub};
+pub use shape::{Misshapen, misshapen_pages};
 pub use stats::{BucketStats, PageStats, Stats, stats};
 pub use write::{BucketMut, WriteTx};
 

@@ -1,13 +1,9 @@
 //! Verifies all pages of a file in steps, and tells which keys the damaged ones stand for.
 
-use std::ops::ControlFlow;
-
-use crate::bounds::Bounds;
-use crate::bulk::{BulkRead, Order};
-use crate::layout::{Page, Pointer};
-use crate::pages::{DEPTH_MAX, Pages};
-use crate::readahead::prefetch_pages;
-use crate::walk::bucket_root;
+use crate::bulk::BulkRead;
+use crate::layout::Pointer;
+use crate::pages::Pages;
+use crate::walk::{Place, Walk};
 use crate::{Damage, Error, ReadTx};
 
 /// The names of the buckets around a key, from the top-level one down, and then the key.
@@ -33,14 +29,7 @@ impl ReadTx {
     /// All damaged pages that reads can meet.
     #[must_use]
     pub fn holes(&self) -> Vec<Hole> {
-        const STEP_BYTES: u64 = 16 << 20;
-        let mut scrub = Scrub::new(Medium::Map);
-        let mut holes = Vec::new();
-        // Buckets that share pages could make the pass endless.
-        while !scrub.is_done() && scrub.bytes() <= 2 * self.size() {
-            holes.extend(scrub.step(self, STEP_BYTES));
-        }
-        holes
+        Scrub::new(Medium::Map).step(self, u64::MAX)
     }
 }
 
@@ -79,7 +68,7 @@ impl Scrub {
 
     /// Verifies pages of about `bytes` bytes, and at least the next leaf. Returns the holes among them.
     pub fn step(&mut self, tx: &ReadTx, bytes: u64) -> Vec<Hole> {
-        self.step_with(tx, bytes, BulkRead::new(tx.pages(), Order::Ascending).as_mut())
+        self.step_with(tx, bytes, &mut BulkRead::new(tx.pages()))
     }
 
     /// Like [`Scrub::step`], as a part of a longer pass over the same state.
@@ -87,23 +76,41 @@ impl Scrub {
         &mut self,
         tx: &ReadTx,
         bytes: u64,
-        bulk: Option<&mut BulkRead>,
+        bulk: &mut Option<BulkRead>,
     ) -> Vec<Hole> {
         let Some(position) = self.position.take() else { return Vec::new() };
-        let mut step = Step {
-            pages: tx.pages(),
-            on_disk: tx.pages().unobserved(),
-            bulk,
-            medium: self.medium,
-            bytes_max: bytes,
-            bytes: 0,
-            bucket: Vec::new(),
-            holes: Vec::new(),
-        };
-        self.position =
-            step.visit(tx.pages().meta.root.root, Bounds::ALL, &position, 0).break_value();
-        self.bytes += step.bytes;
-        step.holes
+        let pages = tx.pages();
+        let on_disk = (self.medium == Medium::Disk).then(|| pages.unobserved());
+        let mut walk = Walk::resume(pages, pages.meta.root.root, &position, bulk.take());
+        walk.reads_ahead = on_disk.is_none();
+        let end = self.bytes.saturating_add(bytes);
+        let mut holes = Vec::new();
+        while let Some(place) = walk.next() {
+            if place.is_inline() {
+                continue;
+            }
+            let from = place.bounds.from;
+            if place.resume.is_empty() && self.bytes >= end {
+                self.position = Some([walk.path(), vec![from.to_vec()]].concat());
+                break;
+            }
+            match verify(&mut walk, &place, pages, on_disk.as_ref()) {
+                Ok(bytes) => self.bytes += bytes,
+                Err(error) => {
+                    self.bytes += u64::from(pages.meta.page_size);
+                    holes.push(Hole {
+                        bucket: walk.path(),
+                        from: from.to_vec(),
+                        to: place.bounds.to.map(<[u8]>::to_vec),
+                        damage: error.into_damage(&pages.path, place.pointer.id),
+                        pointer: place.pointer,
+                        txid: pages.meta.txid,
+                    });
+                }
+            }
+        }
+        *bulk = walk.bulk;
+        holes
     }
 
     /// Whether the pass is complete.
@@ -119,118 +126,22 @@ impl Scrub {
     }
 }
 
-struct Step<'a> {
-    pages: &'a Pages,
-    on_disk: Pages,
-    bulk: Option<&'a mut BulkRead>,
-    medium: Medium,
-    bytes_max: u64,
-    bytes: u64,
-    /// The names of the buckets around the page that is visited.
-    bucket: Vec<Vec<u8>>,
-    holes: Vec<Hole>,
-}
-
-impl<'a> Step<'a> {
-    /// Verifies a page and those below it. On the way down to where the last step has ended, `resume` is the rest of that
-    /// position; elsewhere it is empty. Breaks with the position of the next step.
-    fn visit(
-        &mut self,
-        pointer: Pointer,
-        bounds: Bounds<'a>,
-        resume: &[Vec<u8>],
-        depth: usize,
-    ) -> ControlFlow<Position> {
-        if resume.is_empty() && self.bytes >= self.bytes_max {
-            return ControlFlow::Break([&self.bucket[..], &[bounds.from.to_vec()]].concat());
+/// Verifies the page of a place, and descends into it. Returns its length in bytes.
+fn verify<'a>(
+    walk: &mut Walk<'a>,
+    place: &Place<'a>,
+    pages: &Pages,
+    on_disk: Option<&Pages>,
+) -> Result<u64, Error> {
+    if let Some(on_disk) = on_disk {
+        // This comes first, because a sector that cannot be read ends the process if it is met in the map.
+        let count = on_disk.verify_on_disk(place.pointer)?;
+        if let Some(bulk) = &mut walk.bulk {
+            bulk.before_pages(place.pointer.id..place.pointer.id + count);
         }
-        let visited = self.read(pointer, bounds, depth).and_then(|page| match page.is_leaf() {
-            true => self.visit_buckets(page, resume, depth),
-            false => self.visit_children(page, bounds, resume, depth),
-        });
-        visited.unwrap_or_else(|error| {
-            let path = self.pages.path.to_path_buf();
-            let page = pointer.id;
-            let damage = match error {
-                Error::Damaged(damage) => *damage,
-                other => Damage { path, page, what: other.to_string() },
-            };
-            let from = bounds.from.to_vec();
-            let to = bounds.to.map(<[u8]>::to_vec);
-            let bucket = self.bucket.clone();
-            let txid = self.pages.meta.txid;
-            self.holes.push(Hole { bucket, from, to, damage, pointer, txid });
-            self.bytes += u64::from(self.pages.meta.page_size);
-            ControlFlow::Continue(())
-        })
     }
-
-    fn read(&mut self, at: Pointer, bounds: Bounds<'a>, depth: usize) -> Result<Page<'a>, Error> {
-        if depth > DEPTH_MAX {
-            return Err(self.pages.damaged(at.id, "tree too deep"));
-        }
-        if self.medium == Medium::Disk {
-            // This comes first, because a sector that cannot be read ends the process if it is met in the map.
-            let count = self.on_disk.verify_on_disk(at)?;
-            if let Some(bulk) = &mut self.bulk {
-                bulk.before_pages(at.id..at.id + count);
-            }
-        }
-        let page = self.pages.page(at)?;
-        bounds.require(self.pages, page)?;
-        self.bytes += page.bytes().len() as u64;
-        Ok(page)
-    }
-
-    fn visit_children(
-        &mut self,
-        branch: Page<'a>,
-        bounds: Bounds<'a>,
-        mut resume: &[Vec<u8>],
-        depth: usize,
-    ) -> Result<ControlFlow<Position>, Error> {
-        let first = resume.first().and_then(|key| branch.search_branch(key)).unwrap_or(0);
-        if resume.is_empty() && self.medium == Medium::Map && self.bulk.is_none() {
-            let children = (0..branch.count()).filter_map(|at| Some(branch.branch_row(at)?.1));
-            prefetch_pages(self.pages, children);
-        }
-        for index in first..branch.count() {
-            if self.medium == Medium::Map
-                && let Some(bulk) = &mut self.bulk
-            {
-                bulk.before_child(branch, index, depth);
-            }
-            let (child, bounds) = bounds.child(self.pages, branch, index)?;
-            let flow = self.visit(child, bounds, std::mem::take(&mut resume), depth + 1);
-            if flow.is_break() {
-                return Ok(flow);
-            }
-        }
-        Ok(ControlFlow::Continue(()))
-    }
-
-    fn visit_buckets(
-        &mut self,
-        leaf: Page<'a>,
-        resume: &[Vec<u8>],
-        depth: usize,
-    ) -> Result<ControlFlow<Position>, Error> {
-        let (first, inner) = resume.split_first().map_or((&b""[..], resume), |it| (it.0, it.1));
-        for index in 0..leaf.count() {
-            let row = self.pages.leaf_row(leaf, index)?;
-            if row.bucket
-                && row.key >= first
-                && let Some(root) = bucket_root(self.pages, leaf.id, row.value)?
-            {
-                let resume = if row.key == first { inner } else { &[] };
-                self.bucket.push(row.key.to_vec());
-                let flow = self.visit(root, Bounds::ALL, resume, depth + 1);
-                self.bucket.pop();
-                if flow.is_break() {
-                    return Ok(flow);
-                }
-            }
-        }
-        Ok(ControlFlow::Continue(()))
-    }
+    let page = walk.read(place)?;
+    place.bounds.require(pages, page)?;
+    walk.descend(place, page)?;
+    Ok(page.bytes().len() as u64)
 }

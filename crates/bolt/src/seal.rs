@@ -7,12 +7,9 @@ use std::collections::BTreeMap;
 
 use platform::Disk;
 
-use crate::bounds::Bounds;
-use crate::layout::{Page, Pointer, StoredBucket};
+use crate::layout::{Pointer, StoredBucket};
 use crate::node::Node;
-use crate::pages::{DEPTH_MAX, Pages};
-use crate::readahead::prefetch_pages;
-use crate::walk::PageSet;
+use crate::walk::{Origin, Walk};
 use crate::write::BucketState;
 use crate::{Db, Error};
 
@@ -25,94 +22,53 @@ impl<D: Disk> Db<D> {
     ///
     /// # Errors
     /// As a commit. If the tree is damaged or its keys are out of order, nothing is written.
-    pub fn seal(&mut self, progress: impl FnMut(u64)) -> Result<(), Error> {
+    pub fn seal(&mut self, mut progress: impl FnMut(u64)) -> Result<(), Error> {
         let tx = self.begin_read();
         if tx.is_sealed() {
             return Ok(());
         }
         let pages = tx.pages();
-        let reached = PageSet::new(pages.meta.high_water);
-        let mut sealer = Sealer { pages, reached, branches: BTreeMap::new(), bytes: 0, progress };
-        let root = sealer.bucket(pages.meta.root, 0)?;
-        self.begin_write()?.commit_sealed(root, sealer.branches)
-    }
-}
-
-struct Sealer<'a, P> {
-    pages: &'a Pages,
-    reached: PageSet,
-    /// The old branches: first page to length.
-    branches: BTreeMap<u64, u64>,
-    bytes: u64,
-    progress: P,
-}
-
-impl<'a, P: FnMut(u64)> Sealer<'a, P> {
-    /// Returns a bucket with pages of its own, as it is to be written.
-    fn bucket(&mut self, stored: StoredBucket, depth: usize) -> Result<BucketState, Error> {
-        let mut bucket = BucketState::in_file(stored);
-        bucket.fill_percent = FILL_PERCENT;
-        self.visit(stored.root, Bounds::ALL, depth, &mut bucket)?;
-        Ok(bucket)
-    }
-
-    /// Adds the leaves under a page to `bucket`, whose root is a single branch over all of them. The commit splits it.
-    fn visit(
-        &mut self,
-        pointer: Pointer,
-        bounds: Bounds<'a>,
-        depth: usize,
-        bucket: &mut BucketState,
-    ) -> Result<(), Error> {
-        let pages = self.pages;
-        let page = pages.page(pointer)?;
-        if depth > DEPTH_MAX {
-            return Err(pages.damaged(page.id, "tree too deep"));
-        }
-        if !self.reached.insert(page.id) {
-            return Err(pages.damaged(page.id, "page is reached twice"));
-        }
-        bounds.require(pages, page)?;
-        self.bytes += page.bytes().len() as u64;
-        (self.progress)(self.bytes);
-        if page.is_leaf() {
-            let sealed = Pointer::sealed(page.id, page.bytes());
-            match &mut bucket.root {
-                Some(branch) => branch.push_branch(bounds.from, sealed),
-                None => bucket.root_page = sealed,
-            }
-            return self.visit_buckets(page, depth, bucket);
-        }
-        self.branches.extend([pages.extent(page)]);
-        bucket.root.get_or_insert_with(|| Node::branch(&[]));
-        prefetch_pages(pages, (0..page.count()).filter_map(|at| Some(page.branch_row(at)?.1)));
-        (0..page.count()).try_for_each(|index| {
-            let (child, bounds) = bounds.child(pages, page, index)?;
-            self.visit(child, bounds, depth + 1, bucket)
-        })
-    }
-
-    /// Adds the buckets on a leaf to `outer`. An inline bucket is part of the leaf, and only its keys are checked.
-    fn visit_buckets(
-        &mut self,
-        leaf: Page<'a>,
-        depth: usize,
-        outer: &mut BucketState,
-    ) -> Result<(), Error> {
-        let pages = self.pages;
-        for index in 0..leaf.count() {
-            let row = pages.leaf_row(leaf, index)?;
-            if !row.bucket {
+        let mut walk = Walk::new(pages, pages.meta.root.root);
+        let mut root = new_bucket(pages.meta.root);
+        // The old branches: first page to length.
+        let mut branches = BTreeMap::new();
+        let mut bytes = 0;
+        while let Some(place) = walk.next() {
+            place.limit_nesting(pages)?;
+            let page = walk.enter(&place)?;
+            place.bounds.require(pages, page)?;
+            if place.is_inline() {
                 continue;
             }
-            let stored = pages.stored_bucket(leaf.id, row.value)?;
-            if stored.root.id == 0 {
-                let inline = Page::inline(leaf.id, row.value);
-                Bounds::ALL.require(pages, inline.map_err(|what| pages.damaged(leaf.id, what))?)?;
-            } else {
-                outer.buckets.insert(row.key.to_vec(), self.bucket(stored, depth + 1)?);
+            bytes += page.bytes().len() as u64;
+            progress(bytes);
+            let mut bucket = &mut root;
+            for name in walk.bucket() {
+                if let (false, Origin::Bucket { stored, .. }) =
+                    (bucket.buckets.contains_key(*name), place.origin)
+                {
+                    bucket.buckets.insert(name.to_vec(), new_bucket(stored));
+                }
+                bucket = bucket.buckets.get_mut(*name).expect("the root of a bucket comes first");
+            }
+            // The root of a bucket becomes a single branch over all its leaves. The commit splits it.
+            match (page.is_leaf(), &mut bucket.root) {
+                (true, None) => bucket.root_page = Pointer::sealed(page.id, page.bytes()),
+                (true, Some(branch)) => {
+                    branch.push_branch(place.bounds.from, Pointer::sealed(page.id, page.bytes()));
+                }
+                (false, branch) => {
+                    branches.extend([pages.extent(page)]);
+                    branch.get_or_insert_with(|| Node::branch(&[]));
+                }
             }
         }
-        Ok(())
+        self.begin_write()?.commit_sealed(root, branches)
     }
+}
+
+fn new_bucket(stored: StoredBucket) -> BucketState {
+    let mut bucket = BucketState::in_file(stored);
+    bucket.fill_percent = FILL_PERCENT;
+    bucket
 }

@@ -155,11 +155,18 @@ fn merge(
     }
     let left = node.child_mut(pages, index)?;
     let left_is_leaf = left.is_leaf();
+    let left_is_empty = left.len() == 0;
     let left_size = left.size();
     let right = node.child_mut(pages, index + 1)?;
     if right.is_leaf() != left_is_leaf {
-        let page = right.page.map_or(0, |(id, _)| id);
-        return Err(pages.damaged(page, "a branch and a leaf side by side"));
+        if !left_is_empty && right.len() > 0 {
+            let page = right.page.map_or(0, |(id, _)| id);
+            return Err(pages.damaged(page, "a branch and a leaf side by side"));
+        }
+        // A surgery has put an empty leaf in the place of a branch.
+        let empty = node.remove_child(index + usize::from(!left_is_empty));
+        free_page(empty.and_then(|empty| empty.page), freed);
+        return Ok(true);
     }
     let count = |bytes: usize| bytes.div_ceil(pages.meta.page_size as usize);
     let apart = count(left_size) + count(right.size());

@@ -1,9 +1,8 @@
 //! Counts the rows, pages and bytes of each bucket.
 
-use crate::compact::NESTING_MAX;
-use crate::layout::{PAGE_HEADER_BYTES, Page, Pointer};
+use crate::layout::{PAGE_HEADER_BYTES, Page};
 use crate::pages::Pages;
-use crate::walk::{PageSet, bucket_root};
+use crate::walk::Walk;
 use crate::{Error, ReadTx};
 
 /// A bucket, and the buckets inside it.
@@ -76,75 +75,46 @@ impl Stats {
 /// Measures the bucket that holds the top-level buckets, which has no name. Fails at the first damaged page.
 pub fn stats(tx: &ReadTx) -> Result<BucketStats<'_>, Error> {
     let pages = tx.pages();
-    Counter { pages, reached: PageSet::new(pages.meta.high_water) }.tree(pages.meta.root.root, 0)
-}
-
-struct Counter<'a> {
-    pages: &'a Pages,
-    reached: PageSet,
-}
-
-impl<'a> Counter<'a> {
-    fn tree(&mut self, root: Pointer, nesting: usize) -> Result<BucketStats<'a>, Error> {
-        if nesting > NESTING_MAX {
-            return Err(self.pages.damaged(root.id, "buckets are nested too deep"));
+    let mut walk = Walk::new(pages, pages.meta.root.root);
+    // The buckets around the current page, from the outermost one on.
+    let mut open = Vec::new();
+    while let Some(place) = walk.next() {
+        place.limit_nesting(pages)?;
+        let page = walk.enter(&place)?;
+        if place.level == 0 {
+            close(&mut open, place.nesting);
+            let own = Stats { buckets: 1, ..Stats::default() };
+            let name = place.name().unwrap_or_default();
+            open.push(BucketStats { name, own, children: Vec::new() });
         }
-        let mut own = Stats { buckets: 1, ..Stats::default() };
-        let mut children = Vec::new();
-        let mut ahead = vec![(root, 1)];
-        while let Some((pointer @ Pointer { id, .. }, depth)) = ahead.pop() {
-            let page = self.pages.page(pointer)?;
-            if !self.reached.insert(id) {
-                return Err(self.pages.damaged(id, "page is reached twice"));
-            }
-            own.depth = own.depth.max(depth);
-            if page.is_leaf() {
-                own.leaves.add(self.measure(page)?);
-                own.rows += page.count() as u64;
-                children.extend(self.buckets_on(page, nesting + 1)?);
-                continue;
-            }
-            own.branches.add(self.measure(page)?);
-            for index in (0..page.count()).rev() {
-                ahead.push((self.pages.child(page, index)?.1, depth + 1));
-            }
-        }
-        Ok(BucketStats { name: b"", own, children })
-    }
-
-    fn buckets_on(
-        &mut self,
-        leaf: Page<'a>,
-        nesting: usize,
-    ) -> Result<Vec<BucketStats<'a>>, Error> {
-        let mut buckets = Vec::new();
-        for index in 0..leaf.count() {
-            let row = self.pages.leaf_row(leaf, index)?;
-            if row.bucket {
-                let bucket = match bucket_root(self.pages, leaf.id, row.value)? {
-                    Some(root) => self.tree(root, nesting)?,
-                    None => self.inline(leaf.id, row.value)?,
-                };
-                buckets.push(BucketStats { name: row.key, ..bucket });
-            }
-        }
-        Ok(buckets)
-    }
-
-    fn inline(&self, leaf: u64, value: &[u8]) -> Result<BucketStats<'a>, Error> {
-        let page = Page::inline(leaf, value).map_err(|what| self.pages.damaged(leaf, what))?;
-        let rows = page.count() as u64;
-        let inline = self.measure(page)?;
-        let own = Stats { buckets: 1, rows, depth: 1, inline, ..Stats::default() };
-        Ok(BucketStats { own, ..BucketStats::default() })
-    }
-
-    fn measure(&self, page: Page<'_>) -> Result<PageStats, Error> {
-        let used = match page.count().checked_sub(1) {
-            Some(last) => page.row_data(last).ok_or_else(|| self.pages.bad_row(page.id, last))?.end,
-            None => PAGE_HEADER_BYTES,
+        close(&mut open, place.nesting + 1);
+        let own = &mut open[place.nesting].own;
+        own.depth = own.depth.max(place.level as u64 + 1);
+        own.rows += if page.is_leaf() { page.count() as u64 } else { 0 };
+        let kind = match page.is_leaf() {
+            true if place.is_inline() => &mut own.inline,
+            true => &mut own.leaves,
+            false => &mut own.branches,
         };
-        let overflow = (page.bytes().len() as u64 - 1) / u64::from(self.pages.meta.page_size);
-        Ok(PageStats { pages: 1, overflow, used_bytes: used as u64 })
+        kind.add(measure(pages, page)?);
     }
+    close(&mut open, 1);
+    Ok(open.remove(0))
+}
+
+/// Moves each of the inner buckets into the one around it, until `count` are left.
+fn close(open: &mut Vec<BucketStats<'_>>, count: usize) {
+    for inner in (count..open.len()).rev() {
+        let bucket = open.remove(inner);
+        open[inner - 1].children.push(bucket);
+    }
+}
+
+fn measure(pages: &Pages, page: Page<'_>) -> Result<PageStats, Error> {
+    let used = match page.count().checked_sub(1) {
+        Some(last) => page.row_data(last).ok_or_else(|| pages.bad_row(page.id, last))?.end,
+        None => PAGE_HEADER_BYTES,
+    };
+    let overflow = (page.bytes().len() as u64 - 1) / u64::from(pages.meta.page_size);
+    Ok(PageStats { pages: 1, overflow, used_bytes: used as u64 })
 }

@@ -1,106 +1,244 @@
-//! Visits every page that a bucket uses, and detects damaged ones.
+//! The walk over the pages of a tree, on which the check, the scrub, the sealing, the statistics and the search for free
+//! pages are built.
+//!
+//! The caller takes each [`Place`] in turn, reads its page, and descends into it. It skips a subtree by not descending. A page
+//! comes before those below it, and keys ascend. No page is read twice, so a walk ends whatever the bytes are.
 
-use crate::bulk::{BulkRead, Order};
-use crate::layout::{Page, Pointer};
-use crate::pages::Pages;
+use crate::bounds::Bounds;
+use crate::bulk::BulkRead;
+use crate::layout::{Page, Pointer, StoredBucket};
+use crate::page_set::PageSet;
+use crate::pages::{DEPTH_MAX, Pages};
 use crate::readahead::prefetch_pages;
 use crate::{Error, Leaves};
 
-/// A set of page ids.
-#[derive(Clone, Debug)]
-pub(crate) struct PageSet {
-    words: Vec<u64>,
+/// How deep buckets may be nested, for the callers that build a tree of them.
+pub(crate) const NESTING_MAX: usize = 64;
+
+/// A page that the walk has come to, and has not read yet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Place<'a> {
+    /// For an inline bucket, this leads to the leaf that holds it.
+    pub(crate) pointer: Pointer,
+    pub(crate) bounds: Bounds<'a>,
+    pub(crate) origin: Origin<'a>,
+    /// How many pages of its bucket lie above it.
+    pub(crate) level: usize,
+    /// How many named buckets lie around it.
+    pub(crate) nesting: usize,
+    /// On the way down to where an earlier walk has ended, this is the rest of that position. Elsewhere it is empty.
+    pub(crate) resume: &'a [Vec<u8>],
 }
 
-impl PageSet {
-    /// An empty set for the ids below `high_water`.
-    pub(crate) fn new(high_water: u64) -> Self {
-        Self { words: vec![0; (high_water / 64) as usize + 1] }
-    }
-
-    /// Adds an id; `false` if it was there already.
-    pub(crate) fn insert(&mut self, id: u64) -> bool {
-        let word = &mut self.words[(id / 64) as usize];
-        let bit = 1 << (id % 64);
-        let new = *word & bit == 0;
-        *word |= bit;
-        new
-    }
-
-    pub(crate) fn remove(&mut self, id: u64) {
-        self.words[(id / 64) as usize] &= !(1 << (id % 64));
-    }
-
-    pub(crate) fn contains(&self, id: u64) -> bool {
-        self.words[(id / 64) as usize] & (1 << (id % 64)) != 0
-    }
+/// What refers to a page.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Origin<'a> {
+    /// The walk begins here.
+    Start,
+    /// The `index`-th row of a branch.
+    Branch { page: Page<'a>, index: usize },
+    /// The row of a bucket with pages of its own.
+    Bucket { name: &'a [u8], stored: StoredBucket },
+    /// The row of a bucket that holds its only page.
+    Inline { name: &'a [u8], page: Page<'a> },
 }
 
-/// Calls `visit` with the id and the length in pages of every page in the tree under `root`,
-/// including those of nested buckets; a page comes before its children. If a tree has a cycle, the
-/// walk only ends if `visit` fails for a page that it has already seen. The leaves in `known` are visited without being read.
-pub(crate) fn walk(
-    pages: &Pages,
-    root: Pointer,
-    known: Option<&Leaves>,
-    mut visit: impl FnMut(u64, u64) -> Result<(), Error>,
-) -> Result<(), Error> {
-    let mut bulk = BulkRead::new(pages, Order::Descending);
-    let mut found = Vec::new();
-    // Each page with its depth, and with the branch and the row that refer to it.
-    let mut ahead = vec![(root, 0, None)];
-    while let Some((pointer @ Pointer { id, .. }, depth, parent)) = ahead.pop() {
-        if let Some((bulk, (branch, index))) = bulk.as_mut().zip(parent) {
-            bulk.before_child(branch, index, depth - 1);
+impl<'a> Place<'a> {
+    /// The name of the bucket whose root this is.
+    pub(crate) fn name(&self) -> Option<&'a [u8]> {
+        match self.origin {
+            Origin::Bucket { name, .. } | Origin::Inline { name, .. } => Some(name),
+            Origin::Start | Origin::Branch { .. } => None,
         }
-        let (header, bytes) = pages.raw(pointer)?;
-        visit(id, u64::from(header.overflow) + 1)?;
-        let page = Page::new(id, bytes).map_err(|what| pages.damaged(id, what))?;
-        children(pages, page, &mut found)?;
-        let first_unread = ahead.len();
-        for (index, child) in found.drain(..).enumerate() {
-            match known.and_then(|leaves| leaves.length(child.id)) {
-                Some(length) => visit(child.id, length)?,
-                None => ahead.push((child, depth + 1, (!page.is_leaf()).then_some((page, index)))),
+    }
+
+    pub(crate) fn is_inline(&self) -> bool {
+        matches!(self.origin, Origin::Inline { .. })
+    }
+
+    /// Fails if the caller's tree of buckets would become too deep for its recursion.
+    pub(crate) fn limit_nesting(&self, pages: &Pages) -> Result<(), Error> {
+        match self.nesting > NESTING_MAX {
+            true => Err(pages.damaged(self.pointer.id, "buckets are nested too deep")),
+            false => Ok(()),
+        }
+    }
+}
+
+/// A walk under way.
+#[derive(Debug)]
+pub(crate) struct Walk<'a> {
+    pages: &'a Pages,
+    /// The places that are still to come, the next one last.
+    ahead: Vec<Place<'a>>,
+    /// The names of the buckets around the current place.
+    bucket: Vec<&'a [u8]>,
+    /// The pages that were read or claimed.
+    pub(crate) reached: PageSet,
+    /// Leaves that count as reached without becoming a place.
+    pub(crate) known: Option<&'a Leaves>,
+    /// Keeps a file that is too large for the system's cache from filling it.
+    pub(crate) bulk: Option<BulkRead>,
+    /// Whether the disk is asked for the children of a branch before they are read.
+    pub(crate) reads_ahead: bool,
+}
+
+impl<'a> Walk<'a> {
+    /// A walk over the tree under `root`, with the buckets in it.
+    pub(crate) fn new(pages: &'a Pages, root: Pointer) -> Self {
+        Self::resume(pages, root, &[], BulkRead::new(pages))
+    }
+
+    /// Like [`Walk::new`], without the pages before `position`: the names of the buckets around a key, and then that key.
+    pub(crate) fn resume(
+        pages: &'a Pages,
+        root: Pointer,
+        position: &'a [Vec<u8>],
+        bulk: Option<BulkRead>,
+    ) -> Self {
+        let start = Place {
+            pointer: root,
+            bounds: Bounds::ALL,
+            origin: Origin::Start,
+            level: 0,
+            nesting: 0,
+            resume: position,
+        };
+        Self {
+            pages,
+            ahead: vec![start],
+            bucket: Vec::new(),
+            reached: PageSet::new(pages.meta.high_water),
+            known: None,
+            bulk,
+            reads_ahead: true,
+        }
+    }
+
+    /// Goes to the next place.
+    pub(crate) fn next(&mut self) -> Option<Place<'a>> {
+        let place = self.ahead.pop()?;
+        self.bucket.truncate(place.nesting - usize::from(place.name().is_some()));
+        self.bucket.extend(place.name());
+        Some(place)
+    }
+
+    /// The names of the buckets around the current place, from the top-level one down.
+    pub(crate) fn bucket(&self) -> &[&'a [u8]] {
+        &self.bucket
+    }
+
+    /// A copy of [`Walk::bucket`].
+    pub(crate) fn path(&self) -> Vec<Vec<u8>> {
+        self.bucket.iter().map(|name| name.to_vec()).collect()
+    }
+
+    /// Reads and verifies the page of a place.
+    pub(crate) fn read(&mut self, place: &Place<'a>) -> Result<Page<'a>, Error> {
+        let Pointer { id, .. } = place.pointer;
+        match (place.origin, &mut self.bulk) {
+            (Origin::Inline { page, .. }, _) => return Ok(page),
+            (Origin::Branch { page, index }, Some(bulk)) if self.reads_ahead => {
+                bulk.before_child(page, index, place.nesting + place.level - 1);
             }
+            _ => {}
         }
-        if bulk.is_none() {
-            prefetch_pages(pages, ahead[first_unread..].iter().map(|(child, ..)| child.id));
+        if place.level > DEPTH_MAX {
+            return Err(self.pages.damaged(id, "tree too deep"));
+        }
+        let (header, bytes) = self.pages.raw(place.pointer)?;
+        self.claim(id, u64::from(header.overflow) + 1)?;
+        Page::new(id, bytes).map_err(|what| self.pages.damaged(id, what))
+    }
+
+    /// Makes the children of a page, or the buckets on it, the next places. If one of its rows is damaged, none of them is.
+    pub(crate) fn descend(&mut self, place: &Place<'a>, page: Page<'a>) -> Result<(), Error> {
+        let first = self.ahead.len();
+        let added = match page.is_leaf() {
+            true => self.add_buckets(place, page),
+            false => self.add_children(place, page),
+        };
+        if added.is_err() {
+            self.ahead.truncate(first);
+        }
+        let places = &mut self.ahead[first..];
+        if self.reads_ahead && self.bulk.is_none() && place.resume.is_empty() {
+            prefetch_pages(self.pages, places.iter().map(|place| place.pointer.id));
+        }
+        places.reverse();
+        added
+    }
+
+    /// Reads the page of a place, and descends into it.
+    pub(crate) fn enter(&mut self, place: &Place<'a>) -> Result<Page<'a>, Error> {
+        let page = self.read(place)?;
+        self.descend(place, page).map(|()| page)
+    }
+
+    /// Notes that `count` pages from `id` on are used. This is the guard against cycles.
+    pub(crate) fn claim(&mut self, id: u64, count: u64) -> Result<(), Error> {
+        match (id..id + count).find(|id| !self.reached.insert(*id)) {
+            Some(id) => Err(self.pages.damaged(id, "page is reached twice")),
+            None => Ok(()),
         }
     }
-    Ok(())
+
+    fn add_children(&mut self, place: &Place<'a>, page: Page<'a>) -> Result<(), Error> {
+        let first = place.resume.first().and_then(|key| page.search_branch(key)).unwrap_or(0);
+        for index in first..page.count() {
+            let (pointer, bounds) = place.bounds.child(self.pages, page, index)?;
+            if let Some(count) = self.known.and_then(|leaves| leaves.length(pointer.id)) {
+                self.claim(pointer.id, count)?;
+                continue;
+            }
+            self.ahead.push(Place {
+                pointer,
+                bounds,
+                origin: Origin::Branch { page, index },
+                level: place.level + 1,
+                nesting: place.nesting,
+                resume: if index == first { place.resume } else { &[] },
+            });
+        }
+        Ok(())
+    }
+
+    fn add_buckets(&mut self, place: &Place<'a>, leaf: Page<'a>) -> Result<(), Error> {
+        let pages = self.pages;
+        let first = place.resume.first().map_or(&b""[..], Vec::as_slice);
+        for index in 0..leaf.count() {
+            let row = pages.leaf_row(leaf, index)?;
+            if !row.bucket || row.key < first {
+                continue;
+            }
+            let name = row.key;
+            let stored = pages.stored_bucket(leaf.id, row.value)?;
+            let (pointer, origin) = match stored.root.id {
+                0 => {
+                    (place.pointer, Origin::Inline { name, page: inline(pages, leaf, row.value)? })
+                }
+                _ => (stored.root, Origin::Bucket { name, stored }),
+            };
+            self.ahead.push(Place {
+                pointer,
+                bounds: Bounds::ALL,
+                origin,
+                level: 0,
+                nesting: place.nesting + 1,
+                resume: place.resume.get(1..).filter(|_| name == first).unwrap_or_default(),
+            });
+        }
+        Ok(())
+    }
 }
 
-/// Adds the children of `page` to `out`, including the root pages of buckets.
-fn children(pages: &Pages, page: Page<'_>, out: &mut Vec<Pointer>) -> Result<(), Error> {
+/// The page of an inline bucket, given the value of its row on `leaf`.
+fn inline<'a>(pages: &Pages, leaf: Page<'_>, value: &'a [u8]) -> Result<Page<'a>, Error> {
+    let page = Page::inline(leaf.id, value).map_err(|what| pages.damaged(leaf.id, what))?;
     for index in 0..page.count() {
-        if !page.is_leaf() {
-            out.push(pages.child(page, index)?.1);
-            continue;
-        }
-        let row = pages.leaf_row(page, index)?;
-        if row.bucket {
-            out.extend(bucket_root(pages, page.id, row.value)?);
+        if pages.leaf_row(page, index)?.bucket {
+            return Err(pages.damaged(leaf.id, "bucket inside an inline bucket"));
         }
     }
-    Ok(())
-}
-
-/// The root page of the bucket that a row's value describes; `None` if the bucket is stored inline.
-pub(crate) fn bucket_root(
-    pages: &Pages,
-    page: u64,
-    value: &[u8],
-) -> Result<Option<Pointer>, Error> {
-    let root = pages.stored_bucket(page, value)?.root;
-    if root.id != 0 {
-        return Ok(Some(root));
-    }
-    let inline = Page::inline(page, value).map_err(|what| pages.damaged(page, what))?;
-    for index in 0..inline.count() {
-        if pages.leaf_row(inline, index)?.bucket {
-            return Err(pages.damaged(page, "bucket inside an inline bucket"));
-        }
-    }
-    Ok(None)
+    Ok(page)
 }

@@ -9,8 +9,8 @@ use crate::layout::{FREELIST_NONE, Meta, Page, Pointer, StoredBucket};
 use crate::node::Node;
 use crate::pages::Pages;
 use crate::spill::{self, Spill};
-use crate::walk::walk;
-use crate::{Error, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::walk::Walk;
+use crate::{Error, KEY_BYTES_MAX, Misshapen, VALUE_BYTES_MAX};
 
 /// How full a split leaves pages by default, as in bbolt.
 const FILL_PERCENT_DEFAULT: f64 = 0.5;
@@ -58,21 +58,31 @@ pub struct BucketMut<'tx> {
 }
 
 impl<'db, D: Disk> WriteTx<'db, D> {
-    pub(crate) fn new(db: &'db mut Db<D>, pages: Pages) -> Self {
-        let root = BucketState::in_file(pages.meta.root);
+    pub(crate) fn new(db: &'db mut Db<D>, pages: Pages) -> Result<Self, Error> {
+        let mut root = BucketState::in_file(pages.meta.root);
         let is_sealed = pages.meta.is_sealed();
-        let before = Before { pages, freed: BTreeMap::new() };
-        Self { db, root, before, is_balanced: false, is_sealed }
+        let mut before = Before { pages, freed: BTreeMap::new() };
+        for page in &db.misshapen {
+            BucketMut { state: &mut root, before: &mut before }.touch(page)?;
+        }
+        Ok(Self { db, root, before, is_balanced: false, is_sealed })
+    }
+
+    /// The pages that this transaction reshapes, besides the caller's changes.
+    #[must_use]
+    pub fn misshapen(&self) -> &[Misshapen] {
+        &self.db.misshapen
     }
 
     /// Commits buckets in which every pointer has a checksum, in the place of the file's. They no longer use `freed`.
+    /// Misshapen leaves are among theirs, and are left to the next commit.
     pub(crate) fn commit_sealed(
         mut self,
         root: BucketState,
         freed: BTreeMap<u64, u64>,
     ) -> Result<(), Error> {
         self.before.freed = freed;
-        Self { root, is_sealed: true, ..self }.commit()
+        Self { root, is_sealed: true, ..self }.write().map(drop)
     }
 
     fn root(&mut self) -> BucketMut<'_> {
@@ -108,6 +118,11 @@ impl<'db, D: Disk> WriteTx<'db, D> {
     /// The data pages are durable before the meta page that leads to them is written. After an
     /// error the database refuses further writes: what is on the disk is not known.
     pub fn commit(self) -> Result<(), Error> {
+        self.write()?.misshapen = Vec::new();
+        Ok(())
+    }
+
+    fn write(self) -> Result<&'db mut Db<D>, Error> {
         let Self { db, mut root, mut before, is_balanced, is_sealed } = self;
         let mut meta = before.pages.meta;
         let (freelist, buffer) = db.begin_commit();
@@ -136,7 +151,7 @@ impl<'db, D: Disk> WriteTx<'db, D> {
                 db.adopt(meta, before.freed)?;
             }
             db.end_commit(data);
-            return Ok(());
+            return Ok(db);
         }
         meta.txid += 1;
         if meta.freelist != FREELIST_NONE {
@@ -147,7 +162,7 @@ impl<'db, D: Disk> WriteTx<'db, D> {
         db.write_pages(&data, written, &meta)?;
         db.adopt(meta, before.freed)?;
         db.end_commit(data);
-        Ok(())
+        Ok(db)
     }
 }
 
@@ -308,14 +323,27 @@ impl<'tx> BucketMut<'tx> {
         let root = pages.stored_bucket(pages.meta.root.root.id, value)?.root;
         if root.id != 0 {
             // Buckets inside it may have been removed earlier in this transaction: their pages are visited again here.
-            walk(pages, root, None, |id, count| {
-                freed.insert(id, count);
-                Ok(())
-            })?;
+            let mut walk = Walk::new(pages, root);
+            while let Some(place) = walk.next() {
+                let page = walk.enter(&place)?;
+                freed.extend((!place.is_inline()).then(|| pages.extent(page)));
+            }
         }
         self.state.buckets.remove(name);
         self.state.root_mut(pages)?.leaf_mut(pages, name)?.delete(name);
         Ok(true)
+    }
+
+    /// Makes the commit write a leaf at or under a misshapen page again. It then gives all pages on the way there a sound shape.
+    fn touch(mut self, page: &Misshapen) -> Result<(), Error> {
+        for name in &page.bucket {
+            // Only keys that are out of order can hide a bucket that the walk has found.
+            let Some(inner) = self.into_bucket(name)? else { return Ok(()) };
+            self = inner;
+        }
+        let pages = &self.before.pages;
+        self.state.root_mut(pages)?.leaf_mut(pages, &page.key)?.dirty = true;
+        Ok(())
     }
 
     fn reborrow(&mut self) -> BucketMut<'_> {

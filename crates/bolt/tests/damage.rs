@@ -89,6 +89,7 @@ fn exercise(bytes: &[u8]) -> Result<(), Error> {
         let tx = bolt::open_read_only(&disk, Path::new(PATH))?;
         let problems = bolt::check(&tx);
         assert!(problems.is_empty(), "{problems:?}");
+        assert_eq!(bolt::misshapen_pages(&tx)?, []);
     }
     Ok(())
 }
@@ -448,7 +449,7 @@ fn traversal_of_a_cyclic_tree_terminates() {
     cursor.last().expect_err("cycle");
     let mut db = Db::open(disk_with(&file.bytes), Path::new(PATH), options(1024)).expect("open");
     let text = db.begin_write().expect_err("cycle").to_string();
-    assert_eq!(text, "/d/db: page 4: page is used twice");
+    assert_eq!(text, "/d/db: page 4: page is reached twice");
 }
 
 #[test]
@@ -489,6 +490,51 @@ fn the_checker_tells_what_is_wrong() {
     check(&[(0, b"c", b""), (0, b"c", b"")], "/d/db: page 5: key 1 is not above the one before it");
     check(&[(1, b"c", b"short")], "/d/db: page 5: bucket is cut short");
     check(&[(1, b"c", &[9; 16])], "/d/db: page 651061555542690057: page out of range");
+}
+
+#[test]
+fn the_checker_finds_trees_that_bbolt_only_reads() {
+    let mut file = ByHand::new(9, u64::MAX);
+    file.bucket(4);
+    file.branch(4, &[(b"a", 5), (b"b", 6)]);
+    file.leaf(5, &[(0, b"a", b"")]);
+    file.branch(6, &[(b"b", 7), (b"c", 8)]);
+    file.leaf(7, &[(0, b"b", b"")]);
+    file.leaf(8, &[]);
+    let uneven = "/d/db: page 7: leaf lies at another depth than the first leaf of its bucket";
+    assert_eq!(file.problems(), [uneven]);
+    file.leaf(3, &[(0, b"b", b"value")]);
+    assert_eq!(file.problems(), ["/d/db: page 3: a value among the top-level buckets"]);
+}
+
+#[test]
+fn each_misshapen_page_is_named_and_the_first_commit_reshapes_it() {
+    let reshape = |file: &ByHand, expected: &str, rows: u64| {
+        assert_eq!(file.problems(), [""; 0]);
+        let disk = disk_with(&file.bytes);
+        let mut db = Db::open(disk, Path::new(PATH), options(1024)).expect("open");
+        let found = bolt::misshapen_pages(&db.begin_read()).expect("no damage");
+        assert_eq!(Vec::from_iter(found.iter().map(ToString::to_string)), [expected]);
+        db.begin_write().expect("begin").commit().expect("commit");
+        let tx = db.begin_read();
+        assert_eq!(bolt::misshapen_pages(&tx).expect("no damage"), []);
+        assert_eq!(bolt::stats(&tx).expect("no damage").children[0].own.rows, rows);
+    };
+    let mut file = ByHand::new(7, u64::MAX);
+    file.bucket(4);
+    file.branch(4, &[(b"a", 5)]);
+    file.leaf(5, &[(0, b"a", b"")]);
+    reshape(&file, "page 4: the branch has a single child", 1);
+    file.branch(4, &[(b"a", 5), (b"b", 6)]);
+    file.leaf(6, &[]);
+    reshape(&file, "page 6: the leaf is empty, but is not the root of its bucket", 1);
+    file.leaf(6, &[(0, b"c", b"")]);
+    reshape(&file, "page 6: its first key is above the key of the branch that leads to it", 2);
+    let mut inline = [0; 32];
+    inline[16] = 5;
+    inline[24] = 2;
+    file.leaf(3, &[(1, b"b", &inline)]);
+    reshape(&file, "page 3: an inline bucket on it has the id of a page", 0);
 }
 
 /// bbolt can also store the list of free pages in the file, with two encodings of its length.

@@ -215,6 +215,7 @@ fn compare(bucket: &Bucket<'_>, model: &Model) {
 fn verify(tx: &ReadTx, model: &Model) {
     let problems = bolt::check(tx);
     assert!(problems.is_empty(), "{problems:?}");
+    assert_eq!(bolt::misshapen_pages(tx).expect("a sound tree"), []);
     compare(&tx.root().expect("root"), model);
 }
 

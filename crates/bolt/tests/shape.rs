@@ -1,16 +1,18 @@
-//! Checks that commits leave trees on which bbolt can go on writing.
+//! Checks that commits leave trees on which bbolt can go on writing, also where they find others.
 
-use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::path::Path;
 
 use bolt::raw::{PageKind, RawFile};
-use bolt::{Db, Options};
-use platform::MemDisk;
+use bolt::{Db, Error, Options, ReadTx, surgery};
+use platform::{Disk, Fault, File, MemDisk, Open};
 use proptest::prelude::*;
+use proptest::sample::Index;
 
 const PATH: &str = "/d/db";
+const PAGE_BYTES: u32 = 1024;
 
-/// Long keys on small pages give trees of five levels from a thousand rows.
+/// Long keys on small pages give a tree of six levels from a thousand rows.
 fn key(number: u16) -> Vec<u8> {
     let mut key = number.to_be_bytes().to_vec();
     key.resize(120, b'k');
@@ -18,17 +20,61 @@ fn key(number: u16) -> Vec<u8> {
 }
 
 fn open(disk: &MemDisk) -> Db<MemDisk> {
-    let options = Options { page_size: 1024, map_bytes: 0, alloc_bytes: 0, no_sync: false };
+    let options = Options { page_size: PAGE_BYTES, map_bytes: 0, alloc_bytes: 0, no_sync: false };
     Db::open(disk.clone(), Path::new(PATH), options).expect("a database")
 }
 
-fn single_children(disk: &MemDisk, db: &Db<MemDisk>) -> Vec<u64> {
-    let free = BTreeSet::from_iter(bolt::free_pages(&db.begin_read()).expect("a sound tree"));
-    let file = RawFile::open(&disk.crashed(), Path::new(PATH)).expect("a file");
-    let is_single = |id: &u64| {
-        file.page(*id).is_ok_and(|it| it.header.kind() == PageKind::Branch && it.header.count < 2)
-    };
-    (2..file.page_count()).filter(|id| !free.contains(id)).filter(is_single).collect()
+fn deep_tree() -> MemDisk {
+    let disk = MemDisk::new();
+    let mut db = open(&disk);
+    let mut tx = db.begin_write().expect("a transaction");
+    let mut bucket = tx.create_bucket_if_missing(b"key").expect("a bucket");
+    (0..1000).for_each(|number| bucket.put(&key(number), b"value").expect("a row"));
+    tx.commit().expect("a commit");
+    disk
+}
+
+fn keys(tx: &ReadTx) -> Vec<Vec<u8>> {
+    assert!(bolt::check(tx).is_empty());
+    let mut cursor = tx.cursor(b"key").expect("a page").expect("a bucket");
+    std::iter::from_fn(|| Some(cursor.next().expect("a row")?.key.to_vec())).collect()
+}
+
+fn is_well_shaped(tx: &ReadTx) -> bool {
+    bolt::misshapen_pages(tx).expect("a sound tree").is_empty()
+}
+
+fn raw(disk: &MemDisk) -> RawFile {
+    RawFile::open(disk, Path::new(PATH)).expect("a file")
+}
+
+fn overwrite(disk: &MemDisk, page: u64, bytes: &[u8]) {
+    let file = disk.open(Path::new(PATH), Open::ReadWrite).expect("a file");
+    file.write_all_at(bytes, page * u64::from(PAGE_BYTES)).expect("a write");
+    file.sync_data().expect("a sync");
+}
+
+/// The pages of one kind in the bucket of a [`deep_tree`], with their numbers of rows.
+fn pages(disk: &MemDisk, kind: PageKind) -> Vec<(u64, usize)> {
+    let file = raw(disk);
+    let headers = (4..file.page_count() - 1).map(|id| file.header(id).expect("a page"));
+    headers.filter(|it| it.kind() == kind).map(|it| (it.id, it.count.into())).collect()
+}
+
+/// Leaves one row of a page, or none.
+fn cut(disk: &MemDisk, (page, count): (u64, usize), how: u8) {
+    let rows = [1..count, 0..count.saturating_sub(1), 0..count][usize::from(how)].clone();
+    let patch = surgery::clear_rows(&raw(disk), page, rows).expect("a surgery").patch;
+    overwrite(disk, page, &patch.bytes);
+}
+
+/// A tree in which every fifth branch has a single child.
+fn misshapen_tree() -> MemDisk {
+    let disk = deep_tree();
+    for page in pages(&disk, PageKind::Branch).into_iter().rev().skip(1).step_by(5) {
+        cut(&disk, page, 0);
+    }
+    disk
 }
 
 proptest! {
@@ -38,12 +84,7 @@ proptest! {
     fn mass_deletions_leave_no_branch_with_a_single_child(
         deletions in prop::collection::vec((0..1000_u16, 1..600_u16, 20..400_u16), 1..6),
     ) {
-        let disk = MemDisk::new();
-        let mut db = open(&disk);
-        let mut tx = db.begin_write().expect("a transaction");
-        let mut bucket = tx.create_bucket_if_missing(b"key").expect("a bucket");
-        (0..1000).for_each(|number| bucket.put(&key(number), b"value").expect("a row"));
-        tx.commit().expect("a commit");
+        let mut db = open(&deep_tree());
         for (from, count, survivor) in deletions {
             let mut tx = db.begin_write().expect("a transaction");
             let mut bucket = tx.create_bucket_if_missing(b"key").expect("a bucket");
@@ -51,7 +92,79 @@ proptest! {
                 bucket.delete(&key(number)).expect("a deletion");
             }
             tx.commit().expect("a commit");
-            prop_assert_eq!(single_children(&disk, &db), [0_u64; 0]);
+            prop_assert!(is_well_shaped(&db.begin_read()));
         }
     }
+
+    #[test]
+    fn the_first_commit_reshapes_any_tree_and_keeps_its_rows(
+        cuts in prop::collection::vec((any::<Index>(), any::<bool>(), 0..3_u8), 1..60),
+        seals in any::<bool>(),
+        knows_leaves in any::<bool>(),
+    ) {
+        let disk = deep_tree();
+        for (index, is_leaf, how) in cuts {
+            let pages = pages(&disk, if is_leaf { PageKind::Leaf } else { PageKind::Branch });
+            cut(&disk, *index.get(&pages), how);
+        }
+        let mut db = open(&disk);
+        let before = keys(&db.begin_read());
+        if seals {
+            db.seal(|_| ()).expect("a seal");
+        }
+        if knows_leaves {
+            drop(db);
+            db = open(&disk);
+            let tx = db.begin_read();
+            let mut cursor = tx.cursor(b"key").expect("a page").expect("a bucket").with_leaves();
+            while cursor.next().expect("a row").is_some() {}
+            db.find_free_pages(&cursor.into_leaves().expect("leaves")).expect("a sound tree");
+        }
+        drop(db.begin_write().expect("a transaction that is given up"));
+        db.begin_write().expect("a transaction").commit().expect("a commit");
+        let after = db.begin_read();
+        prop_assert!(is_well_shaped(&after));
+        prop_assert_eq!(keys(&after), before);
+        prop_assert_eq!(after.is_sealed(), seals);
+        db.begin_write().expect("a transaction").commit().expect("a commit");
+        prop_assert_eq!(db.begin_read().txid(), after.txid(), "a sound tree is left alone");
+    }
+}
+
+#[test]
+fn a_crash_or_a_full_disk_during_the_reshaping_loses_nothing() {
+    let misshapen = misshapen_tree();
+    for after in 0.. {
+        let disk = misshapen.crashed();
+        let mut db = open(&disk);
+        let before = keys(&db.begin_read());
+        assert!(!is_well_shaped(&db.begin_read()));
+        disk.set_fault(Some(Fault { after, error: ErrorKind::StorageFull }));
+        let result = db.begin_write().and_then(|tx| tx.commit());
+        disk.set_fault(None);
+        drop(db);
+        for disk in [disk.crashed(), disk] {
+            let mut db = open(&disk);
+            assert_eq!(keys(&db.begin_read()), before);
+            db.begin_write().expect("a transaction").commit().expect("a commit");
+            assert!(is_well_shaped(&db.begin_read()));
+            assert_eq!(keys(&db.begin_read()), before);
+        }
+        if result.is_ok() {
+            return assert!(after > 3, "a commit takes several operations");
+        }
+    }
+}
+
+#[test]
+fn a_file_that_is_also_damaged_is_left_as_it_is() {
+    let disk = misshapen_tree();
+    let free = bolt::free_pages(&open(&disk).begin_read()).expect("a sound tree");
+    let mut leaves = pages(&disk, PageKind::Leaf).into_iter().map(|(id, _)| id);
+    let leaf = leaves.rfind(|id| !free.contains(id)).expect("a leaf in use");
+    overwrite(&disk, leaf, &[0; 16]);
+    let before = raw(&disk).bytes().to_vec();
+    let refused = open(&disk).begin_write().map(drop);
+    assert!(matches!(refused, Err(Error::Damaged(damage)) if damage.page == leaf));
+    assert!(raw(&disk).bytes() == before);
 }

@@ -1,0 +1,75 @@
+//! Finds pages that bbolt reads well, but on which it panics or loses rows when it changes them.
+//!
+//! Such a page is *misshapen*, and not damaged: its rows are all there. Releases up to 0.2.0 have written branches with a single
+//! child, and a surgery can leave the other flaws. The first commit after [`Db::open`](crate::Db::open) *reshapes* them all.
+
+use crate::layout::{FREELIST_NONE, Page, PageHeader, Pointer};
+use crate::page_set::PageSet;
+use crate::pages::Pages;
+use crate::walk::{Origin, Place, Walk};
+use crate::{Error, Leaves, ReadTx};
+
+/// A page on which bbolt cannot go on writing.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("page {page}: {flaw}")]
+pub struct Misshapen {
+    page: u64,
+    flaw: Flaw,
+    /// The names of the buckets around the page, and a key that leads to it.
+    pub(crate) bucket: Vec<Vec<u8>>,
+    pub(crate) key: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+enum Flaw {
+    /// bbolt merges a small page with a neighbour, and asserts that there is one.
+    #[error("the branch has a single child")]
+    SingleChild,
+    /// bbolt finds the row of a page in its parent by the page's first key. Without a match, it leaves that row in place when it
+    /// frees the page.
+    #[error("the leaf is empty, but is not the root of its bucket")]
+    EmptyLeaf,
+    #[error("its first key is above the key of the branch that leads to it")]
+    FirstKey,
+    /// bbolt frees the page of that id when the bucket outgrows its row.
+    #[error("an inline bucket on it has the id of a page")]
+    InlineId,
+}
+
+/// The misshapen pages of a database. Fails at the first damaged page.
+pub fn misshapen_pages(tx: &ReadTx) -> Result<Vec<Misshapen>, Error> {
+    Ok(survey(tx.pages(), None)?.1)
+}
+
+/// Finds the pages that are in use, and the misshapen ones among them. The leaves in `known` are not read.
+pub(crate) fn survey(
+    pages: &Pages,
+    known: Option<&Leaves>,
+) -> Result<(PageSet, Vec<Misshapen>), Error> {
+    let mut walk = Walk::new(pages, pages.meta.root.root);
+    walk.known = known;
+    if pages.meta.freelist != FREELIST_NONE {
+        // Until the first commit is durable, the old meta page refers to this list.
+        let (header, _) = pages.raw(Pointer::unchecked(pages.meta.freelist))?;
+        walk.claim(header.id, u64::from(header.overflow) + 1)?;
+    }
+    let mut misshapen = Vec::new();
+    while let Some(place) = walk.next() {
+        let page = walk.enter(&place)?;
+        if let Some(flaw) = flaw(&place, page) {
+            let key = place.bounds.from.to_vec();
+            misshapen.push(Misshapen { page: page.id, flaw, bucket: walk.path(), key });
+        }
+    }
+    Ok((walk.reached, misshapen))
+}
+
+fn flaw(place: &Place<'_>, page: Page<'_>) -> Option<Flaw> {
+    match place.origin {
+        _ if !page.is_leaf() && page.count() == 1 => Some(Flaw::SingleChild),
+        Origin::Branch { .. } if page.count() == 0 => Some(Flaw::EmptyLeaf),
+        Origin::Branch { .. } if page.key(0)? > place.bounds.from => Some(Flaw::FirstKey),
+        Origin::Inline { .. } if PageHeader::decode(page.bytes())?.id != 0 => Some(Flaw::InlineId),
+        _ => None,
+    }
+}
