@@ -107,7 +107,7 @@ struct Entry {
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
     let decoders: Result<Vec<PathBuf>, String> =
-        RELEASES.iter().map(|release| setup.tools.decoder(release)).collect();
+        RELEASES.iter().map(|release| setup.tools.with_release("decoder", release)).collect();
     let decoders = decoders?;
     let seed = setup.random.seed;
     let mut trials = generate(&mut Rng::with_seed(seed));

@@ -61,12 +61,12 @@ impl Tools {
         self.build_release(version, &format!("etcd-{version}"), &[])
     }
 
-    /// Builds the program that prints what the decoders of a release read from messages, and returns its path.
-    pub fn decoder(&self, version: &str) -> Result<PathBuf, String> {
+    /// Builds a program of `conformance/releases`, such as `decoder`, with the libraries of a release, and returns its path.
+    pub fn with_release(&self, name: &str, version: &str) -> Result<PathBuf, String> {
         let module = if version == REFERENCE { "../go/go" } else { version };
-        let program = self.bin.join(format!("decoder-{version}"));
+        let program = self.bin.join(format!("{name}-{version}"));
         let pins = format!("-modfile={module}.mod");
-        go(&self.source.join("releases"), &["build", &pins], &program, "./decoder")?;
+        go(&self.source.join("releases"), &["build", &pins], &program, &format!("./{name}"))?;
         Ok(program)
     }
 
