@@ -201,8 +201,9 @@ impl Commits {
         self.snapshot = None;
         // The installed database may contain an unfinished compaction.
         self.compactions_open = 1;
-        self.promote(Stage::Frozen, Stage::Durable);
-        self.promote(Stage::Open, Stage::Durable);
+        // The new file leaves this member only after its first commit, which reshapes its pages.
+        self.promote(Stage::Frozen, Stage::Open);
+        self.promote(Stage::Durable, Stage::Open);
     }
 
     fn promote(&mut self, from: Stage, to: Stage) {

@@ -147,8 +147,10 @@ impl Backend {
     }
 
     /// Sends the result of [`Reader::scan_at_start`] along with the next batch. The first commit must find the free pages, and then
-    /// need not read these leaves.
+    /// need not read these leaves. That batch is due even without a row, because its commit also reshapes the pages on which
+    /// etcd would panic, and a snapshot waits for it.
     pub fn set_leaves(&mut self, leaves: Option<Box<bolt::Leaves>>) {
+        self.pending = self.pending.max(1);
         self.leaves = leaves;
     }
 

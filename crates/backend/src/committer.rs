@@ -32,6 +32,15 @@ pub struct Committed {
     /// The batch that was written; `None` if only the form of the file has changed.
     pub(crate) batch_id: Option<u64>,
     pub(crate) file: Arc<bolt::ReadTx>,
+    reshaped_pages: usize,
+}
+
+impl Committed {
+    /// How many [`bolt::Misshapen`] pages the commit has replaced. Only the first commit to a file can find any.
+    #[must_use]
+    pub fn reshaped_pages(&self) -> usize {
+        self.reshaped_pages
+    }
 }
 
 /// How far a commit has come, for a caller that measures its parts or pauses between them.
@@ -114,6 +123,7 @@ impl<D: Disk> Committer<D> {
             self.db.find_free_pages(leaves)?;
         }
         let mut tx = self.db.begin_write()?;
+        let reshaped_pages = tx.misshapen().len();
         for bucket in Bucket::ALL {
             if self.has_buckets && batch.rows.rows(bucket).iter_from(b"").next().is_none() {
                 continue;
@@ -130,7 +140,7 @@ impl<D: Disk> Committer<D> {
         {
             self.defrag = Some(Err(err));
         }
-        Ok(self.committed(Some(batch.id)))
+        Ok(Committed { reshaped_pages, ..self.committed(Some(batch.id)) })
     }
 
     /// Gives the file's pages checksums, unless they have them; see [`bolt::Db::seal`]. No batch may be under way. If the disk
@@ -199,6 +209,6 @@ impl<D: Disk> Committer<D> {
     }
 
     fn committed(&self, batch_id: Option<u64>) -> Committed {
-        Committed { batch_id, file: Arc::new(self.db.begin_read()) }
+        Committed { batch_id, file: Arc::new(self.db.begin_read()), reshaped_pages: 0 }
     }
 }

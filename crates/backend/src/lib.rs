@@ -27,6 +27,8 @@ mod overlay;
 mod reader;
 mod scrubber;
 
+use std::io::ErrorKind;
+
 pub use backend::{
     BATCH_BYTES_MAX, Backend, CONSISTENT_INDEX_KEY, ConsistentIndex, Options, REWRITTEN_BYTES_MAX,
     TERM_KEY, Writer,
@@ -74,6 +76,11 @@ fn advice(error: &bolt::Error) -> &'static str {
     match error {
         bolt::Error::Damaged(_) => {
             "; no member starts on this file. `etcdctl doctor` says how to repair a running member, and `etcdutl verify` a stopped one"
+        }
+        bolt::Error::Disk { source, .. }
+            if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
+        {
+            "; the file keeps its last commit. Make room on this disk, and try again"
         }
         _ => "",
     }

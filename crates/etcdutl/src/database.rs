@@ -10,7 +10,7 @@ use cobra::Input;
 use platform::OsDisk;
 
 use crate::failure::{Failure, Result};
-use crate::{damage, progress};
+use crate::{damage, log, progress};
 
 /// The pause between two attempts to lock a file.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
@@ -144,6 +144,10 @@ impl Database {
         if let Some(batch) = self.backend.freeze() {
             let committed =
                 progress::step("writing the database", || self.committer.commit(batch))?;
+            if committed.reshaped_pages() > 0 {
+                let fields = [("pages", committed.reshaped_pages().into())];
+                log::info("reshaped pages of the database on which etcd could panic", &fields);
+            }
             self.backend.handle_committed(committed);
         }
         Ok(())

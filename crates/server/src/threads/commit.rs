@@ -152,6 +152,10 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
             Err(err) => self.on_damage.backend_failed("failed to commit the backend", &err),
         };
         reach!(afterCommit);
+        if done.reshaped_pages() > 0 {
+            let pages = done.reshaped_pages();
+            info!(pages, "reshaped pages of the database on which etcd could panic");
+        }
         #[cfg(feature = "failpoints")]
         compaction.after_commit();
         let end = self.clock.monotonic();
