@@ -112,11 +112,11 @@ impl Runner {
             Some(folder) => folder.clone(),
             None => {
                 tools.next_release()?;
-                if cases.iter().any(|case| case.has_name("moving")) {
+                if cases.iter().any(|case| case.has_name("moving") || case.has_name("upgrade")) {
                     tools.release("3.5.37")?;
                 }
                 if cases.iter().any(|case| case.has_name("upgrade")) {
-                    tools.our_last_release()?;
+                    tools.our_releases()?;
                 }
                 tools.programs().to_owned()
             }

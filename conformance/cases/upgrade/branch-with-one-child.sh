@@ -1,0 +1,147 @@
+#!/usr/bin/env bash
+# Both builds of 0.2.0 can leave a branch page with one child, at which etcd panics in a later compaction.
+# Each way from such a file to etcd must mend it, and keep its keys and their hash.
+# Not with etcd: it is about quorate's own releases.
+. "$(dirname "$0")/../lib.sh"
+our_utl=$(dirname "$etcd")/etcdutl
+cluster_of 1
+
+# run PROGRAM [FLAG...]: starts the member with an empty log, and waits until it is healthy.
+run() {
+    rm -f log1
+    member 1 "$@"
+    up 1
+}
+
+# take DIRECTORY: gives the member a copy of this data directory.
+take() {
+    rm -rf data1
+    cp -a "$1" data1
+}
+
+compact() { ctl 1 compaction --physical "$(field Revision ctl 1 get setting1)"; }
+keys() { ctl 1 get '' --prefix --write-out fields | sed -n '/^"Key"/,$p' | cksum; }
+contents() { echo "$(keys) $(field Hash ctl 1 endpoint hashkv)"; }
+
+# put_documents COUNT BYTES: puts them, fifty in a transaction.
+put_documents() {
+    local value from
+    value=$(filler "$2")
+    for ((from = 0; from < $1; from += 50)); do
+        { echo && seq -f "put doc%g $value" "$from" $((from + 50 < $1 ? from + 49 : $1 - 1)) && echo && echo; } | ctl 1 txn >/dev/null
+    done
+}
+
+# Starts etcd, and changes one setting. Sets `has_panicked` to whether the next compaction ends etcd.
+try_etcd() {
+    run "$successor"
+    ctl 1 put setting2 off
+    if compact; then
+        has_panicked=false
+        stop 1
+    else
+        has_panicked=true
+        eventually has_ended 1
+        expect 'assertion failed' cat log1
+    fi
+}
+
+# Makes the directory `bad` and the snapshot `bad.db`, and sets `written` to their contents. The shape of the tree depends on the
+# numbers and on the moments of the commits, so several are tried. Leaves the directory on which etcd has panicked.
+write_bad_file() {
+    local shape number
+    for shape in {1..3}:{420:5000,620:1500,820:1500,410:5000,640:1500,430:5000,840:1500,220:5000,440:1500,610:5000}; do
+        IFS=: read -r _ count bytes <<<"$shape"
+        rm -rf data1 bad bad.db
+        run "$released" "${hold[@]}"
+        for number in 1 2 3; do ctl 1 put "setting$number" on; done
+        put_documents "$count" "$bytes"
+        put_documents "$count" "$bytes"
+        compact
+        written=$(contents)
+        ctl 1 snapshot save bad.db
+        stop 1
+        cp -a data1 bad
+        try_etcd
+        if "$has_panicked"; then return; fi
+    done
+    fail "etcd has panicked on no file of $released"
+}
+
+# etcd_goes_on [CONTENTS]: etcd must find these contents, and then write, delete, compact and restart.
+etcd_goes_on() {
+    local before
+    run "$successor"
+    if (($#)); then equal "$(contents)" "$1"; fi
+    ctl 1 put setting2 again
+    compact
+    equal "$(ctl 1 del doc --prefix)" "$count"
+    put_documents 50 "$bytes"
+    compact
+    before=$(keys)
+    stop 1
+    run "$successor"
+    equal "$(keys)" "$before"
+    ctl 1 put setting3 off
+    compact
+    stop 1
+}
+
+# restore_with ETCDUTL SNAPSHOT
+restore_with() {
+    rm -rf data1
+    "$1" snapshot restore "$2" --name n1 --data-dir data1 --initial-cluster "$cluster" --initial-advertise-peer-urls "$(peer_url 1)"
+}
+
+check_each_way() {
+    write_bad_file
+    if "$our_utl" verify bad; then fail "etcdutl verify calls the file sound"; fi
+    expect 'single child' "$our_utl" verify bad
+
+    echo "etcd's own defragmentation rescues the directory on which it has panicked."
+    "$official/etcdutl" defrag --data-dir data1
+    etcd_goes_on
+
+    echo "One start of ours mends the file."
+    take bad
+    run "$etcd" "${hold[@]}"
+    equal "$(contents)" "$written"
+    stop 1
+    "$our_utl" verify data1
+    etcd_goes_on "$written"
+
+    echo "Our defragmentation mends it."
+    take bad
+    "$our_utl" defrag --data-dir data1
+    etcd_goes_on "$written"
+
+    echo "The old release's snapshot has the fault, too, and our restore mends it."
+    restore_with "$official/etcdutl" bad.db
+    try_etcd
+    equal "$has_panicked" true
+    restore_with "$our_utl" bad.db
+    etcd_goes_on "$written"
+
+    echo "A snapshot that our member gives right after its start is safe under etcd's restore."
+    take bad
+    run "$etcd" "${hold[@]}"
+    ctl 1 snapshot save mended.db
+    crash 1
+    restore_with "$official/etcdutl" mended.db
+    etcd_goes_on "$written"
+}
+
+builds=0
+for released in "$official"/quorate/*; do
+    if ! says 'quorate Version: 0.2.0' "$released" --version; then continue; fi
+    builds=$((builds + 1))
+    echo "From $released to etcd 3.7."
+    successor=$official/etcd
+    hold=()
+    check_each_way
+    echo "From $released to etcd 3.5."
+    successor=$official/etcd-3.5.37
+    hold=(--max-cluster-version=3.5)
+    check_each_way
+done
+equal "$builds" 2
