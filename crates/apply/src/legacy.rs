@@ -49,6 +49,12 @@ pub fn translate(data: &[u8]) -> Option<Bytes> {
     Some(Bytes::from(translated.encode_to_vec()))
 }
 
+/// Whether an entry is any request to the v2 store.
+#[must_use]
+pub fn is_v2_request(data: &[u8]) -> bool {
+    StoreRequest::read(data).is_some_and(|it| !it.method.is_empty())
+}
+
 /// Whether an entry writes a client's key through the API v2.
 #[must_use]
 pub fn writes_v2_key(data: &[u8]) -> bool {

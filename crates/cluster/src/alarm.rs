@@ -114,7 +114,7 @@ fn encode(member_id: u64, alarm: i32) -> Vec<u8> {
 
 /// Decodes the member and the type of an alarm. `None` if [`encode`] gives other bytes, which etcd has never written and which
 /// [`Alarms::deactivate`] could not delete.
-fn decode(key: &[u8]) -> Option<(u64, i32)> {
+pub(crate) fn decode(key: &[u8]) -> Option<(u64, i32)> {
     let AlarmMember { member_id, alarm } = AlarmMember::decode(key).ok()?;
     (encode(member_id, alarm) == key).then_some((member_id, alarm))
 }

@@ -38,11 +38,13 @@ pub use member::{
 pub use names::Names;
 pub use persist::{
     CONF_STATE_KEY, RestoreError, conf_state_from_json, conf_state_of, conf_state_to_json,
-    is_auth_enabled, load_conf_state, load_storage_version, save_conf_state, save_storage_version,
+    is_auth_enabled, is_loadable, load_conf_state, load_members, load_storage_version,
+    load_version, save_conf_state, save_storage_version,
 };
 pub use proposal::{PeerRelease, ProposalError, check_room_for_learner, learner_limit};
 pub use reconfiguration::{Connected, ReconfigurationError};
 pub use redundancy::Partner;
 pub use repair::{Correction, LoggedMembers};
 pub use urls::{InitialError, Url};
+pub use v2store::is_loadable_v2_store;
 pub use version::Version;

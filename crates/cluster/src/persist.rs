@@ -10,7 +10,7 @@ use raft::ConfState;
 use serde::Deserialize;
 
 use crate::json::put_string;
-use crate::{Downgrade, JsonError, MEMBERS_REMOVED_VALUE, Member, Version, hex};
+use crate::{Downgrade, JsonError, MEMBERS_REMOVED_VALUE, Member, Url, Version, alarm, hex};
 
 pub(crate) const CLUSTER_VERSION_KEY: &[u8] = b"clusterVersion";
 const DOWNGRADE_KEY: &[u8] = b"downgrade";
@@ -52,6 +52,25 @@ fn parse_member(key: &[u8], value: &[u8]) -> Result<(u64, Member), String> {
     Ok((parse_member_key(key)?, member))
 }
 
+/// Whether all releases from 3.5 to 3.7 that may open the file can load this row. Rows that this crate does not read pass.
+#[must_use]
+pub fn is_loadable(bucket: Bucket, key: &[u8], value: &[u8]) -> bool {
+    let is_known = |version: Version| version.cluster() <= Version::STORAGE_MAX;
+    match (bucket, key) {
+        // Raft leaves the id 0 out of its configuration, and then finds that this differs from the stored one.
+        (Bucket::Members, _) => parse_member(key, value)
+            .is_ok_and(|(id, member)| id != 0 && Url::parse_all(&member.peer_urls).is_ok()),
+        (Bucket::MembersRemoved, _) => parse_member_key(key).is_ok(),
+        (Bucket::Alarm, _) => alarm::decode(key).is_some(),
+        (Bucket::Cluster, CLUSTER_VERSION_KEY) => parse_version(value).is_some_and(is_known),
+        (Bucket::Cluster, DOWNGRADE_KEY) => parse_downgrade(value).is_ok(),
+        // etcd takes a storage version that it cannot read for a missing one.
+        (Bucket::Meta, STORAGE_VERSION_KEY) => parse_version(value)
+            .is_none_or(|version| version.migration_steps(Version::STORAGE_MAX).is_ok()),
+        _ => true,
+    }
+}
+
 /// Visits all rows of a bucket until one is wrong.
 fn for_each(
     reader: &Reader,
@@ -70,7 +89,11 @@ fn for_each(
     result
 }
 
-pub(crate) fn load_members(
+/// Reads the members, and the ids of the removed ones.
+///
+/// # Errors
+/// If the database is damaged.
+pub fn load_members(
     reader: &Reader,
 ) -> Result<(BTreeMap<u64, Member>, BTreeSet<u64>), RestoreError> {
     let mut members = BTreeMap::new();
@@ -116,9 +139,17 @@ pub(crate) fn trim_members(backend: &mut Backend) -> Result<(), RestoreError> {
     Ok(())
 }
 
-pub(crate) fn load_version(reader: &Reader) -> Result<Option<Version>, RestoreError> {
+fn parse_version(text: &[u8]) -> Option<Version> {
+    Version::parse(std::str::from_utf8(text).ok()?)
+}
+
+/// Reads the cluster's version; `None` until it is decided.
+///
+/// # Errors
+/// If the database is damaged.
+pub fn load_version(reader: &Reader) -> Result<Option<Version>, RestoreError> {
     let Some(text) = reader.get(Bucket::Cluster, CLUSTER_VERSION_KEY)? else { return Ok(None) };
-    match std::str::from_utf8(&text).ok().and_then(Version::parse) {
+    match parse_version(&text) {
         Some(version) => Ok(Some(version)),
         None => Err(damaged("cluster", CLUSTER_VERSION_KEY, "not a version")),
     }
@@ -136,8 +167,12 @@ pub(crate) fn load_downgrade(reader: &Reader) -> Result<Downgrade, RestoreError>
     let Some(json) = reader.get(Bucket::Cluster, DOWNGRADE_KEY)? else {
         return Ok(Downgrade::default());
     };
+    parse_downgrade(&json)
+}
+
+fn parse_downgrade(json: &[u8]) -> Result<Downgrade, RestoreError> {
     let json: JsonDowngrade =
-        serde_json::from_slice(&json).map_err(|err| damaged("cluster", DOWNGRADE_KEY, err))?;
+        serde_json::from_slice(json).map_err(|err| damaged("cluster", DOWNGRADE_KEY, err))?;
     let downgrade = Downgrade {
         target_version: json.target_version.unwrap_or_default(),
         enabled: json.enabled.unwrap_or_default(),
@@ -278,5 +313,5 @@ pub fn save_storage_version(version: Option<Version>, backend: &mut Backend) {
 /// If the database is damaged.
 pub fn load_storage_version(reader: &Reader) -> Result<Option<Version>, RestoreError> {
     let text = reader.get(Bucket::Meta, STORAGE_VERSION_KEY)?;
-    Ok(text.and_then(|text| Version::parse(std::str::from_utf8(&text).ok()?)))
+    Ok(text.and_then(|text| parse_version(&text)))
 }

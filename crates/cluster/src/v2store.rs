@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use crate::json::put_string;
-use crate::{Cluster, Member};
+use crate::{Cluster, Member, Url, Version};
 
 /// How many events the history has room for.
 const HISTORY_CAPACITY: usize = 1000;
@@ -81,13 +81,31 @@ impl StoredNode {
     }
 }
 
+/// The data of a `.snap` file.
+#[derive(Deserialize)]
+struct Stored {
+    #[serde(rename = "Root")]
+    root: StoredNode,
+}
+
+/// Whether etcd 3.5 and 3.6 can load the members, the removed members and the version from the data of a `.snap` file.
+#[must_use]
+pub fn is_loadable_v2_store(data: &[u8]) -> bool {
+    let Ok(Stored { root }) = serde_json::from_slice(data) else { return false };
+    let children =
+        |name| root.at(&["0", name]).and_then(|it| it.children.as_ref()).into_iter().flatten();
+    let is_member = |(id, node): (&String, &StoredNode)| {
+        let member = u64::from_str_radix(id, 16).ok().and_then(|id| node.member(id));
+        member.is_some_and(|member| Url::parse_all(&member.peer_urls).is_ok())
+    };
+    let version = root.at(&["0", "version"]).map(|it| it.value.as_deref().unwrap_or_default());
+    children("members").all(is_member)
+        && children("removed_members").all(|(id, _)| u64::from_str_radix(id, 16).is_ok())
+        && version.is_none_or(|text| Version::parse(text).is_some())
+}
+
 /// Reads the members in the data of a `.snap` file, and whether it has keys of clients. Data that is no v2 store has neither.
 pub(crate) fn read(data: &[u8]) -> (Vec<Member>, bool) {
-    #[derive(Deserialize)]
-    struct Stored {
-        #[serde(rename = "Root")]
-        root: StoredNode,
-    }
     let Ok(Stored { root }) = serde_json::from_slice(data) else { return (Vec::new(), false) };
     let keys = root.at(&["1"]).and_then(|node| node.children.as_ref());
     let members = root.at(&["0", "members"]).and_then(|node| node.children.as_ref());

@@ -17,6 +17,7 @@ pub mod boot;
 mod forwarded;
 pub mod founding;
 pub mod heal;
+pub mod invariants;
 pub mod lazy;
 mod leases;
 mod log_cache;

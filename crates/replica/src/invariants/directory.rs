@@ -1,0 +1,178 @@
+//! Checks the log, its snapshots and the database against each other, in the order in which etcd reads them.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use backend::{Bucket, CONSISTENT_INDEX_KEY, TERM_KEY};
+use bolt::ReadTx;
+use cluster::{LoggedMembers, Version};
+use platform::Disk;
+use raft::{ConfState, Snapshot};
+use wal::snap::{self, Snapshotter};
+use wal::{Replay, SnapshotRecord};
+
+use super::entries::Replayer;
+use super::rows::has_only_learners;
+use super::{Finding, check_rows};
+
+/// The first release that needs no `.snap` file.
+const WITHOUT_SNAP_FILES: Version = Version::new(3, 7, 0);
+/// The first release without the API v2.
+const WITHOUT_V2: Version = Version::new(3, 6, 0);
+
+/// The files of a member that has a log.
+#[derive(Debug)]
+pub struct Directory<'a, D> {
+    /// The disk that has them.
+    pub disk: &'a D,
+    /// The directory of the database and the `.snap` files.
+    pub snap_dir: &'a Path,
+    /// The directory of log segments.
+    pub wal_dir: &'a Path,
+}
+
+/// Checks that etcd can start on a directory whose database is `file`. For the rows of `file`, see [`check_rows`].
+///
+/// What a crash leaves behind is no finding: a torn end of the log, a commit index behind the database, or a received
+/// database that is not installed yet.
+#[must_use]
+pub fn check_directory<D: Disk>(directory: &Directory<'_, D>, file: &ReadTx) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if let Err(last) = directory.check(file, &mut findings) {
+        findings.push(last);
+    }
+    findings
+}
+
+impl<D: Disk> Directory<'_, D> {
+    /// Fails with a finding after which nothing more can be checked.
+    fn check(&self, file: &ReadTx, findings: &mut Vec<Finding>) -> Result<(), Finding> {
+        let records = wal::valid_snapshots(self.disk, self.wal_dir)?;
+        let newest = records.last().cloned().unwrap_or_default();
+        let replay = wal::open_for_read(self.disk, self.wal_dir, &newest)?;
+        let file = self.database_at(newest.index, file, findings)?;
+        findings.extend(compare(&replay, &newest, &file)?);
+
+        // Rows that cannot be read are reported by `check_rows`.
+        let rows = backend::Reader::of_file(file);
+        let (Ok(version), Ok(is_old_storage), Ok((members, mut known))) = (
+            cluster::load_version(&rows),
+            LoggedMembers::count_in(&rows),
+            cluster::load_members(&rows),
+        ) else {
+            return Ok(());
+        };
+        let is_before = |release| is_old_storage && version.is_none_or(|it| it < release);
+        known.extend(members.into_keys());
+        known.extend(newest.conf_state.iter().flat_map(ids));
+        if is_before(WITHOUT_SNAP_FILES) {
+            match self.old_start(&records, &newest) {
+                Ok(snapshot) => {
+                    known.extend(snapshot.iter().flat_map(|it| ids(&it.metadata.conf_state)));
+                    findings.extend(snapshot.iter().flat_map(check_snapshot));
+                }
+                Err(finding) => findings.push(finding),
+            }
+        }
+        let local_id = replay.metadata.node_id;
+        let replayer = Replayer { local_id, known, allows_v2: is_before(WITHOUT_V2) };
+        findings.extend(replayer.check(&replay.entries));
+        Ok(())
+    }
+
+    /// The database with which a start continues after the snapshot at `snapshot`: `file`, or else a received one.
+    fn database_at(
+        &self,
+        snapshot: u64,
+        file: &ReadTx,
+        findings: &mut Vec<Finding>,
+    ) -> Result<ReadTx, Finding> {
+        let applied = number(file, CONSISTENT_INDEX_KEY)?;
+        if applied >= snapshot {
+            return Ok(file.clone());
+        }
+        let behind = Finding::DatabaseBehind { applied, snapshot };
+        let Ok(path) = Snapshotter::new(self.disk.clone(), self.snap_dir).db_path(snapshot) else {
+            return Err(behind);
+        };
+        let in_received =
+            |finding| Finding::Received { path: path.clone(), finding: Box::new(finding) };
+        let unreadable = |error: bolt::Error| in_received(error.into());
+        let received = bolt::open_read_only(self.disk, &path).map_err(unreadable)?;
+        if number(&received, CONSISTENT_INDEX_KEY).map_err(unreadable)? < snapshot {
+            return Err(behind);
+        }
+        findings.extend(check_rows(&received).into_iter().map(in_received));
+        Ok(received)
+    }
+
+    /// The snapshot at which etcd 3.5 and 3.6 start: the newest one that has both a record and a sound file. Without one,
+    /// they read the log from its beginning.
+    fn old_start(
+        &self,
+        records: &[SnapshotRecord],
+        newest: &SnapshotRecord,
+    ) -> Result<Option<Snapshot>, Finding> {
+        let with_file = |record: &SnapshotRecord| {
+            let path = self.snap_dir.join(snap::snap_name(record.term, record.index));
+            Some((record.clone(), snap::read(self.disk, &path).ok()?))
+        };
+        let (from, snapshot) = records.iter().rev().find_map(with_file).unzip();
+        let from = from.unwrap_or_default();
+        let is_complete = |replay: Replay| replay.hard_state.commit <= last_index(&replay, &from);
+        if from.index == newest.index
+            || wal::open_for_read(self.disk, self.wal_dir, &from).is_ok_and(is_complete)
+        {
+            Ok(snapshot)
+        } else {
+            Err(Finding::NoSnapshotFile(snap::snap_name(newest.term, newest.index)))
+        }
+    }
+}
+
+/// Compares the end of the log with its hard state, and with the database.
+fn compare(
+    replay: &Replay,
+    from: &SnapshotRecord,
+    file: &ReadTx,
+) -> Result<Vec<Finding>, bolt::Error> {
+    let last = last_index(replay, from);
+    let commit = replay.hard_state.commit;
+    let logged = replay.hard_state.term;
+    let applied = number(file, CONSISTENT_INDEX_KEY)?;
+    let term = number(file, TERM_KEY)?;
+    let findings = [
+        (replay.metadata.node_id == 0).then_some(Finding::NoMemberId),
+        (commit > last).then_some(Finding::CommitBeyondLog { commit, last }),
+        (applied > last).then_some(Finding::AppliedBeyondLog { applied, last }),
+        (term > logged).then_some(Finding::TermBeyondLog { applied: term, logged }),
+    ];
+    Ok(findings.into_iter().flatten().collect())
+}
+
+/// Checks what etcd 3.5 and 3.6 take from a `.snap` file.
+fn check_snapshot(snapshot: &Snapshot) -> impl Iterator<Item = Finding> {
+    let name = || snap::snap_name(snapshot.metadata.term, snapshot.metadata.index);
+    let conf_state = &snapshot.metadata.conf_state;
+    let mut seen = BTreeSet::from([0]);
+    let is_restorable = ids(conf_state).all(|id| seen.insert(id)) && !has_only_learners(conf_state);
+    let findings = [
+        (!cluster::is_loadable_v2_store(&snapshot.data)).then(|| Finding::V2Store(name())),
+        (!is_restorable).then(|| Finding::ConfState(name())),
+    ];
+    findings.into_iter().flatten()
+}
+
+fn ids(conf_state: &ConfState) -> impl Iterator<Item = u64> {
+    conf_state.voters.iter().chain(&conf_state.learners).copied()
+}
+
+fn last_index(replay: &Replay, from: &SnapshotRecord) -> u64 {
+    replay.entries.last().map_or(from.index, |entry| entry.index)
+}
+
+/// A number in bucket `meta`; 0 if it is missing or too short.
+fn number(file: &ReadTx, key: &[u8]) -> Result<u64, bolt::Error> {
+    let value = file.get(Bucket::Meta.name(), key)?;
+    Ok(value.and_then(<[u8]>::first_chunk).copied().map_or(0, u64::from_be_bytes))
+}

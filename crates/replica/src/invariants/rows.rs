@@ -1,0 +1,174 @@
+//! Checks the rows of a database, in one pass and with bounded memory.
+
+use api::authpb::{Role, User};
+use api::key_value::KeyValueRef;
+use api::leasepb::Lease;
+use api::wire::{Field, Reader, Value};
+use backend::{Bucket, CONSISTENT_INDEX_KEY, TERM_KEY};
+use bolt::{Item, ReadTx};
+use cluster::LoggedMembers;
+use mvcc::{FINISHED_COMPACT_KEY, Rev, SCHEDULED_COMPACT_KEY};
+use prost::Message;
+use raft::ConfState;
+
+use super::Finding;
+
+/// The most rows that [`check_rows`] names. It counts the others.
+pub const ROW_FINDINGS_MAX: usize = 100;
+
+const AUTH_REVISION_KEY: &[u8] = b"authRevision";
+
+/// Why etcd cannot use a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RowFault {
+    /// The key of a row in bucket `key` is malformed.
+    #[error("its key is not a revision, so etcd panics when it starts or compacts")]
+    Key,
+    /// The row is not what the text names.
+    #[error("it is not {0}, so etcd does not start")]
+    Value(&'static str),
+    /// A put has this revision in its value, and another in its key.
+    #[error("its value belongs to revision {0}, so etcd's watches send it out of order")]
+    OtherRevision(i64),
+    /// The row before it changes the same key at the same revision.
+    #[error("it deletes a key at the revision of its put, so etcd panics when it starts")]
+    RepeatedRevision,
+    /// A user has a role that only etcd 3.5 and 3.6 accept, in a file that has been upgraded.
+    #[error("it has a role whose name is not UTF-8, so etcd 3.7 panics when it starts")]
+    RoleName,
+    /// The row holds a bucket.
+    #[error("it is a bucket, so etcd stops when it writes or deletes the row")]
+    Bucket,
+}
+
+/// Checks that etcd can load this row, whatever the other rows are.
+///
+/// # Errors
+/// If it cannot.
+pub fn check_row(bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), RowFault> {
+    let is_loadable = || cluster::is_loadable(bucket, key, value);
+    let (is_valid, expected) = match (bucket, key) {
+        (Bucket::Key, _) => return read_change(key, value).map(drop),
+        (Bucket::Meta, CONSISTENT_INDEX_KEY | TERM_KEY) | (Bucket::Auth, AUTH_REVISION_KEY) => {
+            (value.len() >= size_of::<u64>(), "a number of 8 bytes")
+        }
+        (Bucket::Meta, SCHEDULED_COMPACT_KEY | FINISHED_COMPACT_KEY) => {
+            (matches!(Rev::from_key(value), Some((_, false))), "a revision")
+        }
+        (Bucket::Auth, _) => return Ok(()),
+        (Bucket::Lease, _) => (Lease::decode(value).is_ok(), "a lease"),
+        (Bucket::AuthUsers, _) => (User::decode(value).is_ok(), "a user"),
+        (Bucket::AuthRoles, _) => (Role::decode(value).is_ok(), "a role"),
+        (Bucket::Meta | Bucket::Cluster, _) => (is_loadable(), "a version that etcd 3.7 knows"),
+        (Bucket::Alarm, _) => (is_loadable(), "an alarm"),
+        (Bucket::Members, _) => (is_loadable(), "a member with an id and valid peer URLs"),
+        (Bucket::MembersRemoved, _) => (is_loadable(), "the id of a member"),
+    };
+    if is_valid { Ok(()) } else { Err(RowFault::Value(expected)) }
+}
+
+/// Returns the revision of a row of bucket `key`, and the key that it changes.
+fn read_change<'a>(key: &[u8], value: &'a [u8]) -> Result<(Rev, &'a [u8]), RowFault> {
+    let (rev, is_tombstone) = Rev::from_key(key).ok_or(RowFault::Key)?;
+    let change = KeyValueRef::decode(value).ok().filter(|_| has_expected_wire_types(value));
+    let change = change.ok_or(RowFault::Value("a key with its value"))?;
+    if !is_tombstone && change.mod_revision != rev.main {
+        return Err(RowFault::OtherRevision(change.mod_revision));
+    }
+    Ok((rev, change.key))
+}
+
+/// etcd 3.5 and 3.6 refuse a known field of a `KeyValue` with another wire type, which 3.7 and [`KeyValueRef`] skip.
+fn has_expected_wire_types(value: &[u8]) -> bool {
+    let mut reader = Reader::new(value);
+    while let Ok(Some(Field { number, value })) = reader.next_field() {
+        if !matches!(
+            (number, value),
+            (1 | 5, Value::Bytes(_)) | (2..=4 | 6, Value::Varint(_)) | (7.., _)
+        ) {
+            return false;
+        }
+    }
+    true
+}
+
+/// Checks all rows in etcd's buckets.
+#[must_use]
+pub fn check_rows(file: &ReadTx) -> Vec<Finding> {
+    let is_old = LoggedMembers::count_in(&backend::Reader::of_file(file.clone()));
+    let is_upgraded = is_old.is_ok_and(|is_old| !is_old);
+    let mut pass = Pass { is_upgraded, findings: Vec::new(), unnamed: 0 };
+    let read = pass.read(file);
+    let Pass { mut findings, unnamed, .. } = pass;
+    findings.extend((unnamed > 0).then_some(Finding::MoreRows(unnamed)));
+    findings.extend(read.err().map(Finding::from));
+    // Releases before 3.7 take raft's configuration from the log, and some of them have left promoted learners in the rows.
+    if is_upgraded && cluster::conf_state_of(file).is_ok_and(|it| has_only_learners(&it)) {
+        findings.push(Finding::NoVoter);
+    }
+    findings
+}
+
+pub(super) fn has_only_learners(conf_state: &ConfState) -> bool {
+    conf_state.voters.is_empty() && !conf_state.learners.is_empty()
+}
+
+fn has_binary_role(user: &[u8]) -> bool {
+    User::decode(user).is_ok_and(|user| user.roles.iter().any(|it| str::from_utf8(it).is_err()))
+}
+
+struct Pass {
+    /// Whether the storage version is 3.7 or later.
+    is_upgraded: bool,
+    findings: Vec<Finding>,
+    unnamed: u64,
+}
+
+impl Pass {
+    fn read(&mut self, file: &ReadTx) -> Result<(), bolt::Error> {
+        let mut buckets = file.root()?.cursor();
+        while let Some(Item { key: name, .. }) = buckets.next()? {
+            let known = Bucket::ALL.into_iter().find(|bucket| bucket.name() == name);
+            match (buckets.bucket()?, known) {
+                (None, _) => self.note(|| Finding::NotABucket(name.to_vec())),
+                (Some(rows), Some(bucket)) => self.read_bucket(bucket, rows.cursor().in_bulk())?,
+                (Some(_), None) => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn read_bucket(
+        &mut self,
+        bucket: Bucket,
+        mut rows: bolt::Cursor<'_>,
+    ) -> Result<(), bolt::Error> {
+        let mut previous = None;
+        while let Some(Item { key, value, is_bucket }) = rows.next()? {
+            let checked = match bucket {
+                _ if is_bucket => Err(RowFault::Bucket),
+                // Keys are unique and ascend, so only a tombstone directly after a put can repeat a revision.
+                Bucket::Key => read_change(key, value).and_then(|change| {
+                    let is_repeated = previous.replace(change) == Some(change);
+                    if is_repeated { Err(RowFault::RepeatedRevision) } else { Ok(()) }
+                }),
+                Bucket::AuthUsers if self.is_upgraded && has_binary_role(value) => {
+                    Err(RowFault::RoleName)
+                }
+                _ => check_row(bucket, key, value),
+            };
+            if let Err(fault) = checked {
+                self.note(|| Finding::Row { bucket, key: key.to_vec(), fault });
+            }
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, finding: impl FnOnce() -> Finding) {
+        if self.findings.len() < ROW_FINDINGS_MAX {
+            self.findings.push(finding());
+        } else {
+            self.unnamed += 1;
+        }
+    }
+}
