@@ -1,5 +1,7 @@
 //! The command `verify`: compares each page of a database with its checksum, and names the rows on the damaged ones.
 
+mod contents;
+
 use std::collections::BTreeSet;
 
 use api::key_value::KeyValueRef;
@@ -29,6 +31,12 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     })?;
     let damages = damage::find(&file, Scope::File);
     if damages.is_empty() {
+        contents::check(input, &file)?.report(input, out)?;
+        let misshapen = bolt::misshapen_pages(&file)?;
+        misshapen.iter().try_for_each(|page| writeln!(out, "{page}."))?;
+        if !misshapen.is_empty() {
+            return Err(Failure::new("etcd can panic when it changes these pages"));
+        }
         let verdict = match file.is_sealed() {
             true => "all pages match their checksums",
             false => {

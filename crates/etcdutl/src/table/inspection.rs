@@ -25,11 +25,14 @@ pub(super) const fn number(name: &'static str, usage: &'static str) -> Flag {
 }
 
 #[rustfmt::skip]
-pub(super) const VERIFY: Command<Action> = leaf("verify <data dir or db file>", One, "Verifies the checksums of a database, and names the damaged revisions and keys", verify::run);
+const WAL_DIR: Flag = Flag::directory("wal-dir", "Path to the WAL directory, if it is not member/wal in the data directory");
+
+#[rustfmt::skip]
+pub(super) const VERIFY: Command<Action> = leaf("verify <data dir or db file>", One, "Verifies the checksums of a database, and names the damaged revisions and keys", verify::run).flags(&[WAL_DIR]);
 
 #[rustfmt::skip]
 pub(super) const DUMP_LOGS: Command<Action> = leaf("dump-logs <data dir>", One, "Prints the write-ahead log of a member", dump_logs::run).flags(&[
-    Flag::directory("wal-dir", "Path to the WAL directory, if it is not member/wal in the data directory"),
+    WAL_DIR,
     text("start-snap", "Name of the .snap file after which to start (default: the newest)"),
     number("start-index", "First index to print (default: the one after the snapshot)"),
     Flag::new("end-index", Kind::Uint, "18446744073709551615", "Index before which to stop"),

@@ -5,6 +5,7 @@ mod logs;
 mod metrics;
 mod set_aside;
 mod verify;
+mod verify_contents;
 mod version;
 
 use std::fs;

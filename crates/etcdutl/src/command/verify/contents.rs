@@ -1,0 +1,80 @@
+//! The part of `verify` that checks what etcd assumes of the rows, the log and the snapshots.
+
+use std::path::Path;
+
+use cobra::Input;
+use platform::OsDisk;
+use replica::invariants::{self, Directory, Finding};
+
+use crate::command::{Out, path, path_flag};
+use crate::failure::{Failure, Result};
+use crate::{database, progress};
+
+const ADVICE: &str = "No file was changed. If this is a backup, use another one.\n\
+    If the other members are sound, replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
+    Otherwise restore a backup, with `etcdutl snapshot restore`.";
+const KEEP_DATABASE: &str = "The rows of the database are sound, so it can serve as that backup, with --skip-hash-check. It lacks the writes that only the log has.";
+
+/// What was found in the contents of the files.
+#[derive(Debug)]
+pub(super) struct Contents {
+    in_rows: Vec<Finding>,
+    in_directory: Vec<Finding>,
+    /// Why the log of a member was not checked.
+    unchecked_log: Option<String>,
+}
+
+/// Checks the rows of `file`, whose pages are sound, and the log if the command line names a data directory or a log.
+pub(super) fn check(input: &Input, file: &bolt::ReadTx) -> Result<Contents> {
+    let argument = path(&input.args[0]);
+    let snap_dir = file.path().parent().unwrap_or(argument);
+    let named = path_flag(input, "wal-dir");
+    let usual = argument.is_dir().then(|| database::wal_dir(argument));
+    let mut in_directory = Vec::new();
+    let mut unchecked_log = None;
+    match named.or(usual.as_deref()) {
+        Some(wal_dir) if wal::exists(&OsDisk, wal_dir)? => {
+            let directory = Directory { disk: &OsDisk, snap_dir, wal_dir };
+            in_directory = progress::step("checking the log", || {
+                invariants::check_directory(&directory, file)
+            });
+        }
+        Some(wal_dir) if named.is_some() => {
+            let failure = Failure::new(format!("{} has no log", wal_dir.display()));
+            return Err(
+                failure.with_advice("Give --wal-dir the folder with the member's .wal files.")
+            );
+        }
+        Some(wal_dir) => {
+            unchecked_log =
+                Some(format!("{} has none. If it is elsewhere, use --wal-dir", wal_dir.display()));
+        }
+        None if argument.ends_with(database::db_path(Path::new(""))) => {
+            unchecked_log = Some("name the data directory to check it, too".to_owned());
+        }
+        None => {}
+    }
+    let in_rows = progress::step("checking the rows", || invariants::check_rows(file));
+    Ok(Contents { in_rows, in_directory, unchecked_log })
+}
+
+impl Contents {
+    /// Prints the findings, and fails with advice if there are any.
+    pub(super) fn report(&self, input: &Input, out: Out<'_>) -> Result {
+        for finding in self.in_rows.iter().chain(&self.in_directory) {
+            writeln!(out, "{finding}.")?;
+        }
+        if let Some(why) = &self.unchecked_log {
+            writeln!(out, "The log was not checked: {why}.")?;
+        }
+        if self.in_rows.is_empty() && self.in_directory.is_empty() {
+            return Ok(());
+        }
+        let argument = path(&input.args[0]).display();
+        let failure = Failure::new(format!(
+            "etcd cannot use {argument}, although the pages of the database are sound"
+        ));
+        let failure = failure.with_advice(ADVICE);
+        Err(if self.in_rows.is_empty() { failure.with_advice(KEEP_DATABASE) } else { failure })
+    }
+}
