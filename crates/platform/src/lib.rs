@@ -17,6 +17,7 @@
 
 #[cfg(unix)]
 mod bus_error;
+mod cached_read;
 mod clock;
 mod copies;
 pub mod default_host;
@@ -43,6 +44,7 @@ use std::path::Path;
 
 #[cfg(unix)]
 pub use bus_error::{BusError, BusErrors};
+pub use cached_read::CachedRead;
 pub use clock::{Clock, OsClock, uptime};
 pub use files::{
     CreateMode, Inode, keep_new_files_private, keep_owner, open_folder, open_without_waiting,
@@ -161,6 +163,7 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     }
 
     /// Like [`File::read_exact_at`], but from the disk itself instead of the system's cache, where the system can do that.
+    /// [`CachedRead::during`] tells where it cannot.
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         self.read_exact_at(buf, offset)
     }

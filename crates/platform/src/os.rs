@@ -25,7 +25,7 @@ pub use self::map::OsMap;
 pub(crate) use self::unix as native;
 #[cfg(windows)]
 pub(crate) use self::windows as native;
-use crate::{CreateMode, Disk, File, Open};
+use crate::{CachedRead, CreateMode, Disk, File, Open};
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -161,9 +161,13 @@ impl File for OsFile {
 
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         #[cfg(target_os = "linux")]
-        if crate::is_linux() && direct::read(&self.file, buf, offset)? {
+        if crate::is_linux() {
+            if let Some(reason) = direct::read(&self.file, buf, offset)? {
+                reason.note();
+            }
             return Ok(());
         }
+        CachedRead::Unsupported.note();
         self.read_exact_at(buf, offset)
     }
 

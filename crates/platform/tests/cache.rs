@@ -6,7 +6,7 @@ use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
 
-use platform::{Disk, File, Map, Open, OsDisk, OsFile, WriteBehind};
+use platform::{CachedRead, Disk, File, Map, Open, OsDisk, OsFile, WriteBehind};
 
 const MIB: u64 = 1 << 20;
 const LEN: u64 = 16 * MIB;
@@ -56,6 +56,22 @@ fn a_file_that_is_written_behind_leaves_the_cache() {
     assert!(covers(&map.uncached(0..LEN), 0..LEN - 2 * MIB));
     // SAFETY: the range is inside the file, which is not written again.
     assert_eq!(unsafe { map.slice_unchecked(7 * 1024, 1024) }, [7; 1024]);
+}
+
+#[test]
+fn an_uncached_read_tells_whether_it_has_reached_the_disk() {
+    let Some(file) = write("direct", WriteBehind::cached()) else { return };
+    file.set_len(2 * LEN).expect("a sparse end");
+    let read = |offset, first| {
+        let mut buf = [9; 4096];
+        let reason =
+            CachedRead::during(|| file.read_uncached_at(&mut buf, offset).expect("a read"));
+        assert_eq!(buf[0], first);
+        reason
+    };
+    assert!(matches!(read(4097, 4), Some(CachedRead::Refused(_))));
+    assert!(read(4096, 4).is_none());
+    assert!(read(LEN, 0).is_none());
 }
 
 #[test]

@@ -36,7 +36,8 @@ impl Appender {
     pub(super) fn new(file: &File, offset: u64) -> io::Result<Self> {
         let file_len = file.metadata()?.len();
         let len = (offset % ALIGNMENT as u64) as usize;
-        let direct = (offset < file_len && is_suitable(file)).then(|| reopen(file, true)).flatten();
+        let direct =
+            (offset < file_len && is_suitable(file)).then(|| reopen(file, true).ok()).flatten();
         let start = offset - len as u64;
         let mut this = Self { direct, file_len, start, len, is_due: false, memory: Vec::new() };
         if this.direct.is_some() {

@@ -2,33 +2,144 @@
 
 use std::fs::File;
 use std::io;
+use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+
+use crate::CachedRead;
 
 /// The alignment of memory and of offsets that suits direct access to all common disks.
 pub(super) const ALIGNMENT: usize = 4096;
 
 /// Opens a file again, without the cache, since the flag would hold for all users of its descriptor. It need not have its name
 /// any more.
-pub(super) fn reopen(file: &File, is_written: bool) -> Option<File> {
+pub(super) fn reopen(file: &File, is_written: bool) -> io::Result<File> {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    File::options().read(true).write(is_written).custom_flags(libc::O_DIRECT).open(path).ok()
+    File::options().read(true).write(is_written).custom_flags(libc::O_DIRECT).open(path)
 }
 
-/// Fills `buf` from the disk. Returns false if that cannot be tried, as on a file system in memory, or at an offset within a
-/// sector.
-pub(super) fn read(file: &File, buf: &mut [u8], offset: u64) -> io::Result<bool> {
-    let Some(direct) = reopen(file, false) else { return Ok(false) };
-    let mut memory = vec![0; buf.len() + ALIGNMENT];
+/// Fills `buf` from the disk. Where it comes from a cache instead, or may have, this returns the reason.
+pub(super) fn read(file: &File, buf: &mut [u8], offset: u64) -> io::Result<Option<CachedRead>> {
+    read_with(file, buf, offset, |aligned| {
+        reopen(file, false).map(|direct| direct.read_exact_at(aligned, offset))
+    })
+}
+
+/// Does the work of [`read`]. `direct` returns an outer error if it cannot open the file, and an inner one if it cannot read it.
+fn read_with(
+    file: &File,
+    buf: &mut [u8],
+    offset: u64,
+    direct: impl FnOnce(&mut [u8]) -> io::Result<io::Result<()>>,
+) -> io::Result<Option<CachedRead>> {
+    // Btrfs reads its cache into memory that was never touched, and the allocator need not touch memory to give zeros.
+    let mut memory = vec![1; buf.len() + ALIGNMENT];
     let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
     let aligned = &mut memory[start..start + buf.len()];
-    match direct.read_exact_at(aligned, offset) {
-        Ok(()) => buf.copy_from_slice(aligned),
-        // Only these mean that the data is lost. Others, such as a lack of memory, say nothing about the disk.
-        Err(err) if matches!(err.raw_os_error(), Some(libc::EIO | libc::EBADMSG)) => {
-            return Err(err);
+    let before = sectors_read();
+    match direct(aligned) {
+        Ok(Ok(())) => buf.copy_from_slice(aligned),
+        Ok(Err(err)) if !is_refusal(&err) => return Err(err),
+        Ok(Err(err)) | Err(err) => {
+            file.read_exact_at(buf, offset)?;
+            return Ok(Some(CachedRead::Refused(err)));
         }
-        Err(_) => return Ok(false),
     }
-    Ok(true)
+    // Some file systems accept the flag and read their cache all the same, such as ext4 with `data=journal`. Zeros prove
+    // nothing, because a sparse file has no sectors for them.
+    if sectors_read() == before && buf.iter().any(|byte| *byte != 0) {
+        return Ok(Some(CachedRead::Ignored));
+    }
+    Ok((!has_device(file)).then_some(CachedRead::Indirect))
+}
+
+/// Whether a failed read says nothing about the disk: it is not aligned, not supported, or lacks memory. Every other error counts,
+/// since Linux passes on the status of the device: a medium error is ENODATA, for example, and a failed integrity check EILSEQ.
+fn is_refusal(err: &io::Error) -> bool {
+    matches!(err.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP | libc::ENOMEM))
+}
+
+/// How many sectors this thread has requested from devices; 0 if the kernel does not count them. The call is in systemd's
+/// `@system-service`, so the usual filters allow it.
+fn sectors_read() -> libc::c_long {
+    let mut usage = MaybeUninit::<libc::rusage>::zeroed();
+    // SAFETY: the call writes only to `usage`, which consists of numbers, and so is valid with zeros if the call fails.
+    unsafe {
+        libc::getrusage(libc::RUSAGE_THREAD, usage.as_mut_ptr());
+        usage.assume_init().ru_inblock
+    }
+}
+
+/// Whether the file system lies on a block device. NFS and others count what they request from a server as sectors, too.
+fn has_device(file: &File) -> bool {
+    const BTRFS: u32 = 0x9123_683e;
+    const OVERLAY: u32 = 0x794c_7630;
+    // These two have a device number with the major 0, like those without a device, but pass direct reads on to one.
+    file.metadata().is_ok_and(|it| rustix::fs::major(it.dev()) != 0)
+        || rustix::fs::fstatfs(file).is_ok_and(|it| matches!(it.f_type as u32, BTRFS | OVERLAY))
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::{MemfdFlags, memfd_create};
+
+    use super::*;
+
+    fn file_in_memory() -> File {
+        let file = File::from(memfd_create("direct", MemfdFlags::CLOEXEC).expect("a file"));
+        file.write_all_at(&[7; ALIGNMENT], 0).expect("a write");
+        file
+    }
+
+    #[test]
+    fn every_error_of_a_device_is_returned_although_the_cache_has_the_bytes() {
+        use libc::{EBADE, EBADMSG, EILSEQ, EIO, ENODATA, ENOLINK, EREMOTEIO, ETIMEDOUT, EUCLEAN};
+        for code in [EBADE, EBADMSG, EILSEQ, EIO, ENODATA, ENOLINK, EREMOTEIO, ETIMEDOUT, EUCLEAN] {
+            let fail = |_: &mut [u8]| Ok(Err(io::Error::from_raw_os_error(code)));
+            let read = read_with(&file_in_memory(), &mut [0; ALIGNMENT], 0, fail);
+            assert_eq!(read.expect_err("an error").raw_os_error(), Some(code));
+        }
+    }
+
+    #[test]
+    fn a_refused_read_comes_from_the_cache_and_says_so() {
+        let error = io::Error::from_raw_os_error;
+        let of_read = [libc::EINVAL, libc::EOPNOTSUPP, libc::ENOMEM].map(|it| Ok(Err(error(it))));
+        let of_open = [libc::EINVAL, libc::EMFILE, libc::ENOENT].map(|it| Err(error(it)));
+        for refusal in of_read.into_iter().chain(of_open) {
+            let mut buf = [0; ALIGNMENT];
+            let read = read_with(&file_in_memory(), &mut buf, 0, |_| refusal);
+            assert!(matches!(read, Ok(Some(CachedRead::Refused(_)))), "{read:?}");
+            assert_eq!(buf, [7; ALIGNMENT]);
+        }
+    }
+
+    #[test]
+    fn a_file_system_that_ignores_the_flag_is_noticed() {
+        let file = file_in_memory();
+        let cached = |buf: &mut [u8]| Ok(file.read_exact_at(buf, 0));
+        // The first run may load its own code from a disk.
+        let [_, read] = [(); 2].map(|()| read_with(&file, &mut [0; ALIGNMENT], 0, cached));
+        assert!(matches!(read, Ok(Some(CachedRead::Ignored))), "{read:?}");
+    }
+
+    #[test]
+    fn the_memory_of_a_direct_read_has_been_written() {
+        let check = |buf: &mut [u8]| {
+            assert!(!buf.contains(&0));
+            Ok(Ok(()))
+        };
+        read_with(&file_in_memory(), &mut [0; 3 * ALIGNMENT], 0, check).expect("a read");
+    }
+
+    #[test]
+    fn a_file_system_without_a_device_is_not_trusted() {
+        // Zeros pass without a count of sectors.
+        let zeros = |buf: &mut [u8]| {
+            buf.fill(0);
+            Ok(Ok(()))
+        };
+        let read = read_with(&file_in_memory(), &mut [0; ALIGNMENT], 0, zeros);
+        assert!(matches!(read, Ok(Some(CachedRead::Indirect))), "{read:?}");
+    }
 }
