@@ -54,7 +54,7 @@ impl Scrubber {
         }
     }
 
-    /// Does what is due, and calls `found` with each hole that was not known.
+    /// Does what is due, and calls `found` with each hole that was not known, or whose damage has changed.
     pub fn step(&mut self, file: &ReadTx, now: Duration, mut found: impl FnMut(&Hole)) {
         if now >= self.recheck_at {
             self.recheck_at = now + RECHECK_INTERVAL;
@@ -75,7 +75,8 @@ impl Scrubber {
         let before = scrub.bytes();
         for hole in scrub.step(file, if *is_hurried { HURRIED_STEP_BYTES } else { slow }) {
             let place = (hole.bucket.clone(), hole.from.clone());
-            if !self.holes.contains_key(&place) {
+            let known = self.holes.get(&place).map(|it| &it.damage);
+            if known.is_none_or(|it| it.page != hole.damage.page || it.what != hole.damage.what) {
                 found(&hole);
             }
             self.holes.insert(place, hole);

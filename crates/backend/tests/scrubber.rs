@@ -53,6 +53,19 @@ fn damage_is_reported_once_and_forgotten_with_the_file() {
 }
 
 #[test]
+fn a_damaged_page_is_reported_again_when_it_fails_in_another_way() {
+    let disk = MemDisk::new();
+    let file = filled(&disk).view();
+    let mut scrubber = Scrubber::new(HOUR, Duration::ZERO);
+    damage(&disk, &[20]);
+    assert_eq!(run(&mut scrubber, &file, 0..3000), [20]);
+    let writer = disk.open(Path::new(PATH), Open::ReadWrite).expect("open");
+    writer.write_all_at(&[0; 4096], 20 * 4096).expect("write");
+    assert_eq!(run(&mut scrubber, &file, 3000..7300), [20]);
+    assert_eq!(scrubber.damaged_pages(), 1);
+}
+
+#[test]
 fn without_an_interval_only_a_failed_read_starts_a_pass() {
     let disk = MemDisk::new();
     let file = filled(&disk).view();
