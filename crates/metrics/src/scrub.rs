@@ -14,6 +14,8 @@ pub struct ScrubMetrics {
     pub is_sealed: IntGauge,
     /// The pages that are known to be damaged.
     pub damaged_pages: IntGauge,
+    /// 1 if the last pass, or the one under way, may have read a cache instead of the disk.
+    pub reads_cache: IntGauge,
     /// The bytes that the scrub has read.
     pub read_bytes: IntCounter,
     /// When the last complete pass has ended, in seconds since the Unix epoch.
@@ -44,10 +46,14 @@ impl ScrubMetrics {
                 "etcd_server_scrub_damaged_pages",
                 "The number of pages of the database that are known to be damaged.",
             ),
+            reads_cache: gauge(
+                "etcd_server_scrub_reads_cache",
+                "1 if the scrub's last or current pass may have read a cache instead of the disk, 0 otherwise.",
+            ),
             read_bytes,
             last_pass: gauge(
                 "etcd_server_scrub_last_pass_timestamp_seconds",
-                "When the scrub last finished reading the database from the disk; 0 before that.",
+                "When the scrub last finished reading the database; 0 before that.",
             ),
         }
     }

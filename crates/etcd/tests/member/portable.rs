@@ -2,8 +2,8 @@
 #![cfg(debug_assertions)]
 
 use api::etcdserverpb as pb;
-use testkit::Scratch;
 use testkit::etcd::{Client, Launch};
+use testkit::{Scratch, eventually};
 
 /// With this many values, the database outgrows its first map.
 const VALUES: u8 = 20;
@@ -41,4 +41,20 @@ fn a_member_grows_defragments_and_recovers_without_what_only_linux_has() {
     check_values(&client);
     assert_eq!(client.delete(b"last").expect("delete"), revision + 1);
     server.terminate();
+}
+
+#[test]
+fn a_scrub_that_reads_the_cache_says_so_once() {
+    let scratch = Scratch::new("portable-scrub");
+    let launch = Launch::new(&scratch.data()).env("QUORATE_PORTABLE", "1");
+    let server = launch.flags(&["--scrub-interval=1s"]).start();
+    let pass_after = |time: f64| {
+        let last_pass = || server.metrics()["etcd_server_scrub_last_pass_timestamp_seconds"];
+        eventually("a pass", || Some(last_pass()).filter(|it| *it > time))
+    };
+    pass_after(pass_after(0.0));
+    assert_eq!(server.metrics()["etcd_server_scrub_reads_cache"], 1.0);
+    assert_eq!(server.metrics()["etcd_server_scrub_damaged_pages"], 0.0);
+    let log = server.terminate().log();
+    assert_eq!(log.matches("scrub: may read a cache instead of the disk").count(), 1, "{log}");
 }

@@ -1,5 +1,6 @@
 //! The thread `scrub`, which runs the [`Scrubber`] and reports what it finds.
 
+use std::mem::{self, Discriminant};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -7,8 +8,8 @@ use std::thread::JoinHandle;
 
 use backend::Scrubber;
 use metrics::ScrubMetrics;
-use platform::{Clock, OsClock};
-use tracing::{error, info};
+use platform::{CachedRead, Clock, OsClock};
+use tracing::{error, info, warn};
 
 use crate::LaunchError;
 use crate::peers::requests::PeerRequests;
@@ -23,6 +24,8 @@ const ADVICE: &str = "run `etcdctl defrag` on this member first, which succeeds 
     Otherwise replace the member, or stop it and run `etcdutl backup repair`. Do not just restart it: it will not start";
 const HEALING_ADVICE: &str =
     "check this member's disk. Self-healing repairs the page, or raises an alarm";
+const CACHE_ADVICE: &str = "damage on the disk can stay hidden until the machine restarts. Keep the data directory on Linux, on a \
+    local ext4 or XFS without data=journal and fscrypt, or have the storage check itself regularly, as `zpool scrub` does";
 
 /// The running thread.
 #[derive(Debug)]
@@ -46,6 +49,8 @@ pub(crate) fn start(
     let mut thread = ScrubThread {
         scrubber: Scrubber::new(shared.extra.scrub_interval(), shared.clock.monotonic()),
         has_met_damage: false,
+        has_read_cache: false,
+        logged_reasons: Vec::new(),
         healing: shared.self_heal.clone().filter(|record| !record.is_dry_run),
         clock: shared.clock,
         metrics: ScrubMetrics::new(&shared.metrics),
@@ -65,6 +70,10 @@ struct ScrubThread {
     scrubber: Scrubber,
     /// [`mvcc::Reader::has_met_damage`] at the last step.
     has_met_damage: bool,
+    /// Whether a read since the end of the last pass may have come from a cache.
+    has_read_cache: bool,
+    /// Each reason for such reads is logged once.
+    logged_reasons: Vec<Discriminant<CachedRead>>,
     /// Set with `--self-heal`.
     healing: Option<Arc<HealRecord>>,
     clock: OsClock,
@@ -75,7 +84,7 @@ impl ScrubThread {
     fn step(&mut self, store: &mvcc::Reader) {
         let Self { scrubber, metrics, healing, clock, .. } = self;
         let has_met_damage = store.has_met_damage();
-        if !std::mem::replace(&mut self.has_met_damage, has_met_damage) && has_met_damage {
+        if !mem::replace(&mut self.has_met_damage, has_met_damage) && has_met_damage {
             scrubber.hurry();
         }
         let bytes = scrubber.bytes();
@@ -85,7 +94,7 @@ impl ScrubThread {
         let advice = if healing.is_some() { HEALING_ADVICE } else { ADVICE };
         let mut found = 0;
         let mut mended = 0;
-        scrubber.step(&file, clock.monotonic(), |hole| {
+        let report = |hole: &bolt::Hole| {
             found += 1;
             if found <= LOGGED_MAX {
                 let rows = mvcc::describe_hole(hole);
@@ -95,7 +104,17 @@ impl ScrubThread {
             if healing.is_some() && file.mend_from_cache(hole).unwrap_or_else(failed) {
                 mended += 1;
             }
-        });
+        };
+        if let Some(reason) = CachedRead::during(|| scrubber.step(&file, clock.monotonic(), report))
+        {
+            self.has_read_cache = true;
+            metrics.reads_cache.set(1);
+            let kind = mem::discriminant(&reason);
+            if !self.logged_reasons.contains(&kind) {
+                self.logged_reasons.push(kind);
+                warn!(%reason, advice = CACHE_ADVICE, "scrub: may read a cache instead of the disk");
+            }
+        }
         if let Some(record) = healing.as_ref().filter(|_| mended > 0) {
             file.sync_mended().unwrap_or_else(failed);
             record.mended.fetch_add(mended, Ordering::Relaxed);
@@ -110,6 +129,7 @@ impl ScrubThread {
         metrics.damaged_pages.set(scrubber.damaged_pages() as i64);
         metrics.read_bytes.inc_by(scrubber.bytes() - bytes);
         if scrubber.passes() > passes {
+            metrics.reads_cache.set(mem::take(&mut self.has_read_cache).into());
             metrics.last_pass.set(clock.unix_time().as_secs().cast_signed());
         }
     }
