@@ -41,4 +41,12 @@ mod frozen {
         mod transport;
         mod wal;
     }
+
+    mod fourth {
+        mod client;
+        mod platform;
+        mod server;
+        mod tls;
+        mod transport;
+    }
 }
