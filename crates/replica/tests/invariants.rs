@@ -323,6 +323,7 @@ fn what_crashes_and_old_releases_leave_is_no_finding() {
         |it| it.hard_state.commit = SNAPSHOT_INDEX,
         Files::receive,
         Files::store_as_learner,
+        |it| it.put(Bucket::Key, revision(1000), ""),
         |it| it.put(Bucket::AuthUsers, "ann", USER_WITH_BINARY_ROLE),
         |it| {
             it.has_whole_log = true;

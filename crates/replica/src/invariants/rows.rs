@@ -72,7 +72,8 @@ fn read_change<'a>(key: &[u8], value: &'a [u8]) -> Result<(Rev, &'a [u8]), RowFa
     let (rev, is_tombstone) = Rev::from_key(key).ok_or(RowFault::Key)?;
     let change = KeyValueRef::decode(value).ok().filter(|_| has_expected_wire_types(value));
     let change = change.ok_or(RowFault::Value("a key with its value"))?;
-    if !is_tombstone && change.mod_revision != rev.main {
+    // A restore with `--bump-revision` writes an empty row, at a revision that it marks as compacted.
+    if !is_tombstone && !value.is_empty() && change.mod_revision != rev.main {
         return Err(RowFault::OtherRevision(change.mod_revision));
     }
     Ok((rev, change.key))

@@ -14,6 +14,7 @@ const ADVICE: &str = "No file was changed. If this is a backup, use another one.
     If the other members are sound, replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
     Otherwise restore a backup, with `etcdutl snapshot restore`.";
 const KEEP_DATABASE: &str = "The rows of the database are sound, so it can serve as that backup, with --skip-hash-check. It lacks the writes that only the log has.";
+const NEW_SNAPSHOT: &str = "No file was changed. quorate and etcd 3.7 start without a .snap file. Let one of them run on the directory until it has saved a snapshot: --snapshot-count 1 makes that happen at the next writes.";
 
 /// What was found in the contents of the files.
 #[derive(Debug)]
@@ -59,14 +60,22 @@ pub(super) fn check(input: &Input, file: &bolt::ReadTx) -> Result<Contents> {
 }
 
 impl Contents {
-    /// Prints the findings, and fails with advice if there are any.
-    pub(super) fn report(&self, input: &Input, out: Out<'_>) -> Result {
+    pub(super) fn has_sound_rows(&self) -> bool {
+        self.in_rows.is_empty()
+    }
+
+    pub(super) fn print(&self, out: Out<'_>) -> Result {
         for finding in self.in_rows.iter().chain(&self.in_directory) {
             writeln!(out, "{finding}.")?;
         }
         if let Some(why) = &self.unchecked_log {
             writeln!(out, "The log was not checked: {why}.")?;
         }
+        Ok(())
+    }
+
+    /// Fails with advice if there are any findings.
+    pub(super) fn judge(&self, input: &Input) -> Result {
         if self.in_rows.is_empty() && self.in_directory.is_empty() {
             return Ok(());
         }
@@ -74,6 +83,10 @@ impl Contents {
         let failure = Failure::new(format!(
             "etcd cannot use {argument}, although the pages of the database are sound"
         ));
+        let is_missing_file = matches!(self.in_directory[..], [Finding::NoSnapshotFile(_)]);
+        if self.in_rows.is_empty() && is_missing_file {
+            return Err(failure.with_advice(NEW_SNAPSHOT));
+        }
         let failure = failure.with_advice(ADVICE);
         Err(if self.in_rows.is_empty() { failure.with_advice(KEEP_DATABASE) } else { failure })
     }
