@@ -21,7 +21,7 @@ take() {
 
 compact() { ctl 1 compaction --physical "$(field Revision ctl 1 get setting1)"; }
 keys() { ctl 1 get '' --prefix --write-out fields | sed -n '/^"Key"/,$p' | cksum; }
-contents() { echo "$(keys) $(field Hash ctl 1 endpoint hashkv)"; }
+contents() { echo "keys $(keys), hash $(field Hash ctl 1 endpoint hashkv)"; }
 
 # put_documents COUNT BYTES: puts them, fifty in a transaction.
 put_documents() {
@@ -50,7 +50,7 @@ try_etcd() {
 # numbers and on the moments of the commits, so several are tried. Leaves the directory on which etcd has panicked.
 write_bad_file() {
     local shape number
-    for shape in {1..3}:{420:5000,620:1500,820:1500,410:5000,640:1500,430:5000,840:1500,220:5000,440:1500,610:5000}; do
+    for shape in {1..3}:{820:1500,420:5000,620:1500,410:5000,640:1500,430:5000,840:1500,220:5000,440:1500,610:5000}; do
         IFS=: read -r _ count bytes <<<"$shape"
         rm -rf data1 bad bad.db
         run "$released" "${hold[@]}"
@@ -95,6 +95,7 @@ restore_with() {
 
 check_each_way() {
     write_bad_file
+    echo "etcd has panicked after $count documents of $bytes bytes: $written."
     if "$our_utl" verify bad; then fail "etcdutl verify calls the file sound"; fi
     expect 'single child' "$our_utl" verify bad
 
