@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bolt::{Hole, Medium, ReadTx, Scrub};
+use platform::CachedRead;
 
 /// The first pass begins after this time, since a start has just read the file.
 const FIRST_PASS_AFTER: Duration = Duration::from_secs(60);
@@ -54,8 +55,14 @@ impl Scrubber {
         }
     }
 
-    /// Does what is due, and calls `found` with each hole that was not known, or whose damage has changed.
-    pub fn step(&mut self, file: &ReadTx, now: Duration, mut found: impl FnMut(&Hole)) {
+    /// Does what is due, and calls `found` with each hole that was not known, or whose damage has changed. Returns the
+    /// reason if the pass may have read a cache instead of the disk.
+    pub fn step(
+        &mut self,
+        file: &ReadTx,
+        now: Duration,
+        mut found: impl FnMut(&Hole),
+    ) -> Option<CachedRead> {
         if now >= self.recheck_at {
             self.recheck_at = now + RECHECK_INTERVAL;
             while let Some(first) = self.holes.first_entry()
@@ -68,7 +75,7 @@ impl Scrubber {
             self.next_pass_at = now.saturating_add(self.interval);
             self.pass = Some((Scrub::new(Medium::Disk), false));
         }
-        let Some((scrub, is_hurried)) = &mut self.pass else { return };
+        let (scrub, is_hurried) = self.pass.as_mut()?;
         // A pass takes half of the interval, which leaves time for a file that grows.
         let steps = (self.interval / 2).as_secs() / Self::PAUSE.as_secs();
         let slow = (file.size_in_use() / steps.max(1)).clamp(STEP_BYTES_MIN, HURRIED_STEP_BYTES);
@@ -82,10 +89,12 @@ impl Scrubber {
             self.holes.insert(place, hole);
         }
         self.bytes += scrub.bytes() - before;
+        let cached_read = scrub.take_cached_read();
         if scrub.is_done() {
             self.passes += u64::from(!*is_hurried);
             self.pass = None;
         }
+        cached_read
     }
 
     /// How many pages are known to be damaged.

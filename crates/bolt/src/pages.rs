@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use platform::{File, Map};
+use platform::{CachedRead, File, Map};
 
 use crate::Error;
 use crate::layout::{FLAG_BRANCH, LeafRow, Meta, Page, PageHeader, Pointer, StoredBucket};
@@ -23,7 +23,7 @@ pub(crate) const DEPTH_MAX: usize = 64;
 pub(crate) trait Source: Send + Sync + std::fmt::Debug {
     fn map(&self) -> &dyn Map;
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()>;
-    fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()>;
+    fn read_from_disk_at(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<CachedRead>>;
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     fn sync_data(&self) -> io::Result<()>;
 }
@@ -56,8 +56,8 @@ impl<F: File> Source for Mapped<F> {
         self.file.read_exact_at(buf, offset)
     }
 
-    fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
-        self.file.read_uncached_at(buf, offset)
+    fn read_from_disk_at(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<CachedRead>> {
+        self.file.read_from_disk_at(buf, offset)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
@@ -135,12 +135,17 @@ impl Pages {
     }
 
     /// Checks a page as it is on the disk, which may differ from what the system's cache shows. Returns its length in
-    /// pages.
-    pub(crate) fn verify_on_disk(&self, pointer: Pointer) -> Result<u64, Error> {
+    /// pages, and sets `cached` if a read may not have reached the disk.
+    pub(crate) fn verify_on_disk(
+        &self,
+        pointer: Pointer,
+        cached: &mut Option<CachedRead>,
+    ) -> Result<u64, Error> {
         const PIECE_BYTES: usize = 1 << 20;
         let offset = self.offset(pointer.id)?;
-        let read = |piece: &mut [u8], at: usize| {
-            let read = self.source.read_uncached_at(piece, offset + at as u64);
+        let mut read = |piece: &mut [u8], at: usize| {
+            let read = self.source.read_from_disk_at(piece, offset + at as u64);
+            let read = read.map(|reason| *cached = reason.or(cached.take()));
             read.map_err(|err| self.damaged(pointer.id, format!("the disk cannot read it: {err}")))
         };
         let mut piece = vec![0; self.meta.page_size as usize];

@@ -122,7 +122,7 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use platform::{Map, MemDisk};
+    use platform::{CachedRead, Map, MemDisk};
 
     use super::*;
     use crate::pages::Source;
@@ -150,8 +150,12 @@ mod tests {
             unreachable!("reading ahead writes nothing")
         }
 
-        fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> std::io::Result<()> {
-            self.0.read_uncached_at(buf, offset)
+        fn read_from_disk_at(
+            &self,
+            buf: &mut [u8],
+            offset: u64,
+        ) -> std::io::Result<Option<CachedRead>> {
+            self.0.read_from_disk_at(buf, offset)
         }
     }
 

@@ -1,5 +1,7 @@
 //! Verifies all pages of a file in steps, and tells which keys the damaged ones stand for.
 
+use platform::CachedRead;
+
 use crate::bulk::BulkRead;
 use crate::layout::Pointer;
 use crate::pages::Pages;
@@ -50,20 +52,21 @@ pub struct Scrub {
     /// The first key whose page is not verified yet; `None` at the end.
     position: Option<Position>,
     bytes: u64,
+    cached_read: Option<CachedRead>,
 }
 
 impl Scrub {
     /// A pass from the beginning.
     #[must_use]
     pub fn new(medium: Medium) -> Self {
-        Self { medium, position: Some(vec![Vec::new()]), bytes: 0 }
+        Self { medium, position: Some(vec![Vec::new()]), bytes: 0, cached_read: None }
     }
 
     /// A pass from the first key of a hole on.
     #[must_use]
     pub fn from_hole(medium: Medium, hole: &Hole) -> Self {
         let position = hole.bucket.iter().chain([&hole.from]).cloned().collect();
-        Self { medium, position: Some(position), bytes: 0 }
+        Self { medium, position: Some(position), bytes: 0, cached_read: None }
     }
 
     /// Verifies pages of about `bytes` bytes, and at least the next leaf. Returns the holes among them.
@@ -94,7 +97,7 @@ impl Scrub {
                 self.position = Some([walk.path(), vec![from.to_vec()]].concat());
                 break;
             }
-            match verify(&mut walk, &place, pages, on_disk.as_ref()) {
+            match verify(&mut walk, &place, pages, on_disk.as_ref(), &mut self.cached_read) {
                 Ok(bytes) => self.bytes += bytes,
                 Err(error) => {
                     self.bytes += u64::from(pages.meta.page_size);
@@ -111,6 +114,11 @@ impl Scrub {
         }
         *bulk = walk.bulk;
         holes
+    }
+
+    /// Why a read since the last call may have come from a cache, although the medium is the disk.
+    pub fn take_cached_read(&mut self) -> Option<CachedRead> {
+        self.cached_read.take()
     }
 
     /// Whether the pass is complete.
@@ -132,10 +140,11 @@ fn verify<'a>(
     place: &Place<'a>,
     pages: &Pages,
     on_disk: Option<&Pages>,
+    cached_read: &mut Option<CachedRead>,
 ) -> Result<u64, Error> {
     if let Some(on_disk) = on_disk {
         // This comes first, because a sector that cannot be read ends the process if it is met in the map.
-        let count = on_disk.verify_on_disk(place.pointer)?;
+        let count = on_disk.verify_on_disk(place.pointer, cached_read)?;
         if let Some(bulk) = &mut walk.bulk {
             bulk.before_pages(place.pointer.id..place.pointer.id + count);
         }

@@ -1,13 +1,8 @@
-//! Tells a thread that its reads past the system's cache have not reached a disk.
+//! The reasons for which a read past the system's cache may not reach a disk.
 
-use std::cell::Cell;
 use std::{fmt, io};
 
-thread_local! {
-    static LAST: Cell<Option<CachedRead>> = const { Cell::new(None) };
-}
-
-/// Why the bytes of [`File::read_uncached_at`](crate::File::read_uncached_at) may have come from a cache.
+/// Why the bytes of [`File::read_from_disk_at`](crate::File::read_from_disk_at) may have come from a cache.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum CachedRead {
@@ -19,20 +14,6 @@ pub enum CachedRead {
     Ignored,
     /// The file system has no device of its own, and whatever serves it may have a cache, too.
     Indirect,
-}
-
-impl CachedRead {
-    /// Runs `reads`. Returns the last reason for which one of its reads of an [`OsFile`](crate::OsFile) on this thread may not
-    /// have reached the disk.
-    pub fn during(reads: impl FnOnce()) -> Option<Self> {
-        LAST.set(None);
-        reads();
-        LAST.take()
-    }
-
-    pub(crate) fn note(self) {
-        LAST.set(Some(self));
-    }
 }
 
 impl fmt::Display for CachedRead {

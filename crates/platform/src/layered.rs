@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::{Disk, File, Open};
+use crate::{CachedRead, Disk, File, Open};
 
 /// A call of a disk or of a file, without the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum Call<'a> {
     Exists,
     /// [`Disk::sync_dir`].
     SyncDir,
-    /// [`File::read_at`] or [`File::read_uncached_at`].
+    /// [`File::read_at`], [`File::read_uncached_at`] or [`File::read_from_disk_at`].
     ReadAt,
     /// [`File::write_all_at`] or [`File::append_for_sync`].
     WriteAllAt {
@@ -160,6 +160,10 @@ impl<F: File, L: Layer> File for LayeredFile<F, L> {
 
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         self.around(Call::ReadAt, |file| file.read_uncached_at(buf, offset))
+    }
+
+    fn read_from_disk_at(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<CachedRead>> {
+        self.around(Call::ReadAt, |file| file.read_from_disk_at(buf, offset))
     }
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {

@@ -163,9 +163,13 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     }
 
     /// Like [`File::read_exact_at`], but from the disk itself instead of the system's cache, where the system can do that.
-    /// [`CachedRead::during`] tells where it cannot.
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         self.read_exact_at(buf, offset)
+    }
+
+    /// Like [`File::read_uncached_at`], and returns the reason if the bytes may have come from a cache all the same.
+    fn read_from_disk_at(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<CachedRead>> {
+        self.read_uncached_at(buf, offset).map(|()| None)
     }
 
     /// Reads exactly `buf.len()` bytes or fails with `UnexpectedEof`.

@@ -160,15 +160,15 @@ impl File for OsFile {
     }
 
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_from_disk_at(buf, offset).map(drop)
+    }
+
+    fn read_from_disk_at(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<CachedRead>> {
         #[cfg(target_os = "linux")]
         if crate::is_linux() {
-            if let Some(reason) = direct::read(&self.file, buf, offset)? {
-                reason.note();
-            }
-            return Ok(());
+            return direct::read(&self.file, buf, offset);
         }
-        CachedRead::Unsupported.note();
-        self.read_exact_at(buf, offset)
+        self.read_exact_at(buf, offset).map(|()| Some(CachedRead::Unsupported))
     }
 
     fn write_all_at(&self, mut buf: &[u8], mut offset: u64) -> io::Result<()> {

@@ -64,8 +64,7 @@ fn an_uncached_read_tells_whether_it_has_reached_the_disk() {
     file.set_len(2 * LEN).expect("a sparse end");
     let read = |offset, first| {
         let mut buf = [9; 4096];
-        let reason =
-            CachedRead::during(|| file.read_uncached_at(&mut buf, offset).expect("a read"));
+        let reason = file.read_from_disk_at(&mut buf, offset).expect("a read");
         assert_eq!(buf[0], first);
         reason
     };

@@ -105,8 +105,7 @@ impl ScrubThread {
                 mended += 1;
             }
         };
-        if let Some(reason) = CachedRead::during(|| scrubber.step(&file, clock.monotonic(), report))
-        {
+        if let Some(reason) = scrubber.step(&file, clock.monotonic(), report) {
             self.has_read_cache = true;
             metrics.reads_cache.set(1);
             let kind = mem::discriminant(&reason);
