@@ -15,9 +15,10 @@ mod versions;
 
 use std::cmp::Reverse;
 
+use stdio::words::shell_word;
+
 use crate::facts::{Facts, Member, Observation};
 use crate::metrics::Metrics;
-use crate::text::shell_word;
 use crate::{Check, Options, Report};
 use sheet::Sheet;
 

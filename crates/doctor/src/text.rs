@@ -1,17 +1,10 @@
 //! The forms in which findings show texts, sizes and times.
 
+use stdio::words::shell_word;
+
 pub(crate) const MINUTE: i64 = 60;
 pub(crate) const HOUR: i64 = 60 * MINUTE;
 pub(crate) const DAY: i64 = 24 * HOUR;
-
-/// The text as one word for a shell.
-pub(crate) fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/:.,_-".contains(c);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
-}
 
 /// A line of a remedy that only explains. An interactive zsh has no comments: it looks for a command `#`, and first expands the
 /// rest of the line. So a text with anything that a shell acts on is quoted.

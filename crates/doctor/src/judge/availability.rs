@@ -1,9 +1,10 @@
 //! Whether the members answer, and can serve.
 
+use stdio::words::shell_word;
+
 use super::{Cluster, Seen, Sheet, standby};
 use crate::Severity::{Critical, Warning};
 use crate::facts::{Failure, Member};
-use crate::text::shell_word;
 
 /// The percentages of its limit at which a member has too many open descriptors.
 const DESCRIPTORS_WARNING: i64 = 80;
