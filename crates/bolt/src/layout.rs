@@ -33,7 +33,7 @@ pub(crate) const META_BYTES: usize = PAGE_HEADER_BYTES + 64;
 /// The same with the seal. They lie in one sector, so that a power failure cannot part them.
 pub(crate) const SEALED_META_BYTES: usize = META_BYTES + 2 * SEAL_COPY_BYTES;
 const SEAL_COPY_BYTES: usize = 12;
-const CHECKSUM_BYTES: usize = 4;
+pub(crate) const CHECKSUM_BYTES: usize = 4;
 
 pub(crate) const PAGE_BYTES_MIN: u32 = 1024;
 /// On a larger page there could be more rows than its header can count.
@@ -443,6 +443,11 @@ impl<'a> Page<'a> {
         Ok(Self { id, bytes, count: header.count, leaf })
     }
 
+    /// Takes bytes for a page of this kind and number of rows, whatever its header says.
+    pub(crate) fn assume(id: u64, bytes: &'a [u8], leaf: bool, count: u16) -> Self {
+        Self { id, bytes, count, leaf }
+    }
+
     /// Returns the only page of an inline bucket, which follows the bucket's header in the
     /// value of a leaf row.
     pub(crate) fn inline(id: u64, value: &'a [u8]) -> Result<Self, &'static str> {
@@ -485,6 +490,11 @@ impl<'a> Page<'a> {
         let start = u32_at(row, 0)? as usize;
         let key_len = u32_at(row, 4)? as usize;
         Some((row.get(start..)?.get(..key_len)?, u64_at(row, 8)?))
+    }
+
+    /// The page id in the `index`-th row of a branch, even if its key cannot be read.
+    pub(crate) fn child_id(&self, index: usize) -> Option<u64> {
+        u64_at(self.bytes, PAGE_HEADER_BYTES + index * ROW_HEADER_BYTES + 8)
     }
 
     /// Key and pointer of the `index`-th row of a branch.

@@ -28,7 +28,7 @@
 //! [`Image`], a [`Scrub`], [`check`], the search for free pages, and [`Cursor::in_bulk`].
 //!
 //! For offline tools, [`stats`] measures the buckets, [`raw`] reads single pages of a file that may
-//! not open, and [`surgery`] repairs them.
+//! not open, [`surgery`] repairs them, and [`salvage`] copies the rows that a damaged file still has.
 //!
 //! Not implemented: bbolt's read-write cursors, `MoveBucket`, `Batch`, and commits that write a
 //! list of free pages.
@@ -52,6 +52,7 @@ mod pages;
 pub mod raw;
 mod read;
 mod readahead;
+pub mod salvage;
 mod scrub;
 mod seal;
 mod shape;

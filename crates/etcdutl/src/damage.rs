@@ -16,12 +16,12 @@ const LISTED_MAX: usize = 10;
 /// The advice for a file that does not open at all.
 pub(crate) const UNREADABLE: &str = "The file does not open: it is cut short, compressed, or not a database. \
     Copy or unpack it again, or use another backup or the database of another member. \
-    `etcdutl dump-db scan-keys FILE 0` prints the keys on any pages that are left.";
+    `etcdutl bbolt surgery salvage` copies the rows of any pages that are left.";
 
 /// Turns an error while reading a bucket into a failure with the next steps.
 pub(crate) fn explain(error: impl Into<Failure>) -> Failure {
     error.into().with_advice(
-        "`etcdutl bbolt check FILE` lists the damaged pages, and `etcdutl bbolt surgery` removes them from a copy.",
+        "`etcdutl verify FILE` names the damage, and prints the commands that keep the most rows.",
     )
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn check(file: &ReadTx) -> Result {
         lines.push(format!("  {}: {}", bucket.name().escape_ascii(), describe(file, bucket)));
     }
     let advice = "The file was not changed. Use another backup or the database of another member. If this is the only \
-        copy, `etcdutl bbolt surgery` can remove the damaged pages from a copy of it.";
+        copy, `etcdutl verify FILE` prints the commands that keep the most rows.";
     Err(Failure::new(lines.join("\n")).with_advice(advice))
 }
 

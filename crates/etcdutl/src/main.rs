@@ -15,6 +15,7 @@ mod printer;
 mod progress;
 mod prototext;
 mod rows;
+mod salvage;
 mod snapshot_file;
 mod table;
 

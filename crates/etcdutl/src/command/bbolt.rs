@@ -5,6 +5,7 @@
 pub(crate) mod buckets;
 pub(crate) mod check;
 pub(crate) mod compact;
+mod dropped;
 pub(crate) mod encoding;
 pub(crate) mod meta;
 mod output_file;

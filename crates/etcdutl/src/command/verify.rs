@@ -1,57 +1,84 @@
-//! The command `verify`: compares each page of a database with its checksum, and names the rows on the damaged ones.
+//! The command `verify`: finds damaged pages, and whatever else etcd would stop on. It prints the commands that repair the file.
 
+mod commands;
 mod contents;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use api::key_value::KeyValueRef;
 use backend::Bucket;
 use bolt::raw::{PageKind, RawFile};
-use bolt::{Hole, Scope};
+use bolt::salvage::Salvage;
+use bolt::{Hole, ReadTx, Scope};
 use cobra::Input;
 use mvcc::Rev;
+use platform::OsDisk;
 
 use super::{Out, db_path};
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
-use crate::{damage, progress};
+use crate::{damage, progress, salvage};
 
-const ADVICE: &str = "The file was not changed, and no member serves it. If it is a backup, use another one.\n\
-    If the other members have --self-heal, start this one with it, too. If you have a backup store, run `etcdutl backup repair`.\n\
-    If the other members are sound, you can replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
-    Otherwise restore a backup, with `etcdutl snapshot restore`. Without one, see \"Save the only copy\" in docs/tasks/checksums.md.";
 const MISSING: &str = "Name the folder that holds `member`, or a database file. If the database is gone, see \"Repair\" in docs/tasks/checksums.md.";
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let path = db_path(input);
-    let timeout = LockTimeout::of(input);
-    let file = database::open_unchecked(&path, timeout).map_err(|failure| match path.exists() {
-        true => failure,
-        false => failure.with_advice(MISSING),
-    })?;
-    let damages = damage::find(&file, Scope::File);
-    if damages.is_empty() {
-        contents::check(input, &file)?.report(input, out)?;
-        let misshapen = bolt::misshapen_pages(&file)?;
-        misshapen.iter().try_for_each(|page| writeln!(out, "{page}."))?;
-        if !misshapen.is_empty() {
-            return Err(Failure::new("etcd can panic when it changes these pages"));
+    let raw = database::open_raw(&path, LockTimeout::of(input)).map_err(|failure| {
+        match path.exists() {
+            true => failure,
+            false => failure.with_advice(MISSING),
         }
-        let verdict = match file.is_sealed() {
-            true => "all pages match their checksums",
-            false => {
-                "the pages are well-formed, but have no checksums until a member starts on the file"
-            }
-        };
-        return Ok(writeln!(out, "OK: {verdict}")?);
+    })?;
+    let sound = match bolt::open_read_only(&OsDisk, &path) {
+        Ok(file) => check_pages(&file, &raw, out)?.then_some(file),
+        Err(bolt::Error::Damaged(damage)) => {
+            writeln!(out, "The file does not open: {}.", damage.what)?;
+            None
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let Some(file) = sound else { return report_damage(input, &path, &salvage::plan(&raw), out) };
+    let contents = contents::check(input, &file)?;
+    contents.print(out)?;
+    // A reader passes over a damaged meta page, and without checksums also over a wrong name of a bucket.
+    let has_metas = [0, 1].iter().all(|id| raw.meta(*id).is_ok_and(|meta| meta.validate().is_ok()));
+    if !(file.is_sealed() && has_metas && contents.has_sound_rows()) {
+        let salvage = salvage::plan(&raw);
+        if !salvage.is_lossless() || !salvage.corrected.is_empty() {
+            return report_damage(input, &path, &salvage, out);
+        }
+    }
+    let misshapen =
+        progress::step("checking the shape of the pages", || bolt::misshapen_pages(&file))?;
+    misshapen.iter().try_for_each(|page| writeln!(out, "{page}."))?;
+    contents.judge(input)?;
+    if !misshapen.is_empty() {
+        let message =
+            format!("{} has pages on which etcd can panic when it compacts", path.display());
+        return Err(Failure::new(message).with_advice(&commands::reshape(&path)));
+    }
+    let verdict = match file.is_sealed() {
+        true => "all pages match their checksums",
+        false => {
+            "the pages are well-formed, but have no checksums until a member starts on the file"
+        }
+    };
+    Ok(writeln!(out, "OK: {verdict}")?)
+}
+
+/// Lists the damaged pages with their rows. Returns whether all pages are sound.
+fn check_pages(file: &ReadTx, raw: &RawFile, out: Out<'_>) -> Result<bool> {
+    let damages = damage::find(file, Scope::File);
+    if damages.is_empty() {
+        return Ok(true);
     }
     let holes = progress::step("finding the rows of the damaged pages", || file.holes());
-    let raw = database::open_raw(&path, timeout)?;
     for hole in &holes {
         let page = hole.damage.page;
         let what = &hole.damage.what;
         writeln!(out, "page {page}: {what}. It holds {}.", mvcc::describe_hole(hole))?;
-        for (revision, key) in likely_keys(&raw, hole) {
+        for (revision, key) in likely_keys(raw, hole) {
             writeln!(out, "  revision {revision}: {}", gotext::quote(key))?;
         }
     }
@@ -59,11 +86,17 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     for damage in damages.iter().filter(|damage| !located.contains(&damage.page)) {
         writeln!(out, "page {}: {}.", damage.page, damage.what)?;
     }
+    Ok(false)
+}
+
+/// Says what a salvage would lose, and fails with its commands.
+fn report_damage(input: &Input, path: &Path, salvage: &Salvage<'_>, out: Out<'_>) -> Result {
+    salvage::describe(salvage, out)?;
     let message = format!(
-        "{} is damaged. Any keys above are read from the damaged pages, and may be wrong",
+        "{} is damaged, and was not changed. Any keys above are read from the damaged pages, and may be wrong",
         path.display()
     );
-    Err(Failure::new(message).with_advice(ADVICE))
+    Err(Failure::new(message).with_advice(&commands::salvage(input, path, salvage)))
 }
 
 /// The revisions and keys that a damaged leaf still shows. Rows that belong elsewhere are from an older or a misplaced write.

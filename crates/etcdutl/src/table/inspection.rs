@@ -96,6 +96,7 @@ pub(super) const BBOLT: Command<Action> = Command::parent("bbolt <subcommand>", 
 
 #[rustfmt::skip]
 const SURGERY: &[Command<Action>] = &[
+    leaf("salvage <bbolt-file>", One, "Copies every row that a damaged database of etcd still has, and names the others", compact::salvage).flags(&[OUTPUT]),
     leaf("revert-meta-page <bbolt-file>", One, "Undoes the last transaction", surgery::revert_meta_page).flags(&[OUTPUT]),
     leaf("copy-page <bbolt-file>", One, "Overwrites a page with another one", surgery::copy_page).flags(&[
         OUTPUT,

@@ -8,7 +8,8 @@ use platform::OsDisk;
 use crate::{DB, Folder, PAGE_BYTES, position};
 
 /// Each command, on the file `DB` and the page `ID`.
-const COMMANDS: [&str; 26] = [
+const COMMANDS: [&str; 27] = [
+    "bbolt surgery salvage DB --output out",
     "verify DB",
     "bbolt surgery unseal DB --output out",
     "bbolt check DB",
@@ -107,7 +108,9 @@ fn a_destroyed_page_is_cleared_and_the_other_keys_are_restored() {
     folder.refuses(&format!("bbolt check {DB}"), &format!("page {page}: "));
     folder.refuses(&format!("bbolt pages {DB}"), &format!("\n{page:<8} unknown<00>"));
     folder.refuses(&format!("bbolt compact {DB} -o packed"), "bbolt surgery");
-    folder.succeeds(&format!("bbolt surgery clear-page {DB} --pageId {page} --output cleared"));
+    let text =
+        folder.succeeds(&format!("bbolt surgery clear-page {DB} --pageId {page} --output cleared"));
+    assert!(text.contains("may lack rows of the bucket \"key\" between revision "), "{text}");
     folder.succeeds("bbolt compact cleared -o packed");
     folder.succeeds("snapshot restore packed --skip-hash-check --data-dir new");
     let status = folder.succeeds("snapshot status new/member/snap/db");
@@ -118,7 +121,12 @@ fn a_destroyed_page_is_cleared_and_the_other_keys_are_restored() {
 fn a_cleared_branch_leaves_a_valid_database() {
     let (folder, bytes) = folder_with_database("inspect-branch");
     let page = branch_page(&bytes);
-    folder.succeeds(&format!("bbolt surgery clear-page {DB} --pageId {page} --output out"));
+    let text =
+        folder.succeeds(&format!("bbolt surgery clear-page {DB} --pageId {page} --output out"));
+    assert!(
+        text.contains("lacks 100 rows of the bucket \"key\", from revision 2 to revision 101"),
+        "{text}"
+    );
     assert_eq!(folder.succeeds("bbolt check out"), "OK\n");
     assert_eq!(folder.succeeds("bbolt keys out key"), "");
 }

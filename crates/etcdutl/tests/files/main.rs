@@ -3,6 +3,7 @@
 mod inspection;
 mod logs;
 mod metrics;
+mod repair;
 mod set_aside;
 mod verify;
 mod verify_contents;

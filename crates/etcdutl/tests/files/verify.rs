@@ -2,7 +2,7 @@
 
 use crate::{COMMANDS, DB, Folder, PAGE_BYTES, position};
 
-fn sealed(name: &str) -> Folder {
+pub(crate) fn sealed(name: &str) -> Folder {
     let folder = Folder::new(name);
     assert!(folder.succeeds("verify data").contains("have no checksums"));
     let (mut backend, mut committer) = folder.open(DB);
@@ -31,7 +31,7 @@ fn a_flipped_bit_is_found_with_its_revisions_and_keys() {
     bytes[at] ^= 1;
     folder.write(DB, &bytes);
     let page = at / PAGE_BYTES;
-    let text = folder.refuses("verify data", "restore a backup");
+    let text = folder.refuses("verify data", "These commands repair it, and lose no row");
     let (first, rest) = text.split_once('\n').expect("lines");
     let revisions: Vec<_> =
         rest.lines().filter_map(|line| line.strip_prefix("  revision ")?.split_once(':')).collect();
@@ -49,8 +49,9 @@ fn a_flipped_bit_is_found_with_its_revisions_and_keys() {
     for (surgery, copy) in surgeries {
         let text = folder.succeeds(&format!("bbolt surgery {surgery} {DB} --output {copy}"));
         assert!(text.contains("The copy has no checksums"), "{text}");
-        assert!(folder.succeeds(&format!("verify {copy}")).contains("have no checksums"));
     }
+    assert!(folder.succeeds("verify as-is").contains("have no checksums"));
+    folder.refuses("verify cleared", &format!("page {page}: the leaf is empty"));
 }
 
 #[test]

@@ -57,7 +57,9 @@ pub(super) fn compare(
 /// The lines of the result, and then the exit code with the first line of the error. Usage or advice follows that line.
 fn describe(output: &Output) -> impl Iterator<Item = String> {
     let stderr = String::from_utf8_lossy(&output.stderr);
-    let end = format!("exit {}, {:?}", output.code, stderr.lines().next());
+    // Only our surgeries name the rows that they drop.
+    let first = stderr.lines().find(|line| !line.starts_with("WARNING: The copy "));
+    let end = format!("exit {}, {first:?}", output.code);
     let lines = output.stdout.split(|byte| *byte == b'\n');
     let ours = |line: &[u8]| line.escape_ascii().to_string().replace("`./bbolt", "`etcdutl bbolt");
     lines.map(ours).chain([end])

@@ -28,6 +28,6 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     }
     writeln!(out, "{} errors found", damages.len())?;
     Err(Failure::new("the database is damaged").with_advice(
-        "Use a backup or the database of another member. If there is none, see `etcdutl bbolt surgery --help`.",
+        "Use a backup or the database of another member. If there is none, `etcdutl verify FILE` prints the commands that keep the most rows.",
     ))
 }

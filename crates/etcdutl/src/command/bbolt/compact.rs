@@ -1,30 +1,42 @@
-//! The command `bbolt compact`.
+//! The commands `bbolt compact` and `bbolt surgery salvage`, which copy the rows of a file to a new one.
 
 use std::fs;
 
-use bolt::{Db, Options};
+use bolt::{Db, Options, Scope};
 use cobra::Input;
 use platform::OsDisk;
 
 use super::output_file::OutputFile;
 use crate::command::{Out, limit_flag};
 use crate::failure::{Failure, Result};
-use crate::{damage, progress};
+use crate::{damage, log, progress, salvage};
 
 /// bbolt's tool fills the pages of the copy completely.
 const FILL_PERCENT: f64 = 1.0;
+/// A member goes on writing to a salvaged file, so that gets the pages of a defragmentation.
+const SALVAGE_FILL_PERCENT: f64 = 0.9;
+
+const LOSES_ROWS: &str = "A copy would not have all rows. `etcdutl bbolt surgery salvage` keeps those that are left, and names the others.";
 
 /// DIFF(etcd): bbolt's tool adds a list of free pages to the copy, and reserves space at its end.
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let source = super::open(input)?;
     let output = OutputFile::create(input)?;
-    damage::check_buckets(&source)?;
-    let tx_bytes_max = limit_flag(input, "tx-max-size");
-    progress::step("copying the rows", || {
-        let options = Options { no_sync: true, alloc_bytes: 0, ..Options::default() };
-        let mut copy = Db::open(OsDisk, &output.partial, options)?;
-        bolt::compact_with_fill(&source, &mut copy, tx_bytes_max, FILL_PERCENT)
-    })?;
+    if let Some(damage) = damage::find(&source, Scope::Buckets).first() {
+        let file = super::open_raw(input)?;
+        let salvage = salvage::plan_for_any(&file);
+        if !salvage.is_lossless() {
+            return Err(Failure::from(damage).with_advice(LOSES_ROWS));
+        }
+        log::warn(
+            "the file is damaged, but all its rows were found",
+            &[("error", damage.to_string().into())],
+        );
+        write(&output, |copy| salvage.write(copy, FILL_PERCENT))?;
+    } else {
+        let tx_bytes_max = limit_flag(input, "tx-max-size");
+        write(&output, |copy| bolt::compact_with_fill(&source, copy, tx_bytes_max, FILL_PERCENT))?;
+    }
     let size = |path| fs::metadata(path).map(|it| it.len()).map_err(Failure::disk("stat", path));
     let before = size(source.path())?;
     let after = size(&output.partial)?;
@@ -34,4 +46,41 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         output.publish_durably()?;
     }
     Ok(writeln!(out, "{before} -> {after} bytes (gain={:.2}x)", before as f64 / after as f64)?)
+}
+
+pub(crate) fn salvage(input: &Input, out: Out<'_>) -> Result {
+    let file = super::open_raw(input)?;
+    let output = OutputFile::create(input)?;
+    let salvage = salvage::plan(&file);
+    salvage::describe(&salvage, out)?;
+    if !salvage.is_lossless() && !salvage.has_rows() {
+        return Err(Failure::new("the file has no row that can be kept")
+            .with_advice("Use a backup, or the database of another member."));
+    }
+    let rows = write(&output, |copy| salvage.write(copy, SALVAGE_FILL_PERCENT))?;
+    // The copy takes the place of a member's database, and that member is rarely the user who runs this.
+    let source = super::source(input)?;
+    if let Err(error) =
+        fs::metadata(source).and_then(|old| platform::keep_owner(&output.partial, &old))
+    {
+        let message =
+            "failed to keep the owner of the database; check that the member can open the copy";
+        log::warn(message, &[("error", gotext::os_error(&error).into())]);
+    }
+    output.publish_durably()?;
+    let verdict = if salvage.is_lossless() {
+        "None is lost."
+    } else {
+        "The lines above name what may be lost."
+    };
+    Ok(writeln!(out, "The copy has {rows} rows. {verdict}")?)
+}
+
+fn write<T>(
+    output: &OutputFile<'_>,
+    fill: impl FnOnce(&mut Db<OsDisk>) -> std::result::Result<T, bolt::Error>,
+) -> Result<T> {
+    let options = Options { no_sync: true, alloc_bytes: 0, ..Options::default() };
+    let copy = || fill(&mut Db::open(OsDisk, &output.partial, options)?);
+    Ok(progress::step("copying the rows", copy)?)
 }

@@ -30,7 +30,7 @@ pub(super) struct OutputFile<'a> {
     permissions: Permissions,
 }
 
-/// Writes a copy of `source` with the patches.
+/// Writes a copy of `source` with the patches, and names the rows that it lacks.
 pub(super) fn write_patched(input: &Input, source: &RawFile, patches: &[Patch]) -> Result {
     let output = OutputFile::create(input)?;
     let write = |bytes, offset| {
@@ -47,7 +47,10 @@ pub(super) fn write_patched(input: &Input, source: &RawFile, patches: &[Patch]) 
     for patch in patches {
         write(&patch.bytes, patch.page * u64::from(source.page_size()))?;
     }
-    output.publish_durably()
+    let path = output.path;
+    output.publish_durably()?;
+    super::dropped::warn(source, path);
+    Ok(())
 }
 
 impl<'a> OutputFile<'a> {

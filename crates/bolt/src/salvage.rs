@@ -1,0 +1,293 @@
+//! Copies every row that a damaged file still has, and names those that are missing or in doubt.
+//!
+//! [`Salvage::plan`] only reads. It takes these steps, each for what the ones before have left:
+//!
+//! 1. A checksum locates a single flipped bit, so such a page is corrected.
+//! 2. The rows of any other damaged page are read as far as they make sense. A branch only has to lead to its leaves.
+//! 3. Missing rows are taken from the state before the last transaction, or from pages that the tree does not use.
+//!
+//! If the list of buckets itself is beyond repair, the state before the last transaction is copied instead.
+
+mod descent;
+mod page;
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use platform::Disk;
+
+use self::descent::{Contents, Descent, Tree};
+use crate::layout::{LeafRow, Pointer};
+use crate::page_set::PageSet;
+use crate::raw::RawFile;
+use crate::{BucketMut, Db, Error, WriteTx};
+
+/// How many bytes of rows a transaction of the copy holds.
+const TX_BYTES: usize = 16 << 20;
+/// How many unused pages are tried as the list of buckets, if no meta page leads to one.
+const FOUND_ROOTS_MAX: usize = 8;
+
+/// A key and its value.
+pub type Row = (Vec<u8>, Vec<u8>);
+
+/// What the owner of a file knows about its rows. The default methods know nothing.
+pub trait Schema {
+    /// The top-level buckets that the file should have. They hold only values.
+    fn buckets(&self) -> Vec<&'static [u8]> {
+        Vec::new()
+    }
+
+    /// Whether the owner can use this row of one of its buckets.
+    fn accepts(&self, _bucket: &[u8], _key: &[u8], _value: &[u8]) -> bool {
+        true
+    }
+
+    /// What a row that is not accepted may have been, in the order of the keys.
+    fn guesses(&self, _bucket: &[u8], _key: &[u8], _value: &[u8]) -> Vec<Row> {
+        Vec::new()
+    }
+
+    /// The bucket of a row on an unused page, if the row can only be of that bucket and an old copy is better than none.
+    fn bucket_of(&self, _key: &[u8], _value: &[u8]) -> Option<&'static [u8]> {
+        None
+    }
+}
+
+impl Schema for () {}
+
+/// Which transaction a copy has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// The last one.
+    Last,
+    /// That of the only meta page that is left, which is the last one or the one before.
+    OnlyMeta,
+    /// The one before the last.
+    Previous,
+    /// Any, or none, because no meta page leads to a list of buckets.
+    Unknown,
+}
+
+/// A range of keys in which rows may be missing or wrong.
+#[derive(Debug)]
+pub struct Loss {
+    /// The damaged pages.
+    pub pages: Vec<u64>,
+    /// The names of the buckets around the rows, from the top-level one down. Empty if the rows are top-level buckets.
+    pub bucket: Vec<Vec<u8>>,
+    /// The last sound key before the range, and the first one after it; `None` at an end of the bucket.
+    pub between: [Option<Vec<u8>>; 2],
+    /// The rows that are copied from the damaged pages.
+    pub doubtful: Vec<Row>,
+    /// How many rows are copied from unused pages or from an earlier state. They may have been deleted since.
+    pub found: u64,
+    /// Whether some rows could not be read.
+    lacks_rows: bool,
+}
+
+/// The rows that can be copied from a file, and what is lost.
+#[derive(Debug)]
+pub struct Salvage<'a> {
+    /// The transaction whose rows are copied.
+    pub state: State,
+    /// The pages in which a flipped bit was corrected.
+    pub corrected: Vec<u64>,
+    /// The list of top-level buckets, and then each bucket after the one around it.
+    buckets: Vec<SalvagedBucket<'a>>,
+}
+
+/// The rows that can be copied from one bucket.
+#[derive(Debug)]
+pub struct SalvagedBucket<'a> {
+    contents: Contents<'a>,
+    /// The rows that are not on its sound leaves.
+    others: BTreeMap<Cow<'a, [u8]>, Cow<'a, [u8]>>,
+    losses: Vec<Loss>,
+    /// The indexes of the losses that lack rows, in the order of their keys.
+    gaps: Vec<usize>,
+}
+
+impl<'a> Salvage<'a> {
+    /// Reads the whole file.
+    pub fn plan(file: &'a RawFile, schema: &dyn Schema) -> Self {
+        let (roots, mut corrected) = page::roots(file);
+        let descend = |root| Descent::run(file, schema, root);
+        let mut state = if roots.len() == 2 { State::Last } else { State::OnlyMeta };
+        let mut tree = descend(roots.first().copied().unwrap_or_default());
+        let previous = roots.get(1).filter(|root| root.id != roots[0].id && !tree.is_sound());
+        let mut previous = previous.map(|root| descend(*root));
+        // A wrong checksum puts all small buckets in doubt, since they lie inside the list.
+        let is_sealed = roots.first().is_some_and(|root| root.checksum.is_some());
+        let needs_list = !tree.has_list() || (is_sealed && !tree.buckets[0].is_sound());
+        if let Some(better) =
+            previous.take_if(|previous| needs_list && previous.buckets[0].is_sound())
+        {
+            tree = better;
+            state = State::Previous;
+        }
+        if !tree.has_list() {
+            state = State::Unknown;
+            let found = unused_lists(file, schema, &tree).into_iter().map(descend);
+            tree = found.max_by_key(Tree::rows).unwrap_or(tree);
+        }
+        corrected.append(&mut tree.corrected);
+        let buckets = tree.buckets.into_iter().map(SalvagedBucket::new).collect();
+        let mut salvage = Self { state, corrected, buckets };
+        salvage.fill_gaps(file, schema, &tree.used, previous.as_ref());
+        salvage.buckets.iter_mut().for_each(SalvagedBucket::add_doubtful_rows);
+        salvage
+    }
+
+    /// The buckets, each after the one around it.
+    #[must_use]
+    pub fn buckets(&self) -> &[SalvagedBucket<'a>] {
+        &self.buckets[1..]
+    }
+
+    /// Whether any row can be copied.
+    #[must_use]
+    pub fn has_rows(&self) -> bool {
+        self.buckets().iter().any(|bucket| bucket.rows().next().is_some())
+    }
+
+    /// The ranges in doubt.
+    pub fn losses(&self) -> impl Iterator<Item = &Loss> {
+        self.buckets.iter().flat_map(|bucket| &bucket.losses)
+    }
+
+    /// Whether the copy is known to have the very rows that the file had.
+    #[must_use]
+    pub fn is_lossless(&self) -> bool {
+        self.state == State::Last && self.losses().next().is_none()
+    }
+
+    /// Writes the rows to `dst`, which should be empty, and fills its pages to `fill_percent`. Returns the number of rows.
+    pub fn write<D: Disk>(&self, dst: &mut Db<D>, fill_percent: f64) -> Result<u64, Error> {
+        let mut count = 0;
+        for source in self.buckets() {
+            let mut rows = source.rows();
+            let mut is_done = false;
+            while !is_done {
+                let mut tx = dst.begin_write()?;
+                let mut bucket = create(&mut tx, source.path())?;
+                bucket.set_sequence(source.contents.sequence);
+                bucket.set_fill_percent(fill_percent);
+                let mut bytes = 0;
+                while bytes < TX_BYTES && !is_done {
+                    match rows.next() {
+                        Some((key, value)) if bucket.get(key)?.is_none() => {
+                            bucket.put(key, value)?;
+                            bytes += key.len() + value.len();
+                            count += 1;
+                        }
+                        row => is_done = row.is_none(),
+                    }
+                }
+                tx.commit()?;
+            }
+        }
+        Ok(count)
+    }
+
+    /// Looks for missing rows in the state before the last transaction, and on the pages outside of `used`.
+    fn fill_gaps(
+        &mut self,
+        file: &'a RawFile,
+        schema: &dyn Schema,
+        used: &PageSet,
+        previous: Option<&Tree<'a>>,
+    ) {
+        let incomplete = self.buckets.iter_mut().filter(|bucket| !bucket.gaps.is_empty());
+        let mut incomplete: BTreeMap<_, _> =
+            incomplete.map(|it| (it.path().to_vec(), it)).collect();
+        if incomplete.is_empty() {
+            return;
+        }
+        // Unused pages also have rows that were deleted long ago. So they count only beyond the last key of a sound bucket.
+        let mut last_keys = BTreeMap::new();
+        for contents in previous.iter().flat_map(|tree| &tree.buckets) {
+            let Some(bucket) = incomplete.get_mut(&contents.path) else { continue };
+            last_keys.extend(
+                contents
+                    .is_sound()
+                    .then(|| (&contents.path, contents.rows().last().map(|row| row.key))),
+            );
+            for LeafRow { key, value, .. } in contents.rows().filter(|row| !row.bucket) {
+                bucket.offer(key, || (key.to_vec().into(), value.to_vec().into()));
+            }
+        }
+        for leaf in page::unused_leaves(file, used) {
+            let rows = || (0..leaf.count()).filter_map(|index| leaf.leaf_row(index));
+            let mut names = rows().map(|row| schema.bucket_of(row.key, row.value));
+            if let Some(Some(name)) = names.next()
+                && names.all(|other| other == Some(name))
+                && let path = vec![name.to_vec()]
+                && let Some(bucket) = incomplete.get_mut(&path)
+            {
+                let last_key = last_keys.get(&path).copied().flatten();
+                for row in rows().filter(|row| Some(row.key) > last_key) {
+                    bucket.offer(row.key, || (row.key.into(), row.value.into()));
+                }
+            }
+        }
+    }
+}
+
+impl<'a> SalvagedBucket<'a> {
+    fn new(contents: Contents<'a>) -> Self {
+        let losses: Vec<Loss> = contents.losses().collect();
+        let gaps = (0..losses.len()).filter(|index| losses[*index].lacks_rows).collect();
+        Self { contents, others: BTreeMap::new(), losses, gaps }
+    }
+
+    /// The names of the buckets from the top-level one down to this one.
+    #[must_use]
+    pub fn path(&self) -> &[Vec<u8>] {
+        &self.contents.path
+    }
+
+    /// The keys and values. Those of sound leaves come first, so that a row with a damaged key cannot take the place of one.
+    pub fn rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let sound = self.contents.rows().filter(|row| !row.bucket).map(|row| (row.key, row.value));
+        sound.chain(self.others.iter().map(|(key, value)| (&**key, &**value)))
+    }
+
+    /// Keeps the first row that is offered for a key in a gap.
+    fn offer(&mut self, key: &[u8], row: impl FnOnce() -> (Cow<'a, [u8]>, Cow<'a, [u8]>)) {
+        let begun =
+            self.gaps.partition_point(|gap| self.losses[*gap].between[0].as_deref() < Some(key));
+        let Some(gap) = self.gaps[..begun].last() else { return };
+        let loss = &mut self.losses[*gap];
+        let is_inside = loss.between[1].as_deref().is_none_or(|before| key < before);
+        if is_inside && !self.others.contains_key(key) {
+            self.others.extend([row()]);
+            loss.found += 1;
+        }
+    }
+
+    /// Adds the rows of damaged leaves, unless an undamaged copy was found.
+    fn add_doubtful_rows(&mut self) {
+        for (key, value) in self.contents.doubtful_values() {
+            self.others.entry(key.to_vec().into()).or_insert_with(|| value.to_vec().into());
+        }
+    }
+}
+
+/// Unused leaves that look like the list of buckets of an earlier transaction.
+fn unused_lists(file: &RawFile, schema: &dyn Schema, tree: &Tree<'_>) -> Vec<Pointer> {
+    let names = schema.buckets();
+    let lists = page::unused_leaves(file, &tree.used).filter(|leaf| {
+        let mut rows = (0..leaf.count()).filter_map(|index| leaf.leaf_row(index));
+        rows.any(|row| row.bucket && names.contains(&row.key))
+    });
+    // The rows of its buckets show whether they have checksums.
+    lists.take(FOUND_ROOTS_MAX).map(|leaf| Pointer::sealed(leaf.id, leaf.bytes())).collect()
+}
+
+fn create<'tx, D: Disk>(
+    tx: &'tx mut WriteTx<'_, D>,
+    path: &[Vec<u8>],
+) -> Result<BucketMut<'tx>, Error> {
+    let top = tx.create_bucket_if_missing(&path[0])?;
+    path[1..].iter().try_fold(top, |outer, name| outer.into_bucket_or_new(name))
+}

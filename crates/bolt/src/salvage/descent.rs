@@ -1,0 +1,374 @@
+//! Follows one state of a damaged file down to its leaves.
+//!
+//! Unlike [`Walk`](crate::walk::Walk), this goes on below a damaged page. So it trusts no key of a branch, and describes a
+//! damaged place by the sound leaves on both sides of it.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use super::page::{self, Read};
+use super::{Loss, Schema};
+use crate::layout::{BUCKET_HEADER_BYTES, LeafRow, Page, Pointer, StoredBucket};
+use crate::page_set::PageSet;
+use crate::pages::DEPTH_MAX;
+use crate::raw::RawFile;
+use crate::walk::NESTING_MAX;
+
+/// What is left of one state.
+#[derive(Debug)]
+pub(super) struct Tree<'a> {
+    /// The list of top-level buckets, and then each bucket after the one around it.
+    pub(super) buckets: Vec<Contents<'a>>,
+    pub(super) corrected: Vec<u64>,
+    /// The pages that were read, and the overflow pages of the sound ones.
+    pub(super) used: PageSet,
+}
+
+/// What is left of one bucket.
+#[derive(Debug, Default)]
+pub(super) struct Contents<'a> {
+    pub(super) path: Vec<Vec<u8>>,
+    pub(super) sequence: u64,
+    /// The sound leaves in the order of their keys. None is empty.
+    leaves: Vec<Leaf<'a>>,
+    spots: Vec<Spot>,
+}
+
+#[derive(Debug)]
+struct Leaf<'a> {
+    id: u64,
+    bytes: Cow<'a, [u8]>,
+}
+
+/// A damaged page.
+#[derive(Debug)]
+struct Spot {
+    page: u64,
+    /// The sound leaves under it, by index. Without any, the range begins at the next sound leaf.
+    leaves: Range<usize>,
+    /// Its own rows: whether each is a bucket, its key, and its value.
+    rows: Vec<(bool, Vec<u8>, Vec<u8>)>,
+    lacks_rows: bool,
+}
+
+/// What a parent says about the keys of a page. Any one of these may be wrong.
+#[derive(Clone, Copy, Debug, Default)]
+struct Hint<'k> {
+    first: Option<&'k [u8]>,
+    /// The first keys of its neighbours.
+    left: Option<&'k [u8]>,
+    right: Option<&'k [u8]>,
+    /// Whether the checksum for the page may be wrong, too.
+    is_doubtful: bool,
+}
+
+/// A descent under way.
+pub(super) struct Descent<'a, 's> {
+    file: &'a RawFile,
+    schema: &'s dyn Schema,
+    tree: Tree<'a>,
+    /// The first pages of those that were read. This is the guard against cycles.
+    visited: PageSet,
+    current: Contents<'a>,
+    /// The name of the current bucket, if the schema has it.
+    known: Option<&'static [u8]>,
+}
+
+impl<'a, 's> Descent<'a, 's> {
+    pub(super) fn run(file: &'a RawFile, schema: &'s dyn Schema, root: Pointer) -> Tree<'a> {
+        let set = || PageSet::new(file.bytes().len() as u64 / u64::from(file.page_size()));
+        let tree = Tree { buckets: Vec::new(), corrected: Vec::new(), used: set() };
+        let current = Contents::default();
+        let mut descent = Self { file, schema, tree, visited: set(), current, known: None };
+        descent.visit(root, Hint::default(), 0);
+        let mut ahead = VecDeque::from(descent.top_level_buckets(root.id));
+        descent.tree.buckets.push(std::mem::take(&mut descent.current));
+        while let Some((path, page, value)) = ahead.pop_front() {
+            descent.bucket(path, page, &value, root.checksum.is_some());
+            let contents = std::mem::take(&mut descent.current);
+            ahead.extend(contents.inner_buckets());
+            descent.tree.buckets.push(contents);
+        }
+        descent.tree
+    }
+
+    /// The rows of the list of buckets, with the names that the schema expects.
+    fn top_level_buckets(&mut self, root: u64) -> Vec<InnerBucket> {
+        let mut buckets = self.current.inner_buckets();
+        for name in self.schema.buckets() {
+            if buckets.iter().any(|(path, ..)| path[0] == name) {
+                continue;
+            }
+            if let Some((path, page, _)) =
+                buckets.iter_mut().find(|it| is_one_bit_off(&it.0[0], name))
+            {
+                path[0] = name.to_vec();
+                self.tree.corrected.push(*page);
+            } else if !self.current.is_sound() {
+                buckets.push((vec![name.to_vec()], root, Vec::new()));
+            }
+        }
+        buckets
+    }
+
+    /// Reads a bucket into `current`, given the value of its row on `page`.
+    fn bucket(&mut self, path: Vec<Vec<u8>>, page: u64, value: &[u8], is_sealed: bool) {
+        self.known = self.schema.buckets().into_iter().find(|name| path == [*name]);
+        let stored = StoredBucket::decode(value, is_sealed).or(StoredBucket::decode(value, false));
+        let stored = stored.filter(|_| path.len() <= NESTING_MAX);
+        self.current.path = path;
+        let Some(StoredBucket { root, sequence }) = stored else {
+            return self.current.add_gap(page);
+        };
+        self.current.sequence = sequence;
+        if root.id != 0 {
+            return self.visit(root, Hint::default(), 0);
+        }
+        let bytes = &value[BUCKET_HEADER_BYTES..];
+        match Page::inline(page, value).ok().filter(|leaf| page::is_in_order(*leaf)) {
+            Some(_) => self.add_leaf(Leaf { id: page, bytes: bytes.to_vec().into() }, true),
+            None => match page::guess(page, bytes, 1).filter(Page::is_leaf) {
+                Some(leaf) => self.add_damaged_leaf(leaf),
+                None => self.current.add_gap(page),
+            },
+        }
+    }
+
+    fn visit(&mut self, mut pointer: Pointer, hint: Hint<'_>, depth: usize) {
+        let id = pointer.id;
+        let mut read = page::read(self.file, pointer);
+        if hint.is_doubtful && matches!(read, Read::Damaged(_)) {
+            pointer.checksum = None;
+            read = page::read(self.file, pointer);
+        }
+        let (page, is_sound) = match &read {
+            Read::Sound(page) => (*page, true),
+            Read::Corrected { bytes, is_proven } => (leaf_or_branch(id, bytes), *is_proven),
+            Read::Damaged(page) => (*page, false),
+            Read::Unreadable => return self.current.add_gap(id),
+        };
+        let is_proven = is_sound && pointer.checksum.is_some();
+        let is_anchored = is_proven || page.count() == 0 || page.key(0) == hint.first;
+        if !(is_anchored || hint.fits(page)) || depth > DEPTH_MAX || !self.visited.insert(id) {
+            return self.current.add_gap(id);
+        }
+        self.tree.used.insert(id);
+        if is_sound {
+            let end = page.count().checked_sub(1).and_then(|last| page.row_data(last));
+            let pages = end.map_or(1, |data| data.end.div_ceil(self.file.page_size() as usize));
+            (id..id + pages as u64).for_each(|id| _ = self.tree.used.insert(id));
+            self.tree.corrected.extend(matches!(read, Read::Corrected { .. }).then_some(id));
+        }
+        match (page.is_leaf(), &read) {
+            (false, _) => self.visit_children(page, pointer, is_sound, hint, depth),
+            (true, _) if !is_sound => self.add_damaged_leaf(page),
+            (true, Read::Sound(page)) => {
+                self.add_leaf(Leaf { id, bytes: page.bytes().into() }, is_anchored)
+            }
+            (true, _) => self.add_leaf(Leaf { id, bytes: page.bytes().to_vec().into() }, true),
+        }
+    }
+
+    fn visit_children(
+        &mut self,
+        branch: Page<'_>,
+        pointer: Pointer,
+        is_sound: bool,
+        own: Hint<'_>,
+        depth: usize,
+    ) {
+        let is_sealed = pointer.checksum.is_some();
+        // A checksum that fails says nothing of how much is wrong. The page may even be an older one, which lacks children.
+        let is_doubtful = is_sealed && !is_sound;
+        let first = self.current.leaves.len();
+        let key = |index: usize| branch.key(index).filter(|_| index < branch.count());
+        for index in 0..branch.count() {
+            let mut hint = Hint { first: key(index), is_doubtful, ..own };
+            if !is_doubtful {
+                hint.left = index.checked_sub(1).and_then(key).or(own.left);
+                hint.right = key(index + 1).or(own.right);
+            }
+            let child = branch.child(index, is_sealed).map(|(_, child)| child);
+            match child.or(branch.child_id(index).map(Pointer::unchecked)) {
+                Some(child) => self.visit(child, hint, depth + 1),
+                None => self.current.add_gap(branch.id),
+            }
+        }
+        if is_doubtful {
+            let end = self.current.leaves.len();
+            let leaves = first.min(end)..end;
+            self.current.spots.push(Spot {
+                page: branch.id,
+                leaves,
+                rows: Vec::new(),
+                lacks_rows: false,
+            });
+        }
+    }
+
+    /// Adds a well-formed leaf. If its keys overlap those of the one before, the one that is not anchored in its parent is damaged.
+    fn add_leaf(&mut self, leaf: Leaf<'a>, is_anchored: bool) {
+        let page = leaf.page();
+        let Some(first) = leaf.rows().next().map(|row| row.key) else { return };
+        let overlaps = |before: &mut Leaf<'_>| before.last_key() >= first;
+        let is_known = |row: LeafRow<'_>| {
+            self.known
+                .is_none_or(|name| !row.bucket && self.schema.accepts(name, row.key, row.value))
+        };
+        if !leaf.rows().all(is_known)
+            || (!is_anchored && self.current.leaves.last_mut().is_some_and(overlaps))
+        {
+            return self.add_damaged_leaf(page);
+        }
+        while let Some(before) = self.current.leaves.pop_if(overlaps) {
+            let end = self.current.leaves.len();
+            for spot in &mut self.current.spots {
+                spot.leaves = spot.leaves.start.min(end)..spot.leaves.end.min(end);
+            }
+            self.add_damaged_leaf(before.page());
+        }
+        self.current.leaves.push(leaf);
+    }
+
+    /// Keeps the rows of a leaf that can be read, and that the schema accepts or can guess.
+    fn add_damaged_leaf(&mut self, leaf: Page<'_>) {
+        let mut rows: Vec<(bool, Vec<u8>, Vec<u8>)> = Vec::new();
+        // Rows that overlap could be far longer than their page.
+        let mut bytes_left = 2 * leaf.bytes().len();
+        for row in (0..leaf.count()).filter_map(|index| leaf.leaf_row(index)) {
+            let LeafRow { bucket, key, value } = row;
+            let Some(left) = bytes_left.checked_sub(key.len() + value.len()) else { continue };
+            bytes_left = left;
+            match self.known {
+                _ if key.is_empty() => {}
+                Some(name) if !self.schema.accepts(name, key, value) => {
+                    let before = rows.last().map(|(_, key, _)| &key[..]);
+                    let before = before.or(self.current.leaves.last().map(Leaf::last_key));
+                    let mut guesses = self.schema.guesses(name, key, value).into_iter();
+                    let guess = guesses.find(|(key, _)| Some(&key[..]) > before);
+                    rows.extend(guess.map(|(key, value)| (false, key, value)));
+                }
+                known => rows.push((bucket && known.is_none(), key.to_vec(), value.to_vec())),
+            }
+        }
+        let next = self.current.leaves.len();
+        let lacks_rows = rows.len() < leaf.count();
+        self.current.spots.push(Spot { page: leaf.id, leaves: next..next, rows, lacks_rows });
+    }
+}
+
+/// The path of a bucket, and the page and the value of its row.
+type InnerBucket = (Vec<Vec<u8>>, u64, Vec<u8>);
+
+impl Tree<'_> {
+    /// How many values were reached.
+    pub(super) fn rows(&self) -> usize {
+        let count = |it: &Contents<'_>| {
+            it.leaves.iter().map(|leaf| leaf.page().count()).sum::<usize>()
+                + it.doubtful_values().count()
+        };
+        self.buckets.iter().skip(1).map(count).sum()
+    }
+
+    pub(super) fn is_sound(&self) -> bool {
+        self.buckets.iter().all(Contents::is_sound)
+    }
+
+    /// Whether the list of buckets is sound, or some of it was read.
+    pub(super) fn has_list(&self) -> bool {
+        self.buckets[0].is_sound() || !self.buckets[0].inner_buckets().is_empty()
+    }
+}
+
+impl Contents<'_> {
+    pub(super) fn is_sound(&self) -> bool {
+        self.spots.is_empty()
+    }
+
+    /// The rows of the sound leaves.
+    pub(super) fn rows(&self) -> impl Iterator<Item = LeafRow<'_>> {
+        self.leaves.iter().flat_map(Leaf::rows)
+    }
+
+    /// The keys and values on damaged leaves.
+    pub(super) fn doubtful_values(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let rows =
+            self.spots.iter().flat_map(|spot| &spot.rows).filter(|(is_bucket, ..)| !is_bucket);
+        rows.map(|(_, key, value)| (&key[..], &value[..]))
+    }
+
+    /// One loss for the damaged pages between the same sound leaves.
+    pub(super) fn losses(&self) -> impl Iterator<Item = Loss> {
+        self.spots.chunk_by(|left, right| left.leaves == right.leaves).map(|spots| {
+            let Range { start, end } = spots[0].leaves;
+            let after = start.checked_sub(1).map(|index| self.leaves[index].last_key());
+            let before = self.leaves.get(end).and_then(|leaf| leaf.page().key(0));
+            let mut pages: Vec<u64> = spots.iter().map(|spot| spot.page).collect();
+            pages.dedup();
+            let rows = spots.iter().flat_map(|spot| &spot.rows);
+            Loss {
+                pages,
+                bucket: self.path.clone(),
+                between: [after, before].map(|key| key.map(<[u8]>::to_vec)),
+                doubtful: rows.map(|(_, key, value)| (key.clone(), value.clone())).collect(),
+                found: 0,
+                lacks_rows: spots.iter().any(|spot| spot.lacks_rows),
+            }
+        })
+    }
+
+    /// The buckets inside this one. In the list of top-level buckets, every row is one.
+    fn inner_buckets(&self) -> Vec<InnerBucket> {
+        let sound = self.leaves.iter().flat_map(|leaf| leaf.rows().map(|row| (leaf.id, row)));
+        let doubtful = self.spots.iter().flat_map(|spot| {
+            spot.rows
+                .iter()
+                .map(|(bucket, key, value)| (spot.page, LeafRow { bucket: *bucket, key, value }))
+        });
+        let rows = sound.chain(doubtful).filter(|(_, row)| row.bucket || self.path.is_empty());
+        let path = |name: &[u8]| [&self.path[..], &[name.to_vec()]].concat();
+        rows.map(|(page, row)| (path(row.key), page, row.value.to_vec())).collect()
+    }
+
+    fn add_gap(&mut self, page: u64) {
+        let next = self.leaves.len();
+        self.spots.push(Spot { page, leaves: next..next, rows: Vec::new(), lacks_rows: true });
+    }
+}
+
+impl Leaf<'_> {
+    fn page(&self) -> Page<'_> {
+        leaf_or_branch(self.id, &self.bytes)
+    }
+
+    fn rows(&self) -> impl Iterator<Item = LeafRow<'_>> {
+        let page = self.page();
+        (0..page.count()).filter_map(move |index| page.leaf_row(index))
+    }
+
+    fn last_key(&self) -> &[u8] {
+        let page = self.page();
+        page.key(page.count() - 1).expect("a sound leaf has rows")
+    }
+}
+
+impl Hint<'_> {
+    /// Whether the middle key of a page lies between its neighbours. If not, it is a page of another place or time.
+    fn fits(&self, page: Page<'_>) -> bool {
+        let mut keys = (page.count() / 2..page.count())
+            .chain(0..page.count() / 2)
+            .filter_map(|at| page.key(at));
+        keys.next()
+            .is_some_and(|key| self.left < Some(key) && self.right.is_none_or(|right| key < right))
+    }
+}
+
+fn leaf_or_branch(id: u64, bytes: &[u8]) -> Page<'_> {
+    Page::new(id, bytes).expect("the page was found well-formed")
+}
+
+fn is_one_bit_off(left: &[u8], right: &[u8]) -> bool {
+    let bits = left.iter().zip(right).map(|(left, right)| (left ^ right).count_ones());
+    left.len() == right.len() && bits.sum::<u32>() == 1
+}

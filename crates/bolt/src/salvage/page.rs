@@ -1,0 +1,158 @@
+//! Reads single pages of a damaged file, as far as their bytes allow.
+
+use std::cmp::Reverse;
+
+use crate::layout::{
+    CHECKSUM_BYTES, META_BYTES, Meta, PAGE_HEADER_BYTES, Page, PageHeader, Pointer,
+    ROW_HEADER_BYTES, SEALED_META_BYTES, u32_at,
+};
+use crate::page_set::PageSet;
+use crate::raw::{PageKind, RawFile};
+
+/// The polynomial of CRC-32C, lowest bit first.
+const POLYNOMIAL: u32 = 0x82f6_3b78;
+/// Other damage looks like one flipped bit with a chance of the page's bits in 2^32. Up to this length, that is below one in
+/// 8,000, and the corrected page must also be well-formed.
+const PROVEN_BYTES_MAX: usize = 64 << 10;
+
+/// What a pointer leads to.
+#[derive(Debug)]
+pub(super) enum Read<'a> {
+    /// The page is well-formed, and matches its checksum if it has one.
+    Sound(Page<'a>),
+    /// The page matches its checksum after one bit was flipped back. If it is long, that is likely but not proven.
+    Corrected {
+        bytes: Vec<u8>,
+        is_proven: bool,
+    },
+    /// Some of its rows can be read.
+    Damaged(Page<'a>),
+    Unreadable,
+}
+
+/// The roots of the meta pages that are valid or can be corrected, the newest first. Also returns the corrected pages.
+pub(super) fn roots(file: &RawFile) -> (Vec<Pointer>, Vec<u64>) {
+    let mut metas = Vec::new();
+    let mut corrected = Vec::new();
+    for id in [0, 1] {
+        let Ok(page) = file.page_bytes(id, 0) else { continue };
+        let page = &page[..SEALED_META_BYTES];
+        let flipped = (8 * PAGE_HEADER_BYTES..8 * META_BYTES).map(|bit| flip(page, bit));
+        for candidate in [page.to_vec()].into_iter().chain(flipped) {
+            if let Ok(meta) = Meta::decode(&candidate) {
+                metas.push(meta.with_seal(&candidate).unwrap_or(meta));
+                corrected.extend((candidate != page).then_some(id));
+                break;
+            }
+        }
+    }
+    metas.sort_by_key(|meta| Reverse(meta.txid));
+    (metas.iter().map(|meta| meta.root.root).collect(), corrected)
+}
+
+pub(super) fn read(file: &RawFile, Pointer { id, checksum }: Pointer) -> Read<'_> {
+    let Some(header) = file.header(id).ok().filter(|_| id >= 2) else { return Read::Unreadable };
+    let stated = file.page_bytes(id, header.overflow).ok();
+    let matches = |bytes: &&[u8]| checksum.is_none_or(|sum| sum == crc32c::crc32c(bytes));
+    if let Some(page) = stated.filter(matches).and_then(|bytes| well_formed(id, bytes)) {
+        return Read::Sound(page);
+    }
+    let page_size = file.page_size() as usize;
+    let rest = &file.bytes()[id as usize * page_size..];
+    let guessed = guess(id, rest, page_size);
+    // The flipped bit may be in the header's length, or in the rows from which the length is guessed.
+    for bytes in stated.into_iter().chain(guessed.map(|page| page.bytes())) {
+        if let Some(bit) = checksum.and_then(|checksum| flipped_bit(bytes, checksum)) {
+            let bytes = flip(bytes, bit);
+            if well_formed(id, &bytes).is_some() {
+                return Read::Corrected { is_proven: bytes.len() <= PROVEN_BYTES_MAX, bytes };
+            }
+        }
+    }
+    guessed.map_or(Read::Unreadable, Read::Damaged)
+}
+
+/// The page, if its header is right and all its rows can be read in order.
+fn well_formed(id: u64, bytes: &[u8]) -> Option<Page<'_>> {
+    let page = Page::new(id, bytes).ok()?;
+    (PageHeader::decode(bytes)?.id == id && is_in_order(page)).then_some(page)
+}
+
+/// Whether all rows can be read, have ascending keys, and do not overlap.
+pub(super) fn is_in_order(page: Page<'_>) -> bool {
+    let keys = || (0..page.count()).map(|index| page.key(index));
+    separate_rows(page).count() == page.count() && keys().is_sorted_by(|left, right| left < right)
+}
+
+/// The rows that have a key, and whose bytes lie after those of the row before.
+fn separate_rows(page: Page<'_>) -> impl Iterator<Item = usize> {
+    let mut end = PAGE_HEADER_BYTES + page.count() * ROW_HEADER_BYTES;
+    (0..page.count()).filter(move |index| {
+        let Some(data) = page.row_data(*index) else { return false };
+        let follows = data.start >= std::mem::replace(&mut end, data.end);
+        follows && page.key(*index).is_some_and(|key| !key.is_empty())
+    })
+}
+
+/// How many rows begin where the one before ends, or after its checksum. Noise hardly ever looks like that.
+fn adjacent_rows(page: Page<'_>) -> usize {
+    let mut end = Some(PAGE_HEADER_BYTES + page.count() * ROW_HEADER_BYTES);
+    let is_adjacent = |index: &usize| {
+        let data = page.row_data(*index);
+        let before = std::mem::replace(&mut end, data.as_ref().map(|data| data.end));
+        before
+            .zip(data)
+            .is_some_and(|(end, data)| [end, end + CHECKSUM_BYTES].contains(&data.start))
+    };
+    (0..page.count()).filter(is_adjacent).count()
+}
+
+/// Reads a page whose header may be wrong, given the bytes from its start on. The position of the first row tells how many rows
+/// there are and whether they are those of a leaf. The last row tells the length, in multiples of `page_size`.
+pub(super) fn guess(id: u64, rest: &[u8], page_size: usize) -> Option<Page<'_>> {
+    let header = PageHeader::decode(rest)?;
+    let count_at = |at| u16::try_from(u32_at(rest, at)? as usize / ROW_HEADER_BYTES).ok();
+    let readings = [
+        count_at(PAGE_HEADER_BYTES).map(|count| (false, count)),
+        count_at(PAGE_HEADER_BYTES + 4).map(|count| (true, count)),
+        Some((header.kind() != PageKind::Branch, header.count)),
+    ];
+    let pages =
+        readings.into_iter().flatten().map(|(leaf, count)| Page::assume(id, rest, leaf, count));
+    // The reading with the largest share of adjacent rows counts. Of equal ones, this takes the last, which is the header's.
+    let best = pages.max_by_key(|page| (adjacent_rows(*page) << 16).checked_div(page.count()))?;
+    let end = best.row_data(separate_rows(best).last()?)?.end;
+    let bytes = &rest[..end.next_multiple_of(page_size).min(rest.len())];
+    Some(Page::assume(id, bytes, best.is_leaf(), best.count() as u16))
+}
+
+/// The bit that makes `bytes` match `checksum` if it is flipped. A CRC is linear, so each bit changes it in its own way.
+fn flipped_bit(bytes: &[u8], checksum: u32) -> Option<usize> {
+    let difference = crc32c::crc32c(bytes) ^ checksum;
+    let mut change = 1;
+    (0..8 * bytes.len()).rev().find(|_| {
+        change = (change >> 1) ^ ((change & 1) * POLYNOMIAL);
+        change == difference
+    })
+}
+
+fn flip(bytes: &[u8], bit: usize) -> Vec<u8> {
+    let mut bytes = bytes.to_vec();
+    bytes[bit / 8] ^= 1 << (bit % 8);
+    bytes
+}
+
+/// The well-formed leaves outside of `used`. They lie under a damaged branch, or are free and outdated.
+pub(super) fn unused_leaves<'a>(
+    file: &'a RawFile,
+    used: &PageSet,
+) -> impl Iterator<Item = Page<'a>> {
+    let is_free_head = move |id| !used.contains(id) && file.page(id).is_ok();
+    (2..file.page_count()).filter(move |id| is_free_head(*id)).filter_map(move |id| {
+        let page = file.page(id).ok()?;
+        // A later page may have overwritten the end of a free one.
+        let mut overflow = id + 1..=id + u64::from(page.header.overflow);
+        let is_whole = !overflow.any(|id| used.contains(id) || file.page(id).is_ok());
+        is_whole.then(|| well_formed(id, page.bytes))?.filter(Page::is_leaf)
+    })
+}

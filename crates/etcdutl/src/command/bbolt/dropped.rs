@@ -1,0 +1,61 @@
+//! Names the rows that a surgery has dropped.
+//!
+//! DIFF(etcd): bbolt's tool reports success, and does not say which rows are gone.
+
+use std::path::Path;
+
+use bolt::raw::RawFile;
+use bolt::salvage::SalvagedBucket;
+use platform::OsDisk;
+use stdio::output;
+
+use crate::{progress, salvage};
+
+const ADVICE: &str = "`etcdutl verify` on the original prints the commands that keep the most.";
+
+/// Warns of each run of rows that `source` still has, and that a reader of its copy does not find.
+pub(super) fn warn(source: &RawFile, copy: &Path) {
+    let before = salvage::plan(source);
+    let after = bolt::open_read_only(&OsDisk, copy).ok();
+    let mut lines: Vec<String> = progress::step("comparing the rows", || {
+        before.buckets().iter().flat_map(|bucket| missing_runs(bucket, after.as_ref())).collect()
+    });
+    for loss in before.losses() {
+        lines.push(format!(
+            "may lack {}, which are damaged in the original",
+            salvage::range_name(loss)
+        ));
+    }
+    for line in &lines {
+        output::stderr(&format!("WARNING: The copy {line}.\n"));
+    }
+    if !lines.is_empty() {
+        output::stderr(&format!("WARNING: The copy is not complete. {ADVICE}\n"));
+    }
+}
+
+fn missing_runs(bucket: &SalvagedBucket<'_>, copy: Option<&bolt::ReadTx>) -> Vec<String> {
+    let path = bucket.path();
+    let root = copy.and_then(|copy| copy.root().ok());
+    let copied = path.iter().fold(root, |outer, name| outer?.bucket(name).ok()?);
+    // The first key, the last key and the length of each run.
+    let mut runs: Vec<(&[u8], &[u8], u64)> = Vec::new();
+    let mut follows_missing = false;
+    for (key, _) in bucket.rows() {
+        let is_missing = copied.is_none_or(|copied| !matches!(copied.get(key), Ok(Some(_))));
+        match runs.last_mut() {
+            _ if !is_missing => {}
+            Some((_, last, count)) if follows_missing && *last < key => {
+                *last = key;
+                *count += 1;
+            }
+            _ => runs.push((key, key, 1)),
+        }
+        follows_missing = is_missing;
+    }
+    let describe = |(first, last, count)| {
+        let [first, last] = [first, last].map(|key| salvage::key_name(path, key));
+        format!("lacks {count} {}, from {first} to {last}", salvage::rows_name(path))
+    };
+    runs.into_iter().map(describe).collect()
+}

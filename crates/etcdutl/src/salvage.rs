@@ -1,0 +1,159 @@
+//! The salvage of a damaged database: what etcd's rows look like, and the words for what is lost.
+
+use api::key_value::KeyValueRef;
+use api::leasepb::Lease;
+use api::wire::Encode;
+use backend::Bucket;
+use bolt::raw::RawFile;
+use bolt::salvage::{Loss, Row, Salvage, Schema, State};
+use cluster::Version;
+use mvcc::Rev;
+use prost::Message;
+use replica::invariants::check_row;
+
+use crate::command::Out;
+use crate::failure::Result;
+use crate::progress;
+
+/// How many damaged pages are named for one range of rows.
+const PAGES_NAMED_MAX: usize = 10;
+
+/// The rows of etcd's buckets.
+struct Etcd;
+
+impl Schema for Etcd {
+    fn buckets(&self) -> Vec<&'static [u8]> {
+        Bucket::ALL.map(Bucket::name).into()
+    }
+
+    fn accepts(&self, name: &[u8], key: &[u8], value: &[u8]) -> bool {
+        let bucket = Bucket::ALL.into_iter().find(|bucket| bucket.name() == name);
+        // The version of a later release is no damage. Without it, this release would take the file for one of its own.
+        let is_version = || str::from_utf8(value).ok().and_then(Version::parse).is_some();
+        bucket.is_none_or(|bucket| {
+            check_row(bucket, key, value).is_ok()
+                || (matches!(bucket, Bucket::Meta | Bucket::Cluster) && is_version())
+        })
+    }
+
+    /// A put has its revision twice: in the row's key, and in its value.
+    fn guesses(&self, name: &[u8], key: &[u8], value: &[u8]) -> Vec<Row> {
+        let put = KeyValueRef::decode(value).ok().filter(|it| it.mod_revision > 0);
+        let Some(put) = put.filter(|_| name == Bucket::Key.name()) else { return Vec::new() };
+        let stated = Rev::from_key(key).map(|(rev, _)| rev);
+        let sub = key.last_chunk().map_or(0, |sub| u32::from_be_bytes(*sub).into());
+        let mut revisions = Vec::from_iter(stated);
+        revisions.push(Rev { main: put.mod_revision, sub });
+        revisions.sort();
+        let row = |rev: Rev| {
+            (rev.to_key().to_vec(), KeyValueRef { mod_revision: rev.main, ..put }.encode_to_vec())
+        };
+        revisions.into_iter().map(row).collect()
+    }
+
+    /// A revision never changes, and an old lease only expires. An old user or role could give access that was taken away.
+    fn bucket_of(&self, key: &[u8], value: &[u8]) -> Option<&'static [u8]> {
+        if check_row(Bucket::Key, key, value).is_ok() {
+            return Some(Bucket::Key.name());
+        }
+        let lease = Lease::decode(value).ok()?;
+        (lease.id.to_be_bytes() == key).then_some(Bucket::Lease.name())
+    }
+}
+
+/// Finds what can be kept of a database of etcd.
+pub(crate) fn plan(file: &RawFile) -> Salvage<'_> {
+    progress::step("finding the rows that can be kept", || Salvage::plan(file, &Etcd))
+}
+
+/// Like [`plan`], for any bbolt file.
+pub(crate) fn plan_for_any(file: &RawFile) -> Salvage<'_> {
+    progress::step("finding the rows that can be kept", || Salvage::plan(file, &()))
+}
+
+/// Says what a salvage corrects, and names each range of rows that it may lose.
+pub(crate) fn describe(salvage: &Salvage<'_>, out: Out<'_>) -> Result {
+    for page in &salvage.corrected {
+        writeln!(out, "One bit of page {page} has flipped, and the salvage corrects it.")?;
+    }
+    match salvage.state {
+        State::Last => {}
+        State::OnlyMeta => writeln!(
+            out,
+            "A meta page is destroyed, so the salvage may lack the file's last transaction."
+        )?,
+        State::Previous => writeln!(
+            out,
+            "The list of buckets is damaged, so the salvage lacks the file's last transaction."
+        )?,
+        State::Unknown => writeln!(
+            out,
+            "No meta page leads to a list of buckets, so the salvage may lack any of the latest transactions. Check the users and roles."
+        )?,
+    }
+    for loss in salvage.losses() {
+        describe_loss(loss, out)?;
+    }
+    Ok(())
+}
+
+fn describe_loss(loss: &Loss, out: Out<'_>) -> Result {
+    let mut pages = Vec::from_iter(loss.pages.iter().take(PAGES_NAMED_MAX).map(u64::to_string));
+    pages.extend((loss.pages.len() > PAGES_NAMED_MAX).then(|| "and more".to_owned()));
+    writeln!(
+        out,
+        "In the salvage, {} may be missing or wrong (page {}).",
+        range_name(loss),
+        pages.join(", ")
+    )?;
+    if loss.found > 0 {
+        let count = loss.found;
+        writeln!(
+            out,
+            "  It finds {count} of them on other pages. Some of these may have been deleted or compacted."
+        )?;
+    }
+    if !loss.doubtful.is_empty() {
+        writeln!(out, "  It keeps these as the damaged pages show them:")?;
+    }
+    for (key, value) in &loss.doubtful {
+        let change =
+            KeyValueRef::decode(value).ok().filter(|_| loss.bucket == [Bucket::Key.name()]);
+        let changed = change.map(|change| format!(" of {}", gotext::quote(change.key)));
+        writeln!(out, "    {}{}", key_name(&loss.bucket, key), changed.unwrap_or_default())?;
+    }
+    if loss.bucket.is_empty() || loss.bucket == [Bucket::Auth.name()] {
+        writeln!(
+            out,
+            "  Check `etcdctl auth status` before clients connect: authentication may be off."
+        )?;
+    }
+    Ok(())
+}
+
+/// Names the rows of a loss.
+pub(crate) fn range_name(loss: &Loss) -> String {
+    let rows = rows_name(&loss.bucket);
+    match loss.between.each_ref().map(|key| Some(key_name(&loss.bucket, key.as_ref()?))) {
+        [Some(after), Some(before)] => format!("{rows} between {after} and {before}"),
+        [Some(after), None] => format!("{rows} after {after}"),
+        [None, Some(before)] => format!("{rows} before {before}"),
+        [None, None] => rows,
+    }
+}
+
+/// Names the rows of the bucket at the end of `path`.
+pub(crate) fn rows_name(path: &[Vec<u8>]) -> String {
+    match Vec::from_iter(path.iter().map(|name| gotext::quote(name))).join("/") {
+        names if names.is_empty() => "buckets and the rows of small buckets".to_owned(),
+        names => format!("rows of the bucket {names}"),
+    }
+}
+
+/// Names the key of a row.
+pub(crate) fn key_name(path: &[Vec<u8>], key: &[u8]) -> String {
+    match Rev::from_key(key).filter(|_| path == [Bucket::Key.name()]) {
+        Some((rev, _)) => format!("revision {}", rev.main),
+        None => gotext::quote(key),
+    }
+}

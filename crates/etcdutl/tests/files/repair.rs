@@ -1,0 +1,210 @@
+//! Runs the commands that `verify` prints, for damage in each page, and for pages on which etcd would panic.
+
+use std::fs;
+use std::process::Command;
+
+use bolt::raw::{PageKind, RawFile};
+use cluster::Version;
+use platform::OsDisk;
+
+use crate::verify::sealed;
+use crate::{DB, Folder, PAGE_BYTES, position};
+
+impl Folder {
+    /// Types the commands that `verify` prints into a shell. Returns the text of `verify`, and that of the commands.
+    fn follow_advice(&self, argument: &str) -> (String, String) {
+        let verified = self.command("verify").arg(argument).output().expect("etcdutl");
+        let advice = String::from_utf8_lossy(&verified.stderr);
+        let commands = Vec::from_iter(advice.lines().filter(|line| line.starts_with("  ")));
+        assert_eq!(verified.status.success(), commands.is_empty(), "{advice}");
+        let script = format!("etcdutl() {{ \"$0\" \"$@\"; }}\nexec 2>&1\n{}", commands.join("\n"));
+        let mut shell = Command::new("sh");
+        shell.current_dir(&self.0).args(["-ec", &script, env!("CARGO_BIN_EXE_etcdutl")]);
+        let done = shell.output().expect("a shell");
+        let said = String::from_utf8_lossy(&done.stdout).into_owned();
+        assert!(done.status.success(), "{advice}{said}");
+        (format!("{}{advice}", String::from_utf8_lossy(&verified.stdout)), said)
+    }
+
+    /// The rows of the bucket `key`.
+    fn rows(&self, file: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let file = bolt::open_read_only(&OsDisk, &self.0.join(file)).expect("a database");
+        let mut rows = file.cursor(b"key").expect("a page").expect("a bucket");
+        let next = || rows.next().expect("a row").map(|row| (row.key.to_vec(), row.value.to_vec()));
+        std::iter::from_fn(next).collect()
+    }
+
+    fn raw(&self, file: &str) -> RawFile {
+        RawFile::open(&OsDisk, &self.0.join(file)).expect("a database")
+    }
+
+    /// The pages of a file up to its high-water mark.
+    fn pages(&self, file: &str) -> Vec<u8> {
+        let file = self.raw(file);
+        file.bytes()[..file.page_count() as usize * PAGE_BYTES].to_vec()
+    }
+
+    /// The id of the page that the newest meta page leads to.
+    fn list_of_buckets(&self, file: &str) -> usize {
+        let file = self.raw(file);
+        let metas = [0, 1].map(|id| file.meta(id).expect("a meta page"));
+        metas.iter().max_by_key(|meta| meta.txid).expect("two").root.root as usize
+    }
+}
+
+#[test]
+fn with_checksums_a_flipped_bit_in_any_page_loses_nothing() {
+    let folder = sealed("repair-flips");
+    let intact = folder.pages(DB);
+    let hash = folder.succeeds("dump-db hash data");
+    let mut repairs = 0;
+    for page in 0..intact.len() / PAGE_BYTES {
+        let mut bytes = intact.clone();
+        bytes[page * PAGE_BYTES + 20 + page * 37 % 500] ^= 1 << (page % 8);
+        folder.write(DB, &bytes);
+        let (advice, said) = folder.follow_advice("data");
+        assert_eq!(folder.succeeds("dump-db hash data"), hash, "page {page}: {advice}");
+        if !said.is_empty() {
+            assert!(
+                advice.contains("lose no row") && said.contains("None is lost"),
+                "{advice}{said}"
+            );
+            repairs += 1;
+        }
+    }
+    assert!(repairs >= 11, "both meta pages, the list of buckets, a branch and its leaves");
+    assert!(folder.0.join("data/db.damaged.11").exists(), "each damaged file is kept");
+}
+
+#[test]
+fn without_checksums_a_wrong_revision_or_name_of_a_bucket_loses_no_row() {
+    let folder = Folder::new("repair-unsealed");
+    let intact = folder.pages("backup.db");
+    let rows = folder.rows("backup.db");
+    let row = position(&intact, b"key 50") - 19;
+    let list = folder.list_of_buckets("backup.db") * PAGE_BYTES;
+    let name = list + position(&intact[list..], b"key");
+    // The high and the low end of the revision in a row's key, its separator, the revision in its value, and a bucket's name.
+    for (number, at) in [row + 2, row + 7, row + 8, row + 28, name].into_iter().enumerate() {
+        let mut bytes = intact.clone();
+        bytes[at] ^= 0x10;
+        let file = format!("-the $(snapshot)'s {number}");
+        folder.write(&file, &bytes);
+        let (advice, _) = folder.follow_advice(&format!("./{file}"));
+        assert!(folder.rows(&format!("{file}.salvaged")) == rows, "byte {at}: {advice}");
+        assert!(folder.0.join(format!("{file}.restored/member/wal")).exists());
+    }
+}
+
+#[test]
+fn a_destroyed_leaf_is_named_by_each_step() {
+    let folder = sealed("repair-leaf");
+    let mut bytes = folder.pages(DB);
+    let before = folder.rows(DB);
+    let page = position(&bytes, b"key 50") / PAGE_BYTES;
+    bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
+    folder.write(DB, &bytes);
+    let (advice, said) = folder.follow_advice("data");
+    let after = folder.rows(DB);
+    // The rows have the revisions from 2 on.
+    let first_lost = before.iter().zip(&after).take_while(|(left, right)| left == right).count();
+    let next = first_lost + before.len() - after.len();
+    assert!(before[next..] == after[first_lost..] && (1..20).contains(&(next - first_lost)));
+    let named =
+        format!("between revision {} and revision {} may be missing", first_lost + 1, next + 2);
+    assert!(advice.contains(&named) && said.contains(&named), "{advice}{said}");
+    assert!(
+        advice.contains("restore a backup") && !said.contains("None is lost"),
+        "{advice}{said}"
+    );
+}
+
+#[test]
+fn a_destroyed_branch_or_list_of_buckets_loses_no_key() {
+    let folder = sealed("repair-inner");
+    let intact = folder.pages(DB);
+    let rows = folder.rows(DB);
+    let list = folder.list_of_buckets(DB);
+    let is_branch = |page: &[u8]| page[8] == 1;
+    let damages: [&dyn Fn(usize, &[u8]) -> bool; 3] =
+        [&|_, page| is_branch(page), &|id, _| id == list, &|id, _| id < 2];
+    for is_destroyed in damages {
+        let mut bytes = intact.clone();
+        let pages = bytes.chunks_mut(PAGE_BYTES).enumerate();
+        pages.filter(|(id, page)| is_destroyed(*id, page)).for_each(|(_, page)| page.fill(0));
+        folder.write(DB, &bytes);
+        let (advice, _) = folder.follow_advice("data");
+        let repaired =
+            if folder.0.join("data/db.restored").exists() { "data/db.salvaged" } else { DB };
+        assert!(folder.rows(repaired) == rows, "{advice}");
+    }
+}
+
+#[test]
+fn clearing_the_list_of_buckets_names_all_rows_and_leaves_nothing_to_salvage() {
+    let folder = Folder::new("repair-empty");
+    let list = folder.list_of_buckets("backup.db");
+    let text = folder
+        .succeeds(&format!("bbolt surgery clear-page backup.db --pageId {list} --output out"));
+    assert!(text.contains("lacks 100 rows of the bucket \"key\""), "{text}");
+    assert!(
+        text.contains("rows of the bucket \"meta\"") && text.contains("not complete"),
+        "{text}"
+    );
+    let mut bytes = folder.pages("backup.db");
+    bytes[2 * PAGE_BYTES..].fill(0);
+    folder.write(DB, &bytes);
+    folder.refuses("verify data", "No row of this file can be kept");
+    folder.refuses(&format!("bbolt surgery salvage {DB} --output none"), "no row that can be kept");
+    assert!(!folder.0.join("none").exists());
+}
+
+#[test]
+fn compact_passes_a_wrong_key_in_a_branch() {
+    let folder = Folder::new("repair-compact");
+    let mut bytes = folder.pages("backup.db");
+    let branch = first_branch(&folder.raw("backup.db")) as usize * PAGE_BYTES;
+    let key = branch + position(&bytes[branch..], b"_") - 6;
+    bytes[key + 17] ^= 8;
+    folder.write("wrong", &bytes);
+    assert!(folder.succeeds("bbolt compact wrong -o out").contains("all its rows were found"));
+    assert!(folder.rows("out") == folder.rows("backup.db"));
+}
+
+#[test]
+fn the_version_of_a_later_release_is_not_repaired_away() {
+    let folder = Folder::new("repair-newer");
+    folder
+        .change(DB, |backend| cluster::save_storage_version(Some(Version::new(3, 99, 0)), backend));
+    assert!(!folder.refuses("verify data", "storageVersion").contains("salvage"));
+    folder.succeeds(&format!("bbolt surgery salvage {DB} --output copy"));
+    assert_eq!(folder.succeeds("bbolt get copy meta storageVersion"), "3.99.0\n");
+}
+
+fn first_branch(file: &RawFile) -> u64 {
+    let is_branch = |id: &u64| file.header(*id).is_ok_and(|it| it.kind() == PageKind::Branch);
+    (2..file.page_count()).find(is_branch).expect("a branch")
+}
+
+#[test]
+fn misshapen_pages_are_reported_and_no_command_passes_them_on() {
+    let folder = Folder::new("repair-shape");
+    let branch = first_branch(&folder.raw(DB));
+    let cut = format!("--pageId {branch} --from-index 1 --to-index -1");
+    folder.succeeds(&format!("bbolt surgery clear-page-elements {DB} {cut} --output narrow"));
+    let hash = folder.succeeds("hashkv narrow");
+    let restored = folder.succeeds("snapshot restore narrow --skip-hash-check --data-dir new");
+    assert!(restored.contains("reshaped pages"), "{restored}");
+    fs::copy(folder.0.join("narrow"), folder.0.join(DB)).expect("a copy");
+    for argument in ["data", "narrow"] {
+        let (advice, _) = folder.follow_advice(argument);
+        assert!(
+            advice.contains(&format!("page {branch}: the branch has a single child")),
+            "{advice}"
+        );
+    }
+    for file in ["new/member/snap/db", DB, "narrow.reshaped"] {
+        folder.succeeds(&format!("verify {file}"));
+        assert_eq!(folder.succeeds(&format!("hashkv {file}")), hash);
+    }
+}
