@@ -11,8 +11,9 @@ use api::membershippb;
 use api::wire::Encode;
 use apply::{Applier, Input, Output};
 use backend::{Backend, Bucket, Committer, ConsistentIndex};
+use bolt::raw::{PageKind, RawFile};
 use bytes::Bytes;
-use platform::MemDisk;
+use platform::{Disk, File, MemDisk, Open};
 use prost::Message;
 use raft::{ConfState, Entry, EntryType, Snapshot, SnapshotMetadata};
 
@@ -367,6 +368,57 @@ fn a_snapshot_of_an_old_leader_is_taken_over() {
     assert_eq!(member.applier.backend().consistent_index(), ConsistentIndex { index: 9, term: 3 });
     let put = pb::PutRequest { key: "k".into(), ..Default::default() };
     assert_eq!(member.apply(OpRef::Put(&put.encode_to_vec())), Outcome::Applied);
+}
+
+/// A disk whose database is at index 9, and has a branch with a single child.
+fn misshapen_database() -> MemDisk {
+    let mut member = Member::new();
+    let put = pb::PutRequest { key: "k".into(), value: vec![1; 2000].into(), ..Default::default() };
+    (0..9)
+        .for_each(|_| assert_eq!(member.apply(OpRef::Put(&put.encode_to_vec())), Outcome::Applied));
+    let Member { disk, .. } = member.restart();
+    let file = RawFile::open(&disk, Path::new("db")).expect("a database");
+    for id in 2..file.page_count() {
+        if let Some(page) = file.page(id).ok().filter(|it| it.header.kind() == PageKind::Branch) {
+            let cut = bolt::surgery::clear_rows(&file, id, 1..page.header.count.into());
+            let writer = disk.open(Path::new("db"), Open::ReadWrite).expect("a file");
+            let offset = id * u64::from(file.page_size());
+            writer.write_all_at(&cut.expect("a branch").patch.bytes, offset).expect("a write");
+        }
+    }
+    disk
+}
+
+#[test]
+fn a_view_waits_until_the_pages_are_reshaped() {
+    let view = || Input::Command { token: 1, command: apply::Command::View };
+    let check = |mut applier: Applier, mut committer: Committer<MemDisk>, inputs: Vec<Input>| {
+        assert_eq!(bolt::misshapen_pages(&committer.view()).expect("no damage").len(), 1);
+        let mut out = Output::default();
+        inputs.into_iter().for_each(|input| applier.handle(input, Duration::ZERO, &mut out));
+        assert!(out.answers.is_empty());
+        let done = committer.commit(out.commit.take().expect("a batch")).expect("a disk in memory");
+        assert_eq!(done.reshaped_pages(), 1);
+        applier.handle(Input::Committed(done), Duration::ZERO, &mut out);
+        let [(1, apply::Answer::View(view))] = &out.answers[..] else {
+            panic!("{:?}", out.answers)
+        };
+        assert_eq!(bolt::misshapen_pages(&view.tx).expect("no damage"), []);
+    };
+    let (applier, committer) = member::open(&misshapen_database(), None, Duration::ZERO);
+    check(applier, committer, vec![view()]);
+
+    // This view is requested before the snapshot arrives, and its batch is written to the old file.
+    let Member { mut applier, committer: mut old, .. } = Member::new();
+    let mut out = Output::default();
+    applier.handle(view(), Duration::ZERO, &mut out);
+    let done = old.commit(out.commit.take().expect("a batch")).expect("a disk in memory");
+    let conf_state = ConfState::from_voters(vec![1]);
+    let metadata = SnapshotMetadata { conf_state, index: 9, term: 1 };
+    let install = Input::Install(Snapshot { metadata, ..Snapshot::default() });
+    let received = Backend::open(misshapen_database(), Path::new("db"), Default::default());
+    let (backend, committer) = received.expect("a database");
+    check(applier, committer, vec![install, Input::Committed(done), Input::Installed(backend)]);
 }
 
 #[test]

@@ -141,6 +141,9 @@ impl Reference {
         if let Some(damage) = bolt::check(&view).first() {
             return Err(failed("the database is damaged", damage));
         }
+        if let Some(page) = bolt::misshapen_pages(&view).unwrap_or_default().first() {
+            return Err(failed("etcd could panic on the database", page));
+        }
         let applied = process.applier.applied_index();
         if applied == 0 {
             return Ok(());
