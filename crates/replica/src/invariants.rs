@@ -13,7 +13,7 @@ use backend::Bucket;
 
 pub use directory::{Directory, check_directory};
 pub use entries::EntryFault;
-pub use rows::{ROW_FINDINGS_MAX, RowFault, check_row, check_rows};
+pub use rows::{ROW_FINDINGS_MAX, RowFault, check_row, check_rows, check_rows_from};
 
 /// An assumption of etcd that does not hold. The text names the row or the file, and what etcd does.
 #[derive(Debug, thiserror::Error)]

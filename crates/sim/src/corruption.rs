@@ -63,6 +63,7 @@ impl World {
             let place = &mut self.sites[site];
             if place.disk.flip(path, offset, 1 << bit) {
                 place.is_corrupted = true;
+                place.has_flipped_bit = true;
                 let path = path.display();
                 self.trace.say(self.now, || format!("bit {bit} at {offset} of {path} flips"));
                 return true;

@@ -6,6 +6,7 @@ mod boot;
 mod consensus_stage;
 mod disk_stages;
 mod force;
+mod invariants;
 mod renewals;
 
 use std::any::Any;
@@ -148,6 +149,9 @@ pub struct Process {
     pub auth: auth::Reader,
     /// What the consensus stage has reported last.
     pub leadership: Leadership,
+    /// What etcd could not have taken in the files at the start. [`Process::begin`] reports it.
+    pub(crate) findings: Vec<replica::invariants::Finding>,
+    checked_rows: invariants::CheckedRows,
     /// The consensus stage.
     pub replica: Replica,
     /// The apply stage, which has the member's state.
@@ -250,7 +254,7 @@ impl Process {
             Stage::Consensus => self.run_consensus(batch, now, out, observer),
             Stage::Disk => self.run_disk(batch),
             Stage::Apply => self.run_apply(batch, now, out, observer),
-            Stage::Commit => self.run_commit(batch),
+            Stage::Commit => self.run_commit(batch, observer),
             Stage::Scans => {
                 let Some(unfinished) = self.scans.pop_front() else { return Ok(()) };
                 observer.deferred_scans += 1;

@@ -96,15 +96,25 @@ fn has_expected_wire_types(value: &[u8]) -> bool {
 /// Checks all rows in etcd's buckets.
 #[must_use]
 pub fn check_rows(file: &ReadTx) -> Vec<Finding> {
+    check_rows_from(file, &[Some(&[]); Bucket::COUNT])
+}
+
+/// Like [`check_rows`], for a caller that knows which rows are new. For each of [`Bucket::ALL`], `starts` has the key at
+/// which to begin, or `None` to skip the bucket.
+#[must_use]
+pub fn check_rows_from(file: &ReadTx, starts: &[Option<&[u8]>; Bucket::COUNT]) -> Vec<Finding> {
     let is_old = LoggedMembers::count_in(&backend::Reader::of_file(file.clone()));
     let is_upgraded = is_old.is_ok_and(|is_old| !is_old);
     let mut pass = Pass { is_upgraded, findings: Vec::new(), unnamed: 0 };
-    let read = pass.read(file);
+    let read = pass.read(file, starts);
     let Pass { mut findings, unnamed, .. } = pass;
     findings.extend((unnamed > 0).then_some(Finding::MoreRows(unnamed)));
     findings.extend(read.err().map(Finding::from));
     // Releases before 3.7 take raft's configuration from the log, and some of them have left promoted learners in the rows.
-    if is_upgraded && cluster::conf_state_of(file).is_ok_and(|it| has_only_learners(&it)) {
+    if is_upgraded
+        && starts[Bucket::Members as usize].is_some()
+        && cluster::conf_state_of(file).is_ok_and(|it| has_only_learners(&it))
+    {
         findings.push(Finding::NoVoter);
     }
     findings
@@ -126,13 +136,20 @@ struct Pass {
 }
 
 impl Pass {
-    fn read(&mut self, file: &ReadTx) -> Result<(), bolt::Error> {
+    fn read(
+        &mut self,
+        file: &ReadTx,
+        starts: &[Option<&[u8]>; Bucket::COUNT],
+    ) -> Result<(), bolt::Error> {
         let mut buckets = file.root()?.cursor();
         while let Some(Item { key: name, .. }) = buckets.next()? {
             let known = Bucket::ALL.into_iter().find(|bucket| bucket.name() == name);
-            match (buckets.bucket()?, known) {
+            let wanted = known.and_then(|bucket| Some((bucket, starts[bucket as usize]?)));
+            match (buckets.bucket()?, wanted) {
                 (None, _) => self.note(|| Finding::NotABucket(name.to_vec())),
-                (Some(rows), Some(bucket)) => self.read_bucket(bucket, rows.cursor().in_bulk())?,
+                (Some(rows), Some((bucket, start))) => {
+                    self.read_bucket(bucket, start, rows.cursor().in_bulk())?
+                }
                 (Some(_), None) => {}
             }
         }
@@ -142,10 +159,12 @@ impl Pass {
     fn read_bucket(
         &mut self,
         bucket: Bucket,
+        start: &[u8],
         mut rows: bolt::Cursor<'_>,
     ) -> Result<(), bolt::Error> {
         let mut previous = None;
-        while let Some(Item { key, value, is_bucket }) = rows.next()? {
+        let mut row = rows.seek(start)?;
+        while let Some(Item { key, value, is_bucket }) = row {
             let checked = match bucket {
                 _ if is_bucket => Err(RowFault::Bucket),
                 // Keys are unique and ascend, so only a tombstone directly after a put can repeat a revision.
@@ -161,6 +180,7 @@ impl Pass {
             if let Err(fault) = checked {
                 self.note(|| Finding::Row { bucket, key: key.to_vec(), fault });
             }
+            row = rows.next()?;
         }
         Ok(())
     }

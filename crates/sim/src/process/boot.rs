@@ -16,7 +16,7 @@ use wal::Wal;
 use wal::snap::Snapshotter;
 
 use super::renewals::Renewals;
-use super::{Death, Leadership, Process, SERVER_CORE, disk_error};
+use super::{Death, Leadership, Process, SERVER_CORE, disk_error, invariants};
 
 /// The identity of a member, which stays the same from its first start on.
 #[derive(Clone, Debug)]
@@ -131,6 +131,8 @@ impl Process {
         snapshotter.remove_orphans().map_err(disk_error)?;
         let db = snap_dir.join("db");
         let has_log = wal::exists(disk, &wal_dir).map_err(disk_error)?;
+        let findings =
+            if has_log { invariants::in_directory(disk, snap_dir, &wal_dir) } else { Vec::new() };
         let (backend, committer) = open_backend(disk, &db, has_log, settings)?;
         let applied = backend.consistent_index().index;
         if !has_log && applied > 0 {
@@ -209,6 +211,8 @@ impl Process {
             reader: applier.reader(),
             auth: applier.auth().clone(),
             leadership: Leadership::default(),
+            findings,
+            checked_rows: invariants::CheckedRows::default(),
             replica,
             untold: Untold::new(((identity.metadata.node_id & 0xffff) << 48) | (SERVER_CORE << 44)),
             published: 0,

@@ -15,6 +15,8 @@ impl Process {
     /// # Errors
     /// If the process ends.
     pub fn begin(&mut self, out: &mut Vec<Output>, observer: &mut Observer) -> Result<(), Death> {
+        let findings = std::mem::take(&mut self.findings);
+        self.report(findings, observer);
         let mut effects = Vec::new();
         self.replica.flush(&mut effects);
         effects.into_iter().try_for_each(|effect| self.perform(effect, out, observer))

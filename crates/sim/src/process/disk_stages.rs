@@ -5,7 +5,8 @@ use backend::DefragProgress;
 use raft::Message;
 use replica::{Event, Persist};
 
-use super::{CommitInput, Death, DiskInput, Process, disk_error};
+use super::{CommitInput, Death, DiskInput, Process, disk_error, invariants};
+use crate::observer::Observer;
 
 impl Process {
     /// Removes the oldest log segments and snapshots if there are too many, as the disk thread
@@ -81,7 +82,11 @@ impl Process {
         self.log.log.prepare_next().map_err(disk_error)
     }
 
-    pub(super) fn run_commit(&mut self, batch: usize) -> Result<(), Death> {
+    pub(super) fn run_commit(
+        &mut self,
+        batch: usize,
+        observer: &mut Observer,
+    ) -> Result<(), Death> {
         for _ in 0..batch {
             let Some(input) = self.commits.pop_front() else { break };
             let done = match input {
@@ -111,6 +116,11 @@ impl Process {
                     Input::Installed(backend)
                 }
             };
+            if !matches!(done, Input::Committed(_)) {
+                self.checked_rows = invariants::CheckedRows::default();
+            }
+            let findings = self.checked_rows.check(&self.committer.view());
+            self.report(findings, observer);
             self.inputs.push_back(done);
         }
         Ok(())

@@ -156,6 +156,10 @@ impl World {
             Ok(mut process) => {
                 place.failed_boots = 0;
                 place.is_corrupted = false;
+                // The member is not to blame for damaged files, or for volumes that an operator has mixed up.
+                if place.has_flipped_bit || self.has_mistakes() {
+                    process.findings.clear();
+                }
                 let mut out = Vec::new();
                 let result = process.begin(&mut out, &mut self.observer);
                 self.sites[site].process = Some(Box::new(process));

@@ -59,6 +59,8 @@ pub struct Site {
     pub is_gone: bool,
     /// Whether its disk was damaged and the member has not started since.
     pub is_corrupted: bool,
+    /// Whether a bit has ever flipped on its disk. A `.snap` file stays damaged after a start.
+    pub has_flipped_bit: bool,
     /// Its self-healing, in runs that have it.
     pub healer: Healer,
     /// Its flags and volumes, in runs with mistakes.
@@ -99,6 +101,7 @@ impl Site {
             slow: 1,
             is_gone: false,
             is_corrupted: false,
+            has_flipped_bit: false,
             healer: Healer::default(),
             machine: Machine::default(),
             copy_of: None,

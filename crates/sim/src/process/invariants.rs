@@ -1,0 +1,72 @@
+//! Checks that etcd could take over a member's files, without any effect on the run.
+
+use std::path::Path;
+
+use backend::Bucket;
+use crc32c::crc32c_append;
+use platform::{MemDisk, Survival};
+use replica::invariants::{Directory, Finding, check_directory, check_rows_from};
+
+use super::Process;
+use crate::observer::Observer;
+
+/// The rows of a database that were checked already. Reading all rows after each commit would nearly double the time of a run.
+#[derive(Debug, Default)]
+pub(super) struct CheckedRows {
+    /// The last key of bucket `key`. A commit adds rows only after it.
+    last_revision: Vec<u8>,
+    /// A checksum of each other bucket.
+    checksums: [u32; Bucket::COUNT],
+}
+
+impl CheckedRows {
+    /// Checks the rows that are new. Damaged pages are the simulator's own doing, and the member has to find them by itself.
+    pub(super) fn check(&mut self, file: &bolt::ReadTx) -> Vec<Finding> {
+        let knew_of_damage = file.has_met_damage();
+        let before = std::mem::replace(self, Self::of(file).unwrap_or_default());
+        let starts = Bucket::ALL.map(|bucket| match bucket {
+            Bucket::Key => Some(&before.last_revision[..]),
+            _ if before.checksums[bucket as usize] == self.checksums[bucket as usize] => None,
+            _ => Some(&[][..]),
+        });
+        let mut findings = check_rows_from(file, &starts);
+        if !knew_of_damage {
+            file.forget_damage();
+        }
+        findings.retain(|finding| !matches!(finding, Finding::Unreadable(_)));
+        findings
+    }
+
+    fn of(file: &bolt::ReadTx) -> Result<Self, bolt::Error> {
+        let mut all = Self::default();
+        for (bucket, checksum) in Bucket::ALL.into_iter().zip(&mut all.checksums) {
+            let Some(mut rows) = file.cursor(bucket.name())? else { continue };
+            if bucket == Bucket::Key {
+                all.last_revision = rows.last()?.map(|row| row.key.to_vec()).unwrap_or_default();
+                continue;
+            }
+            while let Some(row) = rows.next()? {
+                *checksum = crc32c_append(crc32c_append(*checksum, row.key), row.value);
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// Checks the files that a start finds. It reads a copy, because the disk counts the reads that fail.
+pub(super) fn in_directory(disk: &MemDisk, snap_dir: &Path, wal_dir: &Path) -> Vec<Finding> {
+    let disk = &disk.crashed_with(Survival::All, |_| 0);
+    let Ok(file) = bolt::open_read_only(disk, &snap_dir.join("db")) else { return Vec::new() };
+    let mut findings = check_directory(&Directory { disk, snap_dir, wal_dir }, &file);
+    findings.retain(|finding| !matches!(finding, Finding::Unreadable(_)));
+    findings.extend(CheckedRows::default().check(&file));
+    findings
+}
+
+impl Process {
+    pub(super) fn report(&self, findings: Vec<Finding>, observer: &mut Observer) {
+        for finding in findings {
+            observer.violation(format!("etcd could not use the files of {:x}: {finding}", self.id));
+        }
+    }
+}
