@@ -245,7 +245,7 @@ step_chart_sample() {
 step conformance-sample 25m "etcd's tools, client library, JSON gateway and members" --needs build --totals 'conformance: '
 step_conformance_sample() {
     from_debian curl
-    "$debug/conformance" --ours "$debug/etcd" cli gateway auth mixed-random spellings
+    "$debug/conformance" --ours "$debug/etcd" cli gateway auth turns handover mixed-random spellings
 }
 
 step cases-sample 15m "taking over etcd's directories and clusters" --needs build --totals 'cases: '

@@ -142,17 +142,8 @@ impl Trial<'_> {
         Ok(KillOnDrop(command.stderr(log).spawn()?))
     }
 
-    /// Waits until the first timeline includes the present, which no kill may have ended.
     fn wait_for_backup(&self) -> Result {
-        let now = jiff::Timestamp::now();
-        let has_caught_up = || {
-            let timeline = json(self.backup("list").args(["--timeline", "1"])).ok()?;
-            let end =
-                timeline["bases"][0]["last_time"].as_str()?.parse::<jiff::Timestamp>().ok()?;
-            (end > now).then_some(())
-        };
-        Ok(wait_for(LIMIT, Duration::from_millis(50), has_caught_up)
-            .ok_or("the follower does not catch up")?)
+        wait_for_backup(self.tool, &self.dir.join("store"))
     }
 
     /// Restores the time of a reading. Returns false if the tool rightly says that it cannot tell the revision.
@@ -188,6 +179,19 @@ impl Trial<'_> {
         fs::remove_dir_all(dir)?;
         Ok(true)
     }
+}
+
+/// Waits until the first timeline of a store includes the present, which no kill may have ended.
+pub(super) fn wait_for_backup(tool: &Path, store: &Path) -> Result {
+    let now = jiff::Timestamp::now();
+    let has_caught_up = || {
+        let mut list = Command::new(tool);
+        let timeline = json(list.args(["backup", "list", "--timeline", "1"]).arg(store)).ok()?;
+        let end = timeline["bases"][0]["last_time"].as_str()?.parse::<jiff::Timestamp>().ok()?;
+        (end > now).then_some(())
+    };
+    Ok(wait_for(LIMIT, Duration::from_millis(50), has_caught_up)
+        .ok_or("the follower does not catch up")?)
 }
 
 fn json(command: &mut Command) -> Result<Value> {

@@ -10,6 +10,7 @@
 //! `doctor` plants problems in clusters of both servers, and `migrate` moves a cluster of etcd 3.5 to ours and back.
 //! `mixed-random` sends random requests to clusters of both servers, with several releases of etcd.
 //! `spellings` has the decoders of several releases read our entries.
+//! In `turns`, Go's bbolt and ours write to one file in turn, and in `handover` etcd goes on writing to our members' databases.
 //! `routes` checks that no port answers more than etcd's.
 //! `backup` restores points in time from the backups of both, and `backup-s3` uses a real S3 server.
 //! `alerts` has Prometheus evaluate etcd's alert rules, and `traces` sends spans to OpenTelemetry's receiver.
@@ -42,6 +43,7 @@ mod rust;
 mod spellings;
 mod story;
 mod traces;
+mod turns;
 mod ui;
 mod utl;
 mod zoo;
@@ -68,6 +70,8 @@ struct Setup<'a> {
     /// Whether the run includes what takes long.
     all: bool,
     random: &'a mixed_random::Options,
+    /// The number of commits in `turns`, if it was given.
+    commits: Option<u64>,
 }
 
 impl Setup<'_> {
@@ -81,7 +85,7 @@ type Part = (&'static str, fn(&Setup<'_>, &mut Outcome) -> Result<(), String>);
 
 /// This part runs only if it is named, because `patroni` covers almost all of it.
 const PLAIN_PATRONI: &str = "patroni-plain";
-const PARTS: [Part; 29] = [
+const PARTS: [Part; 31] = [
     ("cli", cli::run),
     ("ctl", ctl::run),
     ("utl", utl::run),
@@ -98,6 +102,8 @@ const PARTS: [Part; 29] = [
     ("patroni", patroni::run),
     (PLAIN_PATRONI, patroni::run),
     ("files", files::run),
+    ("turns", turns::run),
+    ("handover", mixed::handover::run),
     ("mixed", mixed::run),
     ("mixed-random", mixed_random::run),
     ("spellings", spellings::run),
@@ -114,7 +120,7 @@ const PARTS: [Part; 29] = [
 ];
 /// These parts take long. They run only if they are named, or with `--all`.
 const LONG_PARTS: [&str; 3] = ["rust", "zoo", "patroni"];
-const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [--release VERSION|PATH] [--seed N] [--requests N] [--kinds KIND,...] [tools|cli|ctl|utl|backup|backup-long|backup-s3|gateway|routes|auth|tls|client|rust|zoo|patroni|patroni-plain|files|mixed|mixed-random|spellings|doctor|migrate|bad|http2|raftexample|metrics|alerts|traces|ui|ui-million ...]";
+const USAGE: &str = "usage: cargo xtask conformance [--ours PATH] [--only STORY] [--all] [--release VERSION|PATH] [--seed N] [--requests N] [--kinds KIND,...] [--commits N] [tools|cli|ctl|utl|backup|backup-long|backup-s3|gateway|routes|auth|tls|client|rust|zoo|patroni|patroni-plain|files|turns|handover|mixed|mixed-random|spellings|doctor|migrate|bad|http2|raftexample|metrics|alerts|traces|ui|ui-million ...]";
 
 fn main() -> ExitCode {
     harness::main(USAGE, parse, run)
@@ -155,7 +161,7 @@ fn chosen(named: &[String], all: bool) -> Vec<Part> {
 }
 
 fn run_parts(tools: &Tools, options: Options, outcome: &mut Outcome) -> Result<(), String> {
-    let Options { ours, all, parts, random, .. } = options;
+    let Options { ours, all, parts, random, commits, .. } = options;
     let parts = chosen(&parts, all);
     if parts.is_empty() {
         return Ok(());
@@ -169,7 +175,8 @@ fn run_parts(tools: &Tools, options: Options, outcome: &mut Outcome) -> Result<(
         let passed = outcome.passed;
         let failed = outcome.failed;
         let begun = Instant::now();
-        let setup = Setup { tools, part, ours, is_given, work: &work, all, random: &random };
+        let setup =
+            Setup { tools, part, ours, is_given, work: &work, all, random: &random, commits };
         if let Err(why) = run(&setup, outcome) {
             outcome.case(part, Err(why));
         }
@@ -197,6 +204,7 @@ struct Options {
     /// The named parts. `tools` is not a part: it only installs what the parts need.
     parts: Vec<String>,
     random: mixed_random::Options,
+    commits: Option<u64>,
 }
 
 fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
@@ -210,6 +218,7 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             Long("seed") => options.random.seed = args.value()?.parse()?,
             Long("requests") => options.random.requests = args.value()?.parse()?,
             Long("kinds") => options.random.kinds = args.value()?.string()?,
+            Long("commits") => options.commits = Some(args.value()?.parse()?),
             Value(part) if part == "tools" || PARTS.iter().any(|(known, _)| part == *known) => {
                 options.parts.push(part.string()?);
             }

@@ -9,6 +9,7 @@
 
 pub(crate) mod altered;
 mod downgrade;
+pub(crate) mod handover;
 mod old;
 mod secure;
 mod space;
@@ -31,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(40);
 const WAIT: Wait = Wait::new(PATIENCE);
 /// The logs are small, so that snapshots are sent.
 const FLAGS: [&str; 2] = ["--snapshot-count", "50"];
-/// A flag that 3.5.1 does not have.
+/// A flag that 3.5 does not have.
 const CATCH_UP: [&str; 2] = ["--snapshot-catchup-entries", "20"];
 
 /// What happens to a cluster.
@@ -46,10 +47,11 @@ enum Story {
     Users([Kind; 3]),
     MoveWithUsers,
     Space(Kind),
+    Handover(Kind, handover::Way),
 }
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, work, .. } = *setup;
+    let tools = setup.tools;
     tools.last_release()?;
     let mut stories = vec![
         ("downgrade to 3.6", Story::UpgradeAndDowngrade),
@@ -71,9 +73,20 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
             ("one 3.5.1, two ours", Story::Together([Kind::Etcd351, Kind::Ours, Kind::Ours])),
         ]);
     }
-    stories.retain(|(name, _)| name.starts_with(&tools.only));
-    let run_one = |(name, story): (&'static str, Story)| {
-        let folder = work.join(name.replace([' ', ','], "-"));
+    tell(setup, stories, outcome);
+    Ok(())
+}
+
+/// Runs the stories that `--only` allows.
+fn tell<N: AsRef<str> + Send>(
+    setup: &Setup<'_>,
+    mut stories: Vec<(N, Story)>,
+    outcome: &mut Outcome,
+) {
+    stories.retain(|(name, _)| name.as_ref().starts_with(&setup.tools.only));
+    let run_one = |(name, story): (N, Story)| {
+        let name = name.as_ref();
+        let folder = setup.work.join(name.replace([' ', ','], "-"));
         let mut trial = Trial {
             setup,
             cluster: Cluster::new(setup.ours, [], PATIENCE),
@@ -82,6 +95,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
             peer_scheme: "http",
             user: None,
             named: 0,
+            compacted: 0,
             cases: Cases::new(setup.part, name),
         };
         trial.cluster.flags = FLAGS.map(str::to_owned).to_vec();
@@ -98,6 +112,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
             Story::Users(kinds) => trial.live_with_users(kinds),
             Story::MoveWithUsers => trial.move_with_users(),
             Story::Space(kind) => trial.live_short_of_space(kind),
+            Story::Handover(kind, way) => trial.hand_over(kind, way).map_err(|why| why.to_string()),
         };
         if let Err(why) = told {
             trial.cases.add("the rest", Err(why));
@@ -112,7 +127,6 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     for (case, result) in run_parallel(stories, 2, run_one).into_iter().flatten() {
         outcome.case(&case, result);
     }
-    Ok(())
 }
 
 /// The cluster of one story, and its cases.
@@ -128,6 +142,8 @@ struct Trial<'a> {
     user: Option<&'static str>,
     /// How many members there have been. Names of removed members are not used again.
     named: usize,
+    /// The revision of the last compaction under writes.
+    compacted: i64,
     cases: Cases,
 }
 
@@ -195,7 +211,7 @@ impl Trial<'_> {
         let node = &mut self.cluster.nodes[number];
         node.binary = kind.binary(self.setup);
         node.flags =
-            if kind == Kind::Etcd351 { Vec::new() } else { CATCH_UP.map(str::to_owned).into() };
+            if kind.version() == "3.5" { Vec::new() } else { CATCH_UP.map(str::to_owned).into() };
     }
 
     /// A client program that logs in as the user. etcd's programs and the writer read the same variable.
@@ -394,7 +410,7 @@ impl Trial<'_> {
         self.agree(&title)
     }
 
-    /// Moves a cluster to ours and back, one member at a time, while writers run.
+    /// Moves a cluster to ours and back, one member at a time, while writers run. It compacts after each step.
     fn move_and_return(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
         self.found(&kinds)?;
         self.go_and_return(kinds)
@@ -403,14 +419,36 @@ impl Trial<'_> {
     fn go_and_return(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
         let record = self.folder.join("record");
         let writers = self.start_writers(&record)?;
+        self.compact_under_writes(0, &writers)?;
         for number in 0..kinds.len() {
             self.becomes(number, Kind::Ours, &writers)?;
+            self.compact_under_writes(number, &writers)?;
         }
         self.each_leads(Kind::Ours)?;
         for (number, kind) in kinds.into_iter().enumerate() {
             self.becomes(number, kind, &writers)?;
+            self.compact_under_writes(number, &writers)?;
         }
         self.finish_move(writers, &record)
+    }
+
+    /// Adds a case: a member compacts while writers run. A compacted write can no longer be read back, so this member must
+    /// first have those that the compaction covers, and the others the same hash.
+    fn compact_under_writes(&mut self, number: usize, writers: &Writers) -> Result<(), String> {
+        writers.wait_for_more()?;
+        let revision = self.revision()?;
+        writers.wait_for_more()?;
+        let covered = self.folder.join("covered");
+        writers.copy_record(self.compacted + 1..=revision, &covered)?;
+        self.verify(number, &covered.display().to_string())?;
+        self.same_hash()?;
+        self.compacted = revision;
+        let compact = ["compaction", "--physical", &revision.to_string(), "--command-timeout=30s"];
+        let result = self.etcdctl(number, &compact).and_then(|_| writers.wait_for_more());
+        let name = &self.cluster.member(number).name;
+        let title = format!("{name}, {}, compacts: writes go on", self.kinds[number].name());
+        self.cases.add(&title, result);
+        Ok(())
     }
 
     /// Restarts a member on its directory with another kind of server.

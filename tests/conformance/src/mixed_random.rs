@@ -14,7 +14,7 @@ const RELEASES: [&str; 6] = ["3.5.36", "3.5.37", "3.6.14", "3.6.18", "3.7.1", "3
 /// The releases of a run without `--all`.
 const SAMPLE: [&str; 2] = ["3.5.37", "3.6.18"];
 
-/// The options of the command line that only this part reads.
+/// The options of the command line for this part. `spellings` and `turns` also read the seed.
 pub(super) struct Options {
     /// Versions such as `3.5.37`, or paths of etcd's server. If there are none, the part chooses.
     pub(super) releases: Vec<String>,

@@ -1,12 +1,14 @@
 //! What the stories of `mixed` and `migrate` share: the kinds of servers, the cases of a story, and writers.
 
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use harness::Wait;
 use harness::process::KillOnDrop;
+use harness::server::{Member, initial_cluster};
 
 use crate::Setup;
 
@@ -59,14 +61,14 @@ impl Kind {
 /// The cases of one story, which runs beside others.
 pub(crate) struct Cases {
     part: &'static str,
-    story: &'static str,
+    story: String,
     begun: Instant,
     pub(crate) results: Vec<(String, Result<(), String>)>,
 }
 
 impl Cases {
-    pub(crate) fn new(part: &'static str, story: &'static str) -> Self {
-        Self { part, story, begun: Instant::now(), results: Vec::new() }
+    pub(crate) fn new(part: &'static str, story: &str) -> Self {
+        Self { part, story: story.to_owned(), begun: Instant::now(), results: Vec::new() }
     }
 
     /// Records a case, and prints it as progress.
@@ -100,12 +102,38 @@ impl Writers {
         Ok(Self { _child: KillOnDrop(child), record: record.to_owned(), step, wait })
     }
 
+    /// Writes a record that has only the writes of some revisions.
+    pub(crate) fn copy_record(
+        &self,
+        revisions: RangeInclusive<i64>,
+        to: &Path,
+    ) -> Result<(), String> {
+        let record = fs::read_to_string(&self.record).map_err(|e| format!("the record: {e}"))?;
+        let is_wanted = |line: &&str| {
+            let revision = line.split_once(' ').and_then(|(revision, _)| revision.parse().ok());
+            line.ends_with('\n') && revision.is_some_and(|it| revisions.contains(&it))
+        };
+        let lines: String = record.split_inclusive('\n').filter(is_wanted).collect();
+        fs::write(to, lines).map_err(|e| format!("{}: {e}", to.display()))
+    }
+
     pub(crate) fn wait_for_more(&self) -> Result<(), String> {
         let count = || fs::read_to_string(&self.record).map_or(0, |it| it.matches('\n').count());
         let wanted = count() + self.step;
         self.wait
             .until("writes", || ensure(count() >= wanted, || format!("{} of {wanted}", count())))
     }
+}
+
+/// Gives a command of etcdutl the flags with which it restores the directory of one of `members`.
+pub(crate) fn restore_as<'c, 'm>(
+    restore: &'c mut Command,
+    member: &Member,
+    members: impl IntoIterator<Item = &'m Member>,
+) -> &'c mut Command {
+    restore.args(["--name", &member.name, "--initial-cluster", &initial_cluster(members)]);
+    restore.args(["--initial-advertise-peer-urls", &member.peer_url()]);
+    restore.arg("--data-dir").arg(&member.dir)
 }
 
 pub(crate) fn ensure(is_true: bool, why: impl FnOnce() -> String) -> Result<(), String> {

@@ -1,0 +1,94 @@
+//! Gives commands to a process of `conformance/releases/turns`, which has the bbolt of one release of etcd.
+
+use std::fmt::Write as _;
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{ChildStdin, ChildStdout, Command, Stdio};
+
+use harness::process::KillOnDrop;
+
+use super::Result;
+use super::model::{Change, Edit};
+
+/// This many lines of the log have a panic's message and its place in bbolt.
+const LOG_LINES: usize = 12;
+
+pub(super) struct Bbolt {
+    /// The release of etcd.
+    pub(super) release: &'static str,
+    input: ChildStdin,
+    output: BufReader<ChildStdout>,
+    log: PathBuf,
+    _child: KillOnDrop,
+}
+
+impl Bbolt {
+    pub(super) fn start(
+        program: &Path,
+        release: &'static str,
+        work: &Path,
+    ) -> Result<Self, String> {
+        let log = work.join(format!("{release}.log"));
+        let errors = File::create(&log).map_err(|e| format!("{}: {e}", log.display()))?;
+        let mut command = Command::new(program);
+        // The variable turns on the assertions that bbolt has only for tests.
+        command.env("BBOLT_VERIFY", "all");
+        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors).spawn();
+        let mut child = KillOnDrop(child.map_err(|e| format!("{}: {e}", program.display()))?);
+        let input = child.0.stdin.take().ok_or("no stdin")?;
+        let output = BufReader::new(child.0.stdout.take().ok_or("no stdout")?);
+        Ok(Self { release, input, output, log, _child: child })
+    }
+
+    /// Opens or makes a file. Unless it does so as etcd does, bbolt writes a list of free pages.
+    pub(super) fn open(&mut self, path: &Path, page_bytes: u32, as_etcd: bool) -> Result {
+        let options = if as_etcd { "etcd" } else { "default" };
+        self.ask(&format!("open {options} {page_bytes} {}\n", path.display())).map(drop)
+    }
+
+    pub(super) fn commit(&mut self, changes: &[Change]) -> Result {
+        let mut lines = String::new();
+        for change in changes {
+            match change {
+                Change::Drop(path) => writeln!(lines, "drop {path}")?,
+                Change::Edit { path, fill, edits } => {
+                    writeln!(lines, "bucket {path} {fill}")?;
+                    for edit in edits {
+                        match edit {
+                            Edit::Put(key, value) => writeln!(lines, "put {key} {value}")?,
+                            Edit::Delete(key) => writeln!(lines, "delete {key}")?,
+                            Edit::Sequence(number) => writeln!(lines, "sequence {number}")?,
+                        }
+                    }
+                }
+            }
+        }
+        self.ask(&(lines + "commit\n")).map(drop)
+    }
+
+    /// Runs bbolt's check, and returns all rows.
+    pub(super) fn list(&mut self) -> Result<String> {
+        self.ask("list\n")
+    }
+
+    pub(super) fn close(&mut self) -> Result {
+        self.ask("close\n").map(drop)
+    }
+
+    /// Sends commands, of which only the last has an answer. If the process ends instead, the error has its last words.
+    fn ask(&mut self, lines: &str) -> Result<String> {
+        let mut answer = String::new();
+        if self.input.write_all(lines.as_bytes()).is_ok() {
+            while self.output.read_line(&mut answer)? > 0 {
+                if answer == "\n" || answer.ends_with("\n\n") {
+                    answer.pop();
+                    return Ok(answer);
+                }
+            }
+        }
+        let log = fs::read_to_string(&self.log)?;
+        let words: Vec<&str> = log.lines().take(LOG_LINES).collect();
+        Err(format!("it has ended: {}", words.join("\n    ")).into())
+    }
+}
