@@ -90,7 +90,7 @@ pub struct Loss {
 pub struct Salvage<'a> {
     /// The transaction whose rows are copied.
     pub state: State,
-    /// The pages in which a flipped bit was corrected.
+    /// The damaged pages that cost no row: those with a corrected bit, and branches without checksums.
     pub corrected: Vec<u64>,
     /// The list of top-level buckets, and then each bucket after the one around it.
     buckets: Vec<SalvagedBucket<'a>>,

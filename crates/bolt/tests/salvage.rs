@@ -166,11 +166,9 @@ fn a_checksum_corrects_any_flipped_bit() {
 fn without_checksums_a_flipped_bit_in_a_branch_loses_nothing() {
     let sample = Sample::new(false);
     for (page, _, count) in sample.pages.iter().filter(|(_, kind, _)| *kind == PageKind::Branch) {
-        for bit in (0..8 * (16 + 26 * count)).step_by(29) {
-            // A smaller count is what bbolt's own surgery leaves, so it cannot be told from a sound page.
-            let is_count = (80..96).contains(&bit);
-            let outcome = sample.salvage(!is_count, flip(8 * page * PAGE_BYTES + bit));
-            assert!(outcome.lost == 0 || is_count, "page {page}, bit {bit}: {outcome:?}");
+        for bit in (0..8 * (16 + 26 * count)).step_by(29).chain(80..96) {
+            let outcome = sample.salvage(true, flip(8 * page * PAGE_BYTES + bit));
+            assert!(outcome.lost == 0, "page {page}, bit {bit}: {outcome:?}");
         }
     }
 }
@@ -181,7 +179,7 @@ fn without_checksums_a_flipped_bit_in_a_leaf_loses_one_row_at_most() {
     let leaves =
         sample.pages.iter().filter(|(_, kind, count)| *kind == PageKind::Leaf && *count > 4);
     for (page, ..) in leaves {
-        for bit in [page * 13 % 80, 96 + page % 32, 128 + page * 7919 % 4000] {
+        for bit in [page * 13 % 128, 80 + page % 5, 128 + page * 7919 % 4000] {
             let outcome = sample.salvage(false, flip(8 * page * PAGE_BYTES + bit));
             let is_kept = outcome.lost <= 1 && outcome.kept + 1 >= sample.rows.len();
             assert!(is_kept, "page {page}, bit {bit}: {outcome:?}");

@@ -74,7 +74,7 @@ pub(crate) fn plan_for_any(file: &RawFile) -> Salvage<'_> {
 /// Says what a salvage corrects, and names each range of rows that it may lose.
 pub(crate) fn describe(salvage: &Salvage<'_>, out: Out<'_>) -> Result {
     for page in &salvage.corrected {
-        writeln!(out, "One bit of page {page} has flipped, and the salvage corrects it.")?;
+        writeln!(out, "Page {page} is damaged, and the salvage corrects it.")?;
     }
     match salvage.state {
         State::Last => {}

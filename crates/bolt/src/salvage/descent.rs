@@ -126,7 +126,10 @@ impl<'a, 's> Descent<'a, 's> {
             return self.visit(root, Hint::default(), 0);
         }
         let bytes = &value[BUCKET_HEADER_BYTES..];
-        match Page::inline(page, value).ok().filter(|leaf| page::is_in_order(*leaf)) {
+        match Page::inline(page, value)
+            .ok()
+            .filter(|leaf| page::is_in_order(*leaf) && !page::hides_rows(*leaf))
+        {
             Some(_) => self.add_leaf(Leaf { id: page, bytes: bytes.to_vec().into() }, true),
             None => match page::guess(page, bytes, 1).filter(Page::is_leaf) {
                 Some(leaf) => self.add_damaged_leaf(leaf),
@@ -194,6 +197,9 @@ impl<'a, 's> Descent<'a, 's> {
                 Some(child) => self.visit(child, hint, depth + 1),
                 None => self.current.add_gap(branch.id),
             }
+        }
+        if !is_sealed && !is_sound {
+            self.tree.corrected.push(branch.id);
         }
         if is_doubtful {
             let end = self.current.leaves.len();

@@ -54,7 +54,9 @@ pub(super) fn read(file: &RawFile, Pointer { id, checksum }: Pointer) -> Read<'_
     let Some(header) = file.header(id).ok().filter(|_| id >= 2) else { return Read::Unreadable };
     let stated = file.page_bytes(id, header.overflow).ok();
     let matches = |bytes: &&[u8]| checksum.is_none_or(|sum| sum == crc32c::crc32c(bytes));
-    if let Some(page) = stated.filter(matches).and_then(|bytes| well_formed(id, bytes)) {
+    if let Some(page) = stated.filter(matches).and_then(|bytes| well_formed(id, bytes))
+        && (checksum.is_some() || !hides_rows(page))
+    {
         return Read::Sound(page);
     }
     let page_size = file.page_size() as usize;
@@ -82,6 +84,11 @@ fn well_formed(id: u64, bytes: &[u8]) -> Option<Page<'_>> {
 pub(super) fn is_in_order(page: Page<'_>) -> bool {
     let keys = || (0..page.count()).map(|index| page.key(index));
     separate_rows(page).count() == page.count() && keys().is_sorted_by(|left, right| left < right)
+}
+
+/// Whether the header counts fewer rows than the page has, which a reader does not notice.
+pub(super) fn hides_rows(page: Page<'_>) -> bool {
+    guess(page.id, page.bytes(), 1).is_some_and(|guessed| guessed.count() > page.count())
 }
 
 /// The rows that have a key, and whose bytes lie after those of the row before.

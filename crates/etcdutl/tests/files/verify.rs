@@ -51,7 +51,9 @@ fn a_flipped_bit_is_found_with_its_revisions_and_keys() {
         assert!(text.contains("The copy has no checksums"), "{text}");
     }
     assert!(folder.succeeds("verify as-is").contains("have no checksums"));
-    folder.refuses("verify cleared", &format!("page {page}: the leaf is empty"));
+    folder.refuses("verify cleared", &format!("may be missing or wrong (page {page})"));
+    folder.succeeds("bbolt compact cleared -o packed");
+    assert!(folder.succeeds("verify packed").contains("have no checksums"));
 }
 
 #[test]
