@@ -5,6 +5,7 @@
 //! are separate programs in etcd.
 
 mod inspection;
+mod repair;
 
 use std::fs;
 use std::path::Path;
@@ -12,10 +13,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use harness::process::{self, Output};
-use harness::server::{Member, Server, initial_cluster};
+use harness::server::{Member, Server};
 use harness::{Cluster, Outcome};
 
 use super::Setup;
+use super::story::restore_as;
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// Defines the command of `utl.txt`.
@@ -43,6 +45,13 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
             outcome.case(&format!("three members of {reader} serve a backup of {name}"), result);
         }
         inspection::compare(setup, &our_tool, (name, server), outcome)?;
+    }
+    for (name, server) in &current {
+        let result = repair::compare(setup, &our_tool, server);
+        outcome.case(
+            &format!("a flipped bit in each page of {name} costs no more than with bbolt"),
+            result,
+        );
     }
     outcome.case("dump-metrics starts a cluster", inspection::list_metrics(&our_tool));
     Ok(())
@@ -135,9 +144,7 @@ fn serve_restored(
     for member in &members {
         let mut restore = Command::new(tool);
         restore.args(["snapshot", "restore"]).arg(files.join("backup.db"));
-        restore.args(["--name", &member.name, "--initial-cluster", &initial_cluster(&members)]);
-        restore.args(["--initial-advertise-peer-urls", &member.peer_url()]);
-        finish(restore.arg("--data-dir").arg(&member.dir))?;
+        finish(restore_as(&mut restore, member, &members))?;
     }
     for server in Cluster::found(server, members, &[])?.servers() {
         finish(&mut writer(setup, "verify", server, files))?;
