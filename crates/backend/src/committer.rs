@@ -156,6 +156,11 @@ impl<D: Disk> Committer<D> {
         Ok(())
     }
 
+    /// Makes the last commit the only state of the file; see [`bolt::Db::repeat_commit`]. No batch may be under way.
+    pub fn repeat_commit(&mut self) -> Result<(), Error> {
+        Ok(self.db.repeat_commit()?)
+    }
+
     /// The file as of the last commit.
     #[must_use]
     pub fn view(&self) -> bolt::ReadTx {

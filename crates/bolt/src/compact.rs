@@ -105,6 +105,9 @@ impl Copier {
             }
         }
         tx.commit()?;
+        if levels.is_empty() {
+            dst.repeat_commit()?;
+        }
         self.position = levels.iter().map(|level| level.last_key.to_vec()).collect();
         self.copied_bytes += budget.bytes as u64;
         Ok(self.position.is_empty())

@@ -174,6 +174,20 @@ impl<D: Disk> Db<D> {
         self.file.sync_all().map_err(Error::disk("sync", &self.path))
     }
 
+    /// Writes the last commit to the other meta page, too. If one meta page is damaged, readers fall back to the other, so that must
+    /// not keep a state which was never meant to be read, such as half of a copy.
+    pub fn repeat_commit(&mut self) -> Result<(), Error> {
+        // Like any commit, this needs the free pages, and is refused after a failure.
+        drop(self.begin_write()?);
+        let meta = self.last().pages.meta;
+        let meta = Meta { txid: meta.txid + 1, ..meta };
+        let (_, buffer) = self.begin_commit();
+        self.write_pages(&[], Vec::new(), &meta)?;
+        self.adopt(meta, BTreeMap::new())?;
+        self.end_commit(buffer);
+        Ok(())
+    }
+
     /// Makes durable what an earlier process wrote but did not sync before it was killed. These
     /// bytes are in the system's cache, so this process has read them, but a power failure
     /// would lose them.

@@ -74,6 +74,8 @@ impl Restore {
         }
         founding::prepare_database(&cluster, &mut database.backend)?;
         database.commit()?;
+        // The state before belongs to another cluster, and does not fit the new log.
+        database.committer.repeat_commit()?;
         // The log comes last: a member refuses a database without one, so it never serves a restore that was killed.
         destination.begin_log()?;
         let snap_dir = database::snap_dir(&destination.data_dir);

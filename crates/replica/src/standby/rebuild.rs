@@ -39,6 +39,7 @@ pub(super) fn source<D: Disk>(
     if let Some(batch) = backend.freeze() {
         committer.commit(batch)?;
     }
+    committer.repeat_commit()?;
     founding::write_log(&files.disk, &cluster, &files.snap_dir(), &files.wal_dir, options)?;
     Ok(files.disk.sync_dir(&files.snap_dir())?)
 }
