@@ -12,13 +12,13 @@ mod descent;
 mod page;
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use platform::Disk;
 
 use self::descent::{Contents, Descent, Tree};
-use crate::layout::{LeafRow, Pointer};
-use crate::page_set::PageSet;
+use crate::layout::{LeafRow, Page, Pointer};
 use crate::raw::RawFile;
 use crate::{BucketMut, Db, Error, WriteTx};
 
@@ -64,14 +64,14 @@ pub enum State {
     OnlyMeta,
     /// The one before the last.
     Previous,
-    /// Any, or none, because no meta page leads to a list of buckets.
+    /// Any, or none, because no meta page leads to a complete list of buckets.
     Unknown,
 }
 
 /// A range of keys in which rows may be missing or wrong.
 #[derive(Debug)]
 pub struct Loss {
-    /// The damaged pages.
+    /// The damaged pages. There are none if rows were found after the end of an outdated state.
     pub pages: Vec<u64>,
     /// The names of the buckets around the rows, from the top-level one down. Empty if the rows are top-level buckets.
     pub bucket: Vec<Vec<u8>>,
@@ -79,8 +79,8 @@ pub struct Loss {
     pub between: [Option<Vec<u8>>; 2],
     /// The rows that are copied from the damaged pages.
     pub doubtful: Vec<Row>,
-    /// How many rows are copied from unused pages or from an earlier state. They may have been deleted since.
-    pub found: u64,
+    /// The keys of the rows that are copied from unused pages or from an earlier state. They may have been deleted since.
+    pub found: Vec<Vec<u8>>,
     /// Whether some rows could not be read.
     lacks_rows: bool,
 }
@@ -125,15 +125,21 @@ impl<'a> Salvage<'a> {
             tree = better;
             state = State::Previous;
         }
-        if !tree.has_list() {
+        let mut end = file.page_count();
+        if !tree.has_list() || (state != State::Last && tree.lacks_buckets(schema)) {
             state = State::Unknown;
+            end = page::count(file);
             let found = unused_lists(file, schema, &tree).into_iter().map(descend);
-            tree = found.max_by_key(Tree::rows).unwrap_or(tree);
+            tree = found
+                .chain([tree])
+                .max_by_key(|tree| (tree.has_list(), tree.rows()))
+                .expect("one is added");
+            tree.open_ends(schema);
         }
         corrected.append(&mut tree.corrected);
         let buckets = tree.buckets.into_iter().map(SalvagedBucket::new).collect();
         let mut salvage = Self { state, corrected, buckets };
-        salvage.fill_gaps(file, schema, &tree.used, previous.as_ref());
+        salvage.fill_gaps(page::unused_leaves(file, &tree.used, end), schema, previous.as_ref());
         salvage.buckets.iter_mut().for_each(SalvagedBucket::add_doubtful_rows);
         salvage
     }
@@ -144,6 +150,14 @@ impl<'a> Salvage<'a> {
         &self.buckets[1..]
     }
 
+    /// The value that the copy gets for a key of a top-level bucket.
+    #[must_use]
+    pub fn get(&self, bucket: &[u8], key: &[u8]) -> Option<&[u8]> {
+        let bucket = self.buckets().iter().find(|it| it.path() == [bucket])?;
+        let sound = || bucket.rows().find(|(other, _)| *other == key).map(|(_, value)| value);
+        bucket.others.get(key).map(|value| &**value).or_else(sound)
+    }
+
     /// Whether any row can be copied.
     #[must_use]
     pub fn has_rows(&self) -> bool {
@@ -152,7 +166,8 @@ impl<'a> Salvage<'a> {
 
     /// The ranges in doubt.
     pub fn losses(&self) -> impl Iterator<Item = &Loss> {
-        self.buckets.iter().flat_map(|bucket| &bucket.losses)
+        let losses = self.buckets.iter().flat_map(|bucket| &bucket.losses);
+        losses.filter(|loss| !loss.pages.is_empty() || !loss.found.is_empty())
     }
 
     /// Whether the copy is known to have the very rows that the file had.
@@ -186,15 +201,15 @@ impl<'a> Salvage<'a> {
                 tx.commit()?;
             }
         }
+        dst.repeat_commit()?;
         Ok(count)
     }
 
-    /// Looks for missing rows in the state before the last transaction, and on the pages outside of `used`.
+    /// Looks for missing rows in the state before the last transaction, and on the unused leaves.
     fn fill_gaps(
         &mut self,
-        file: &'a RawFile,
+        unused: impl Iterator<Item = Page<'a>>,
         schema: &dyn Schema,
-        used: &PageSet,
         previous: Option<&Tree<'a>>,
     ) {
         let incomplete = self.buckets.iter_mut().filter(|bucket| !bucket.gaps.is_empty());
@@ -216,7 +231,7 @@ impl<'a> Salvage<'a> {
                 bucket.offer(key, || (key.to_vec().into(), value.to_vec().into()));
             }
         }
-        for leaf in page::unused_leaves(file, used) {
+        for leaf in unused {
             let rows = || (0..leaf.count()).filter_map(|index| leaf.leaf_row(index));
             let mut names = rows().map(|row| schema.bucket_of(row.key, row.value));
             if let Some(Some(name)) = names.next()
@@ -261,7 +276,7 @@ impl<'a> SalvagedBucket<'a> {
         let is_inside = loss.between[1].as_deref().is_none_or(|before| key < before);
         if is_inside && !self.others.contains_key(key) {
             self.others.extend([row()]);
-            loss.found += 1;
+            loss.found.push(key.to_vec());
         }
     }
 
@@ -276,12 +291,15 @@ impl<'a> SalvagedBucket<'a> {
 /// Unused leaves that look like the list of buckets of an earlier transaction.
 fn unused_lists(file: &RawFile, schema: &dyn Schema, tree: &Tree<'_>) -> Vec<Pointer> {
     let names = schema.buckets();
-    let lists = page::unused_leaves(file, &tree.used).filter(|leaf| {
-        let mut rows = (0..leaf.count()).filter_map(|index| leaf.leaf_row(index));
-        rows.any(|row| row.bucket && names.contains(&row.key))
-    });
+    let buckets = |leaf: &Page<'_>| {
+        let rows = (0..leaf.count()).filter_map(|index| leaf.leaf_row(index));
+        rows.filter(|row| row.bucket && names.contains(&row.key)).count()
+    };
+    let unused = page::unused_leaves(file, &tree.used, page::count(file));
+    let mut lists: Vec<Page<'_>> = unused.filter(|leaf| buckets(leaf) > 0).collect();
+    lists.sort_by_key(|leaf| Reverse(buckets(leaf)));
     // The rows of its buckets show whether they have checksums.
-    lists.take(FOUND_ROOTS_MAX).map(|leaf| Pointer::sealed(leaf.id, leaf.bytes())).collect()
+    lists.iter().take(FOUND_ROOTS_MAX).map(|leaf| Pointer::sealed(leaf.id, leaf.bytes())).collect()
 }
 
 fn create<'tx, D: Disk>(

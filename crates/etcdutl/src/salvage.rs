@@ -3,11 +3,11 @@
 use api::key_value::KeyValueRef;
 use api::leasepb::Lease;
 use api::wire::Encode;
-use backend::Bucket;
+use backend::{Bucket, CONSISTENT_INDEX_KEY};
 use bolt::raw::RawFile;
 use bolt::salvage::{Loss, Row, Salvage, Schema, State};
-use cluster::Version;
-use mvcc::Rev;
+use cluster::{AUTH_ENABLED_KEY, Version};
+use mvcc::{Rev, SCHEDULED_COMPACT_KEY};
 use prost::Message;
 use replica::invariants::check_row;
 
@@ -17,6 +17,9 @@ use crate::progress;
 
 /// How many damaged pages are named for one range of rows.
 const PAGES_NAMED_MAX: usize = 10;
+
+const LOCKED_OUT: &str = "The user root is lost, so the salvage can only be managed if --disable-auth turns authentication off. \
+    Keep other clients away from the member until you have added the users, and have run `etcdctl auth enable`.";
 
 /// The rows of etcd's buckets.
 struct Etcd;
@@ -88,39 +91,51 @@ pub(crate) fn describe(salvage: &Salvage<'_>, out: Out<'_>) -> Result {
         )?,
         State::Unknown => writeln!(
             out,
-            "No meta page leads to a list of buckets, so the salvage may lack any of the latest transactions. Check the users and roles."
+            "No meta page leads to a complete list of buckets, so the salvage may lack any of the latest transactions. Check the users and roles."
         )?,
     }
     for loss in salvage.losses() {
-        describe_loss(loss, out)?;
+        describe_loss(salvage, loss, out)?;
+    }
+    if locks_out(salvage) {
+        writeln!(out, "{LOCKED_OUT}")?;
     }
     Ok(())
 }
 
-fn describe_loss(loss: &Loss, out: Out<'_>) -> Result {
+/// Whether authentication is on in the copy, although it has no user who can add users or turn it off.
+pub(crate) fn locks_out(salvage: &Salvage<'_>) -> bool {
+    salvage.get(Bucket::Auth.name(), AUTH_ENABLED_KEY) == Some(&[1])
+        && salvage.get(Bucket::AuthUsers.name(), b"root").is_none()
+}
+
+fn describe_loss(salvage: &Salvage<'_>, loss: &Loss, out: Out<'_>) -> Result {
     let mut pages = Vec::from_iter(loss.pages.iter().take(PAGES_NAMED_MAX).map(u64::to_string));
     pages.extend((loss.pages.len() > PAGES_NAMED_MAX).then(|| "and more".to_owned()));
-    writeln!(
-        out,
-        "In the salvage, {} may be missing or wrong (page {}).",
-        range_name(loss),
-        pages.join(", ")
-    )?;
-    if loss.found > 0 {
-        let count = loss.found;
-        writeln!(
-            out,
-            "  It finds {count} of them on other pages. Some of these may have been deleted or compacted."
-        )?;
-    }
-    if !loss.doubtful.is_empty() {
-        writeln!(out, "  It keeps these as the damaged pages show them:")?;
-    }
-    for (key, value) in &loss.doubtful {
-        let change =
-            KeyValueRef::decode(value).ok().filter(|_| loss.bucket == [Bucket::Key.name()]);
-        let changed = change.map(|change| format!(" of {}", gotext::quote(change.key)));
-        writeln!(out, "    {}{}", key_name(&loss.bucket, key), changed.unwrap_or_default())?;
+    let pages =
+        if pages.is_empty() { String::new() } else { format!(" (page {})", pages.join(", ")) };
+    writeln!(out, "In the salvage, {} may be missing or wrong{pages}.", range_name(loss))?;
+    let doubtful = loss.doubtful.iter().map(|(key, value)| (&key[..], &value[..]));
+    list_rows("It keeps these as the damaged pages show them", loss, doubtful, out)?;
+    if !loss.found.is_empty() {
+        writeln!(out, "  It finds {} of them on other pages.", loss.found.len())?;
+        // Only a compaction removes a revision, so the later ones are certain.
+        let mark = salvage.get(Bucket::Meta.name(), SCHEDULED_COMPACT_KEY).and_then(Rev::from_key);
+        let compacted = match mark {
+            Some((rev, _)) => rev.main,
+            None if salvage.get(Bucket::Meta.name(), CONSISTENT_INDEX_KEY).is_some() => 0,
+            None => i64::MAX,
+        };
+        let is_in_doubt = |key: &&[u8]| {
+            Rev::from_key(key)
+                .is_none_or(|(rev, is_tombstone)| !is_tombstone && rev.main <= compacted)
+        };
+        let mut keys = Vec::from_iter(loss.found.iter().map(Vec::as_slice).filter(is_in_doubt));
+        keys.sort_unstable();
+        let rows = keys
+            .into_iter()
+            .map(|key| (key, salvage.get(&loss.bucket[0], key).unwrap_or_default()));
+        list_rows("These may have been deleted or replaced, and now exist again", loss, rows, out)?;
     }
     if loss.bucket.is_empty() || loss.bucket == [Bucket::Auth.name()] {
         writeln!(
@@ -131,10 +146,29 @@ fn describe_loss(loss: &Loss, out: Out<'_>) -> Result {
     Ok(())
 }
 
+fn list_rows<'a>(
+    heading: &str,
+    loss: &Loss,
+    rows: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    out: Out<'_>,
+) -> Result {
+    for (index, (key, value)) in rows.enumerate() {
+        if index == 0 {
+            writeln!(out, "  {heading}:")?;
+        }
+        let change =
+            KeyValueRef::decode(value).ok().filter(|_| loss.bucket == [Bucket::Key.name()]);
+        let changed = change.map(|change| format!(" of {}", gotext::quote(change.key)));
+        writeln!(out, "    {}{}", key_name(&loss.bucket, key), changed.unwrap_or_default())?;
+    }
+    Ok(())
+}
+
 /// Names the rows of a loss.
 pub(crate) fn range_name(loss: &Loss) -> String {
     let rows = rows_name(&loss.bucket);
     match loss.between.each_ref().map(|key| Some(key_name(&loss.bucket, key.as_ref()?))) {
+        [Some(after), Some(before)] if after == before => format!("{rows} at {after}"),
         [Some(after), Some(before)] => format!("{rows} between {after} and {before}"),
         [Some(after), None] => format!("{rows} after {after}"),
         [None, Some(before)] => format!("{rows} before {before}"),
@@ -152,8 +186,11 @@ pub(crate) fn rows_name(path: &[Vec<u8>]) -> String {
 
 /// Names the key of a row.
 pub(crate) fn key_name(path: &[Vec<u8>], key: &[u8]) -> String {
-    match Rev::from_key(key).filter(|_| path == [Bucket::Key.name()]) {
-        Some((rev, _)) => format!("revision {}", rev.main),
-        None => gotext::quote(key),
+    match (Rev::from_key(key), <[u8; 8]>::try_from(key)) {
+        (Some((rev, _)), _) if path == [Bucket::Key.name()] => format!("revision {}", rev.main),
+        (_, Ok(id)) if path == [Bucket::Lease.name()] => {
+            format!("lease {:016x}", u64::from_be_bytes(id))
+        }
+        _ => gotext::quote(key),
     }
 }

@@ -15,6 +15,9 @@ use crate::pages::DEPTH_MAX;
 use crate::raw::RawFile;
 use crate::walk::NESTING_MAX;
 
+/// The page of a gap that no damage has caused. No page has this id.
+const OPEN_END: u64 = u64::MAX;
+
 /// What is left of one state.
 #[derive(Debug)]
 pub(super) struct Tree<'a> {
@@ -23,6 +26,7 @@ pub(super) struct Tree<'a> {
     pub(super) corrected: Vec<u64>,
     /// The pages that were read, and the overflow pages of the sound ones.
     pub(super) used: PageSet,
+    root: u64,
 }
 
 /// What is left of one bucket.
@@ -77,8 +81,8 @@ pub(super) struct Descent<'a, 's> {
 
 impl<'a, 's> Descent<'a, 's> {
     pub(super) fn run(file: &'a RawFile, schema: &'s dyn Schema, root: Pointer) -> Tree<'a> {
-        let set = || PageSet::new(file.bytes().len() as u64 / u64::from(file.page_size()));
-        let tree = Tree { buckets: Vec::new(), corrected: Vec::new(), used: set() };
+        let set = || PageSet::new(page::count(file));
+        let tree = Tree { buckets: Vec::new(), corrected: Vec::new(), used: set(), root: root.id };
         let current = Contents::default();
         let mut descent = Self { file, schema, tree, visited: set(), current, known: None };
         descent.visit(root, Hint::default(), 0);
@@ -281,6 +285,26 @@ impl Tree<'_> {
         self.buckets.iter().all(Contents::is_sound)
     }
 
+    /// Whether a bucket of the schema is missing. An unfinished copy is like that.
+    pub(super) fn lacks_buckets(&self, schema: &dyn Schema) -> bool {
+        schema.buckets().into_iter().any(|name| self.buckets.iter().all(|it| it.path != [name]))
+    }
+
+    /// Makes room for the rows of later transactions, at the end of each bucket of the schema.
+    pub(super) fn open_ends(&mut self, schema: &dyn Schema) {
+        for name in schema.buckets() {
+            match self.buckets.iter_mut().find(|contents| contents.path == [name]) {
+                Some(contents) => contents.add_gap(OPEN_END),
+                None => {
+                    let mut contents =
+                        Contents { path: vec![name.to_vec()], ..Contents::default() };
+                    contents.add_gap(self.root);
+                    self.buckets.push(contents);
+                }
+            }
+        }
+    }
+
     /// Whether the list of buckets is sound, or some of it was read.
     pub(super) fn has_list(&self) -> bool {
         self.buckets[0].is_sound() || !self.buckets[0].inner_buckets().is_empty()
@@ -310,7 +334,8 @@ impl Contents<'_> {
             let Range { start, end } = spots[0].leaves;
             let after = start.checked_sub(1).map(|index| self.leaves[index].last_key());
             let before = self.leaves.get(end).and_then(|leaf| leaf.page().key(0));
-            let mut pages: Vec<u64> = spots.iter().map(|spot| spot.page).collect();
+            let mut pages: Vec<u64> =
+                spots.iter().map(|spot| spot.page).filter(|page| *page != OPEN_END).collect();
             pages.dedup();
             let rows = spots.iter().flat_map(|spot| &spot.rows);
             Loss {
@@ -318,7 +343,7 @@ impl Contents<'_> {
                 bucket: self.path.clone(),
                 between: [after, before].map(|key| key.map(<[u8]>::to_vec)),
                 doubtful: rows.map(|(_, key, value)| (key.clone(), value.clone())).collect(),
-                found: 0,
+                found: Vec::new(),
                 lacks_rows: spots.iter().any(|spot| spot.lacks_rows),
             }
         })

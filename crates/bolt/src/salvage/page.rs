@@ -30,6 +30,11 @@ pub(super) enum Read<'a> {
     Unreadable,
 }
 
+/// How many pages the file has, whatever its meta pages say.
+pub(super) fn count(file: &RawFile) -> u64 {
+    file.bytes().len() as u64 / u64::from(file.page_size())
+}
+
 /// The roots of the meta pages that are valid or can be corrected, the newest first. Also returns the corrected pages.
 pub(super) fn roots(file: &RawFile) -> (Vec<Pointer>, Vec<u64>) {
     let mut metas = Vec::new();
@@ -149,13 +154,14 @@ fn flip(bytes: &[u8], bit: usize) -> Vec<u8> {
     bytes
 }
 
-/// The well-formed leaves outside of `used`. They lie under a damaged branch, or are free and outdated.
+/// The well-formed leaves below `end` and outside of `used`. They lie under a damaged branch, or are free and outdated.
 pub(super) fn unused_leaves<'a>(
     file: &'a RawFile,
     used: &PageSet,
+    end: u64,
 ) -> impl Iterator<Item = Page<'a>> {
     let is_free_head = move |id| !used.contains(id) && file.page(id).is_ok();
-    (2..file.page_count()).filter(move |id| is_free_head(*id)).filter_map(move |id| {
+    (2..end).filter(move |id| is_free_head(*id)).filter_map(move |id| {
         let page = file.page(id).ok()?;
         // A later page may have overwritten the end of a free one.
         let mut overflow = id + 1..=id + u64::from(page.header.overflow);

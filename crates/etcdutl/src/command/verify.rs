@@ -25,9 +25,9 @@ const MISSING: &str = "Name the folder that holds `member`, or a database file. 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let path = db_path(input);
     let raw = database::open_raw(&path, LockTimeout::of(input)).map_err(|failure| {
-        match path.exists() {
-            true => failure,
-            false => failure.with_advice(MISSING),
+        match path.try_exists() {
+            Ok(true) | Err(_) => failure,
+            Ok(false) => failure.with_advice(MISSING),
         }
     })?;
     let sound = match bolt::open_read_only(&OsDisk, &path) {

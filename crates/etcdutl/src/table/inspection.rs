@@ -96,7 +96,10 @@ pub(super) const BBOLT: Command<Action> = Command::parent("bbolt <subcommand>", 
 
 #[rustfmt::skip]
 const SURGERY: &[Command<Action>] = &[
-    leaf("salvage <bbolt-file>", One, "Copies every row that a damaged database of etcd still has, and names the others", compact::salvage).flags(&[OUTPUT]),
+    leaf("salvage <bbolt-file>", One, "Copies every row that a damaged database of etcd still has, and names the others", compact::salvage).flags(&[
+        OUTPUT,
+        Flag::switch("disable-auth", "Turn authentication off in the copy, for a database that has lost the user root"),
+    ]),
     leaf("revert-meta-page <bbolt-file>", One, "Undoes the last transaction", surgery::revert_meta_page).flags(&[OUTPUT]),
     leaf("copy-page <bbolt-file>", One, "Overwrites a page with another one", surgery::copy_page).flags(&[
         OUTPUT,

@@ -3,9 +3,12 @@
 use std::fs;
 use std::process::Command;
 
+use api::authpb::User;
+use backend::Bucket;
 use bolt::raw::{PageKind, RawFile};
 use cluster::Version;
 use platform::OsDisk;
+use prost::Message as _;
 
 use crate::verify::sealed;
 use crate::{DB, Folder, PAGE_BYTES, position};
@@ -32,6 +35,15 @@ impl Folder {
         let mut rows = file.cursor(b"key").expect("a page").expect("a bucket");
         let next = || rows.next().expect("a row").map(|row| (row.key.to_vec(), row.value.to_vec()));
         std::iter::from_fn(next).collect()
+    }
+
+    /// The file that the advice for `data` has written. A restored directory is removed.
+    fn take_repaired(&self) -> String {
+        if fs::remove_dir_all(self.0.join("data/db.restored")).is_err() {
+            return DB.to_owned();
+        }
+        fs::rename(self.0.join("data/db.salvaged"), self.0.join("repaired")).expect("a copy");
+        "repaired".to_owned()
     }
 
     fn raw(&self, file: &str) -> RawFile {
@@ -125,18 +137,121 @@ fn a_destroyed_branch_or_list_of_buckets_loses_no_key() {
     let intact = folder.pages(DB);
     let rows = folder.rows(DB);
     let list = folder.list_of_buckets(DB);
-    let is_branch = |page: &[u8]| page[8] == 1;
-    let damages: [&dyn Fn(usize, &[u8]) -> bool; 3] =
-        [&|_, page| is_branch(page), &|id, _| id == list, &|id, _| id < 2];
-    for is_destroyed in damages {
+    let branches = (0..intact.len() / PAGE_BYTES).filter(|page| intact[page * PAGE_BYTES + 8] == 1);
+    for destroyed in [branches.collect(), vec![list], vec![0, 1]] {
         let mut bytes = intact.clone();
-        let pages = bytes.chunks_mut(PAGE_BYTES).enumerate();
-        pages.filter(|(id, page)| is_destroyed(*id, page)).for_each(|(_, page)| page.fill(0));
+        destroyed.iter().for_each(|page| bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0));
         folder.write(DB, &bytes);
         let (advice, _) = folder.follow_advice("data");
-        let repaired =
-            if folder.0.join("data/db.restored").exists() { "data/db.salvaged" } else { DB };
-        assert!(folder.rows(repaired) == rows, "{advice}");
+        assert!(folder.rows(&folder.take_repaired()) == rows, "{advice}");
+    }
+}
+
+#[test]
+fn no_copy_leaves_an_unfinished_state_in_its_older_meta_page() {
+    let folder = Folder::new("repair-metas");
+    folder.succeeds("snapshot restore backup.db --data-dir new --bump-revision 9 --mark-compacted");
+    folder.succeeds("defrag --data-dir data");
+    folder.succeeds("bbolt compact backup.db --tx-max-size 1000 -o packed");
+    folder.succeeds("bbolt surgery salvage backup.db --output salvaged");
+    for file in [DB, "new/member/snap/db", "packed", "salvaged"] {
+        let hash = |file: &str| folder.succeeds(&format!("dump-db hash {file}")).replace(file, "");
+        for page in [0, 1] {
+            let mut bytes = folder.pages(file);
+            bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
+            folder.write("one-meta", &bytes);
+            assert_eq!(hash("one-meta"), hash(file), "{file} without page {page}");
+        }
+    }
+}
+
+#[test]
+fn the_unfinished_state_of_another_tools_copy_is_not_taken_for_the_previous_one() {
+    let folder = Folder::new("repair-half");
+    let rows = folder.rows(DB);
+    let options = bolt::Options { alloc_bytes: 0, ..bolt::Options::default() };
+    let mut copy = bolt::Db::open(OsDisk, &folder.0.join("copy"), options).expect("a database");
+    for (part, buckets) in [(&rows[..50], &[Bucket::Key][..]), (&rows[50..], &Bucket::ALL)] {
+        let mut tx = copy.begin_write().expect("a transaction");
+        for bucket in buckets {
+            tx.create_bucket_if_missing(bucket.name()).expect("a bucket");
+        }
+        let mut bucket = tx.bucket(b"key").expect("a page").expect("a bucket");
+        part.iter().for_each(|(key, value)| bucket.put(key, value).expect("a row"));
+        tx.commit().expect("a commit");
+    }
+    let newest = copy.begin_read().txid() as usize % 2;
+    drop(copy);
+    for page in [newest, folder.list_of_buckets("copy")] {
+        let mut bytes = folder.pages("copy");
+        bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
+        folder.write(DB, &bytes);
+        let (advice, _) = folder.follow_advice("data");
+        assert!(advice.contains("snapshot restore"), "{advice}");
+        assert!(folder.rows(&folder.take_repaired()) == rows, "{advice}");
+    }
+}
+
+#[test]
+fn a_state_that_the_log_cannot_continue_is_restored_instead() {
+    let folder = Folder::new("repair-log");
+    folder.change(DB, |backend| backend.set_consistent_index(7, 1));
+    folder.change(DB, |backend| backend.set_consistent_index(1, 1));
+    let mut bytes = folder.pages(DB);
+    bytes[folder.list_of_buckets(DB) * PAGE_BYTES..][..PAGE_BYTES].fill(0);
+    folder.write(DB, &bytes);
+    folder.follow_advice("data");
+    folder.succeeds("verify data/db.restored");
+}
+
+#[test]
+fn authentication_is_turned_off_only_on_request_and_if_root_is_lost() {
+    let folder = Folder::new("repair-root");
+    folder.change(DB, |backend| {
+        backend.put(Bucket::Auth, b"authEnabled", vec![1].into());
+        let user =
+            User { name: "root".into(), password: vec![b'p'; 2000].into(), ..User::default() };
+        backend.put(Bucket::AuthUsers, b"root", user.encode_to_vec().into());
+    });
+    let intact = folder.pages(DB);
+    let is_enabled = |file: &str| {
+        folder.succeeds(&format!("bbolt get {file} auth authEnabled --format hex")) == "01\n"
+    };
+    for (part, stays_enabled) in [(&b"key 50"[..], true), (b"pppp", false)] {
+        let mut bytes = intact.clone();
+        bytes[position(&intact, part) / PAGE_BYTES * PAGE_BYTES..][..PAGE_BYTES].fill(0);
+        folder.write(DB, &bytes);
+        let copy = format!("copy-{stays_enabled}");
+        let said = folder.succeeds(&format!("bbolt surgery salvage {DB} --output {copy}"));
+        assert!(
+            is_enabled(&copy) && said.contains("The user root is lost") != stays_enabled,
+            "{said}"
+        );
+        folder.follow_advice("data");
+        assert_eq!(is_enabled(DB), stays_enabled);
+    }
+}
+
+#[test]
+fn compacted_keys_that_may_come_back_are_listed() {
+    let folder = Folder::new("repair-back");
+    let rows = folder.rows(DB);
+    folder.change(DB, |backend| {
+        rows[..40].iter().for_each(|(key, _)| backend.delete(Bucket::Key, key));
+        backend.put(Bucket::Meta, mvcc::SCHEDULED_COMPACT_KEY, rows[50].0.clone().into());
+    });
+    let mut bytes = folder.pages(DB);
+    bytes.chunks_mut(PAGE_BYTES).filter(|page| page[8] == 1).for_each(|page| page.fill(0));
+    folder.write(DB, &bytes);
+    let (advice, _) = folder.follow_advice("data");
+    let kept = folder.rows(DB);
+    assert!(kept.ends_with(&rows[40..]) && kept.len() > 60, "{advice}");
+    for (number, row) in rows.iter().enumerate().filter(|(_, row)| kept.contains(row)) {
+        assert_eq!(
+            advice.contains(&format!("of \"key {number:02}\"")),
+            *row <= rows[50],
+            "{advice}"
+        );
     }
 }
 

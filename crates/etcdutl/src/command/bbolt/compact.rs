@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use backend::Bucket;
 use bolt::{Db, Options, Scope};
 use cobra::Input;
 use platform::OsDisk;
@@ -57,7 +58,20 @@ pub(crate) fn salvage(input: &Input, out: Out<'_>) -> Result {
         return Err(Failure::new("the file has no row that can be kept")
             .with_advice("Use a backup, or the database of another member."));
     }
-    let rows = write(&output, |copy| salvage.write(copy, SALVAGE_FILL_PERCENT))?;
+    let rows = write(&output, |copy| {
+        let rows = salvage.write(copy, SALVAGE_FILL_PERCENT)?;
+        if input.bool("disable-auth") {
+            let mut tx = copy.begin_write()?;
+            tx.create_bucket_if_missing(Bucket::Auth.name())?
+                .put(cluster::AUTH_ENABLED_KEY, &[0])?;
+            tx.commit()?;
+            copy.repeat_commit()?;
+        }
+        Ok(rows)
+    })?;
+    if input.bool("disable-auth") {
+        writeln!(out, "WARNING: Authentication is off in the copy.")?;
+    }
     // The copy takes the place of a member's database, and that member is rarely the user who runs this.
     let source = super::source(input)?;
     if let Err(error) =

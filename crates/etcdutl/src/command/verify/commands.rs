@@ -3,8 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use backend::Bucket;
-use bolt::salvage::{Salvage, State};
+use bolt::ReadTx;
+use bolt::salvage::{Loss, Salvage, State};
 use cobra::Input;
+use platform::{MemDisk, OsDisk};
+use replica::invariants::{Directory, Finding, check_directory};
 
 use crate::command::path_flag;
 use crate::database;
@@ -13,6 +16,7 @@ const OTHER_REPAIRS: &str = "If the other members have --self-heal, start this o
     If the other members are sound, you can replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
     Otherwise restore a backup, with `etcdutl snapshot restore`.";
 const IDENTITY: &str = "Unless you only want to read the keys, add the member's --name, --initial-cluster and --initial-advertise-peer-urls to the restore.";
+const REVISION_GOES_BACK: &str = "The last revisions may be given out again, so restart all clients that watch keys or keep a cache.";
 const AFTERWARDS: &str =
     "See \"Save the only copy\" in docs/tasks/checksums.md for what to do afterwards.";
 
@@ -34,12 +38,23 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
             "If this is the only copy, these commands keep the most. They lose what the lines above name:".to_owned(),
         ],
     };
-    lines.push(format!("  etcdutl bbolt surgery salvage {file} --output {copy}"));
-    if let Some(data_dir) = data_dir.filter(|_| fits_log(salvage)) {
-        let wal_dir = path_flag(input, "wal-dir").map(|path| format!(" --wal-dir {}", word(path)));
+    let unlock = if crate::salvage::locks_out(salvage) { " --disable-auth" } else { "" };
+    lines.push(format!("  etcdutl bbolt surgery salvage {file} --output {copy}{unlock}"));
+    let named_log = path_flag(input, "wal-dir");
+    let wal_dir = |data_dir| named_log.map_or_else(|| database::wal_dir(data_dir), Path::to_owned);
+    if let Some(data_dir) =
+        data_dir.filter(|it| fits_log(salvage, &database::snap_dir(it), &wal_dir(it)))
+    {
+        let wal_dir = named_log.map(|path| format!(" --wal-dir {}", word(path)));
         lines.push(format!("  ln {file} {old} && mv {copy} {file}"));
         lines.push(format!("  etcdutl verify {}{}", word(data_dir), wal_dir.unwrap_or_default()));
-        lines.push("Then start the member. It gets the newest writes from its log.".to_owned());
+        lines.push(
+            "Then start the member. Its log adds the writes that the file had not received yet."
+                .to_owned(),
+        );
+        let has_lost_end =
+            salvage.losses().any(|it| it.bucket == [Bucket::Key.name()] && it.between[1].is_none());
+        lines.extend(has_lost_end.then(|| REVISION_GOES_BACK.to_owned()));
     } else {
         let bump = if is_lossless { "" } else { " --bump-revision 1000000000 --mark-compacted" };
         lines.push(format!(
@@ -56,27 +71,56 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
 
 /// The advice for a database with misshapen pages.
 pub(super) fn reshape(db: &Path) -> String {
-    let (how, command) = match data_dir(db) {
-        Some(data_dir) => ("at its next start", format!("defrag --data-dir {}", word(data_dir))),
-        None => (
-            "when it restores the file",
-            format!("bbolt compact {} --output {}", word(db), word(&unused(db, ".reshaped"))),
+    match data_dir(db) {
+        Some(data_dir) => format!(
+            "No row is lost. quorate reshapes these pages at its next start. Before etcd gets this directory, run:\n  \
+             etcdutl defrag --data-dir {}",
+            word(data_dir)
         ),
-    };
-    format!(
-        "No row is lost. quorate reshapes these pages {how}. Before etcd or its tools get the file, run:\n  etcdutl {command}"
-    )
+        None => format!(
+            "No row is lost. This etcdutl reshapes these pages when it restores the file. For etcd's own etcdutl, make a copy, and \
+             restore that with --skip-hash-check:\n  etcdutl bbolt compact {} --output {}",
+            word(db),
+            word(&unused(db, ".reshaped"))
+        ),
+    }
 }
 
-/// Whether the member's log can go on from the salvaged file. For that, the file must still say what it has applied, and who the
-/// members are.
-fn fits_log(salvage: &Salvage<'_>) -> bool {
+/// Whether the member's log can go on from the salvaged file. For that, the file must still say who the members are and what it
+/// has applied, and the log must have the entries from there on.
+fn fits_log(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> bool {
     let needed =
         [Bucket::Meta, Bucket::Cluster, Bucket::Members, Bucket::MembersRemoved].map(Bucket::name);
-    salvage.state != State::Unknown
-        && salvage
-            .losses()
-            .all(|loss| loss.bucket.first().is_some_and(|name| !needed.contains(&&name[..])))
+    let spares_needed =
+        |loss: &Loss| loss.bucket.first().is_some_and(|name| !needed.contains(&&name[..]));
+    if salvage.state == State::Unknown || !salvage.losses().all(spares_needed) {
+        return false;
+    }
+    // A log in a folder that was not named cannot be checked.
+    if !wal::exists(&OsDisk, wal_dir).unwrap_or(false) {
+        return true;
+    }
+    let tables = || -> Result<ReadTx, bolt::Error> {
+        let options = bolt::Options { map_bytes: 0, alloc_bytes: 0, ..bolt::Options::default() };
+        let mut tables = bolt::Db::open(MemDisk::new(), Path::new("db"), options)?;
+        let mut tx = tables.begin_write()?;
+        for bucket in
+            salvage.buckets().iter().filter(|it| needed.iter().any(|name| it.path() == [*name]))
+        {
+            let mut copy = tx.create_bucket_if_missing(&bucket.path()[0])?;
+            bucket.rows().try_for_each(|(key, value)| copy.put(key, value))?;
+        }
+        tx.commit()?;
+        Ok(tables.begin_read())
+    };
+    let directory = Directory { disk: &OsDisk, snap_dir, wal_dir };
+    let stops_start = |finding: &Finding| {
+        matches!(
+            finding,
+            Finding::Log(_) | Finding::AppliedBeyondLog { .. } | Finding::DatabaseBehind { .. }
+        )
+    };
+    tables().is_ok_and(|tables| !check_directory(&directory, &tables).iter().any(stops_start))
 }
 
 /// The data directory that has this database.
@@ -86,19 +130,18 @@ fn data_dir(db: &Path) -> Option<&Path> {
     Some(if outer.as_os_str().is_empty() { Path::new(".") } else { outer })
 }
 
-/// A name that begins with `path` and `suffix`, and that no file has.
+/// A name that begins with `path` and `suffix`, and that no file has, not even a partial copy.
 fn unused(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.to_owned();
-    name.as_mut_os_string().push(suffix);
-    let stem = name.clone();
-    for number in 2.. {
-        if name.symlink_metadata().is_err() {
-            break;
-        }
-        name.clone_from(&stem);
-        name.as_mut_os_string().push(format!(".{number}"));
-    }
-    name
+    let with = |end: &str| {
+        let mut name = path.to_owned();
+        name.as_mut_os_string().push(format!("{suffix}{end}"));
+        name
+    };
+    let is_free = |end: &String| {
+        [with(end), with(&format!("{end}.part"))].iter().all(|it| it.symlink_metadata().is_err())
+    };
+    let mut ends = [String::new()].into_iter().chain((2_u64..).map(|number| format!(".{number}")));
+    with(&ends.find(is_free).unwrap_or_default())
 }
 
 /// A path as one word for a shell, which no command takes for a flag.
