@@ -21,11 +21,11 @@ fn a_member_comes_back_from_any_power_failure() {
 
 #[test]
 fn premature_acknowledgements_are_detected_as_data_loss() {
-    let stats = look(Look { stride: 97, foresight: 6 });
+    let stats = look(Look { stride: 31, foresight: 6 });
     let lost = |(_, why): &&(ImageId, String)| {
         why.contains("is lost") || why.contains("has forgotten") || why.contains("it had entry")
     };
-    assert!(stats.failed.iter().filter(lost).count() > 10, "{:?}", stats.failed);
+    assert!(stats.failed.iter().filter(lost).count() > 31, "{:?}", stats.failed);
 }
 
 #[test]
