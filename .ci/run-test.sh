@@ -4,9 +4,9 @@ set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
 mkdir "$folder/.ci"
-cp "$(dirname "$0")/run" "$folder/.ci"
+cp "$(dirname "$0")"/{run,records.sh} "$folder/.ci"
 cd "$folder"
-unset CARGO_TARGET_DIR
+unset CARGO_TARGET_DIR "${!GIT_@}"
 
 mkfifo pipe
 printf '%s\n' 'counted 5' 'few 5' 'some-fail 0' >.ci/floor
@@ -14,25 +14,33 @@ cat >.ci/steps.sh <<'STEPS'
 DEFAULT_MINUTES_MAX=30
 CHECKS=(check bad-check)
 QUICK=(check)
-DEFAULT=(check build beside partner counted)
-BACKGROUND=beside BACKGROUND_UNTIL=counted
-ALL=(check bad build counted)
-step beside 1m 'ends only if a later step runs meanwhile'
+DEFAULT=(check build partner counted beside)
+PARTS=(first second)
+PART_FIRST=(check bad)
+PART_SECOND=(counted)
+describe_machine() { cat machine; }
+step beside 1m 'ends only if an earlier step runs meanwhile' --computes
 step_beside() { exec 3>lock; flock 3; nice; [[ $(<pipe) == pass ]]; }
-step partner 1m 'tells the step beside it how to end'
+step partner 1m 'tells the step beside it how to end' --waits
 step_partner() {
     exec 4>pipe
     if [[ $BESIDE == interrupt ]]; then kill -INT "$(<runner)"; sleep 600; fi
     echo "$BESIDE" >&4
 }
+step alone 1m 'fails if the step in the background still runs'
+step_alone() { flock --nonblock lock true; }
+step waiter 1m 'waits for nothing' --waits
+step_waiter() { true; }
+step late 1m 'must not begin before the build' --computes --needs build
+step_late() { [[ -e built ]]; }
 step check 1m 'passes'
 step_check() { echo '!! a warning'; }
 step bad-check 1m 'fails'
 step_bad_check() { false; }
 step bad 1m 'fails before its last command'
 step_bad() { false; true; }
-step build 1m 'is needed'
-step_build() { true; }
+step build 1m 'is needed' --always
+step_build() { touch built; }
 step bad-build 1m 'is needed, and fails'
 step_bad_build() { false; }
 step unbuilt 1m 'needs what fails' --needs bad-build
@@ -79,11 +87,17 @@ expect() {
 # shellcheck disable=SC2053,SC2317 # The second argument is a pattern, and `record` calls the function.
 matches() { [[ $1 == $2 ]]; }
 
-BESIDE=pass expect '' 0 '*== check*== build*== partner*== beside?19?*== counted*total*!! a warning?9 passed, 0 failed'
+BESIDE=pass expect '' 0 '*== check*== build*== partner*== beside?19?*== counted*not in a checkout*total*!! a warning?9 passed, 0 failed'
 BESIDE=fail expect '' 1 '*== failures in beside*?8 passed, 1 failed'
+BESIDE=pass expect 'partner alone beside' 0 '*?3 passed, 0 failed'
+rm built
+expect 'waiter late' 0 '*== waiter*== build*== late*?3 passed, 0 failed'
+expect --parts 0 'first?second'
+expect '--part second' 0 '?== build*== counted*?6 passed, 0 failed'
+expect '--part third' 2 'There is no part third.*'
 expect --quick 0 '*?1 passed, 0 failed'
 expect --all 1 '*== bad*FAILED: exit code 1*== counted*?7 passed, 1 failed'
-expect --list 0 '*check *quick default all *1m  passes*bad *all *1m  fails*'
+expect --list 0 '*check *quick default all *alone *1m  passes*bad *all *alone *1m  fails*'
 expect 'counted build' 0 '*== build*== counted*?6 passed, 0 failed'
 expect 'bad-check check' 1 '*Not run: check?0 passed, 1 failed'
 expect unbuilt 1 '*Not run: unbuilt?0 passed, 1 failed'
@@ -100,6 +114,95 @@ expect interrupted 130 '*'
 record 'no process outlives an interrupted run' flock --wait 120 lock true
 BESIDE=interrupt expect '' 130 '*'
 record 'the step in the background ends with an interrupted run' flock --wait 120 lock true
+
+# The records. From here on the folder is a checkout of git, and each step notes in the file `ran` that it has run.
+git init --quiet
+printf '%s\n' /target /output /runner /ran /machine /pipe /lock /bin '*.ignored' >.gitignore
+mkdir bin docs src
+echo 'a machine' >machine
+echo 'let seed = var("OWN_SEED");' >src/code.rs
+echo true >bin/tool
+chmod +x bin/tool
+touch docs/page.md src/committed.ignored
+PATH=$folder/bin:$PATH
+echo 'prose 2' >.ci/floor
+cat >.ci/steps.sh <<'STEPS'
+DEFAULT_MINUTES_MAX=30
+CHECKS=()
+DEFAULT=(code prose)
+PARTS=(only)
+PART_ONLY=(code prose tool)
+describe_machine() { cat machine; }
+note() { echo "$performed" >>ran; }
+step build 1m 'makes files' --always
+step_build() { note; }
+step code 1m 'reads no documents' --needs build --ignores 'docs *.md'
+step_code() { note; echo '!! a warning'; }
+step prose 1m 'reads everything' --totals ''
+step_prose() {
+    note
+    case ${MISHAP:-} in
+        interrupt) kill -INT "$(<runner)"; sleep 600 ;;
+        edit) echo edited >>docs/page.md ;;
+        fail) false ;;
+    esac
+    echo '2 passed, 0 failed'
+}
+step tool 1m 'uses a program' --ignores docs
+step_tool() { note; uses_program tool no-such-package; }
+STEPS
+commit() { git -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false commit --quiet --allow-empty --message test; }
+git add --all
+git add --force src/committed.ignored
+commit
+
+# repeats CHANGE STEPS [ARGUMENTS]: after this change, the run passes and performs exactly these steps.
+repeats() {
+    local arguments code=0
+    read -r -a arguments <<<"${3---all}"
+    : >ran
+    bash .ci/run "${arguments[@]}" >output 2>&1 || code=$?
+    record "after $1, the steps '$2' run" matches "$code $(xargs <ran)" "0 $2"
+}
+
+readonly EVERY='build code prose tool'
+expect --status 1 '*code *NOT RUN*Not run: build code prose tool?0 passed, 0 failed'
+repeats 'nothing has run' "$EVERY"
+repeats 'no change' build
+expect --all 0 "*Commit $(git rev-parse --short HEAD):*prose *2 passed, the floor is 2, in an earlier run*!! a warning?5 passed, 0 failed"
+expect --status 0 '?Commit *?5 passed, 0 failed'
+repeats 'no change, in the default run' 'build code prose' ''
+repeats 'no change, by name' prose prose
+commit && repeats 'a commit of the same files' build
+touch src/code.rs && repeats 'a new time of a file' build
+touch src/other.ignored && repeats 'an ignored file' build
+UNREAD=1 repeats 'a variable that nothing reads' build
+echo text >docs/page.md && repeats 'an edited document' 'build prose'
+expect --status 0 '*with changes that are not committed*'
+touch src/README.md && repeats 'a new document beside the code' 'build prose tool'
+echo >>src/code.rs && repeats 'edited code' "$EVERY"
+touch src/new.rs && repeats 'a new file' "$EVERY"
+mv src/{new,renamed}.rs && repeats 'a renamed file' "$EVERY"
+chmod +x src/renamed.rs && repeats 'a new mode' "$EVERY"
+rm src/renamed.rs && repeats 'a removed file' "$EVERY"
+echo >>src/committed.ignored && repeats 'an edit to a committed file that git ignores' "$EVERY"
+echo >>.ci/steps.sh && repeats 'edited steps' "$EVERY"
+echo 'another machine' >machine && repeats 'another compiler' "$EVERY"
+echo >>bin/tool && repeats 'another program' 'build tool'
+export RUSTFLAGS=--test && repeats 'a variable of a compiler' "$EVERY"
+export OWN_SEED=1 && repeats 'a variable that the sources name' "$EVERY"
+export OWN_SEED=2 && repeats 'another value of that variable' "$EVERY"
+echo 'prose 1' >.ci/floor && repeats 'a lower floor' build
+echo 'prose 3' >.ci/floor && expect --all 1 '*only 2 passed, the floor is 3*'
+echo 'prose 2' >.ci/floor && repeats 'a step has missed its floor' 'build prose'
+MISHAP=fail expect prose 1 '*'
+repeats 'a failure with the same inputs' 'build prose'
+echo >>src/code.rs
+MISHAP=interrupt expect --all 130 '*'
+repeats 'an interruption' 'build prose tool'
+echo text >>docs/page.md
+MISHAP=edit expect --all 1 '*code *ok*prose *OUTDATED*tool *ok*'
+repeats 'an edit during the run' 'build prose'
 
 echo "runner: $passed passed, $failed failed"
 ((failed == 0))

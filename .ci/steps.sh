@@ -5,19 +5,28 @@
 # fresh machine with two cores, downloads included. A line of output that begins with "!! " or "skipped: " is repeated at the
 # end of the run.
 
-readonly DEFAULT_MINUTES_MAX=30
+readonly DEFAULT_MINUTES_MAX=25
 # The cheapest come first.
-readonly CHECKS=(toolchain fmt tidy runner workflow deny lint)
+readonly CHECKS=(toolchain fmt tidy runner workflow deny)
 readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # The default run has no time for an optimised build. Its samples of the long suites use the programs that the tests have built.
-readonly DEFAULT=("${CHECKS[@]}" build clippy raft-scripts peers manual chart-sample conformance-sample cases-sample suite-sample faults-sample tests)
-# The samples mostly wait for their servers, so clippy runs beside them. The tests need its lock on the target folder.
-readonly BACKGROUND=clippy BACKGROUND_UNTIL=tests
-readonly ALL=(
-    "${CHECKS[@]}" clippy doc portable clippy-plain oldest-rust build tests tests-threads client-features raft-scripts peers manual
-    release chart kube cost dist conformance cases suite faults robustness
-    sim sim-heal sim-mistakes sim-space sim-standby sim-twice sim-found sim-quiet crash semver
+readonly DEFAULT=(
+    "${CHECKS[@]}" build tests
+    raft-scripts peers manual chart-sample conformance-sample cases-sample suite-sample faults-sample clippy lint
 )
+
+# The parts of --all, each a job of the workflow. Those with steps that compute come last, so that these can run beside the others.
+readonly PARTS=(tests timed suites kubernetes compilers simulator)
+readonly PART_TESTS=("${CHECKS[@]}" build tests tests-threads)
+readonly PART_TIMED=(release cost robustness)
+readonly PART_SUITES=(raft-scripts peers manual faults cases conformance suite)
+readonly PART_KUBERNETES=(kube chart dist)
+readonly PART_COMPILERS=(clippy lint doc portable clippy-plain client-features oldest-rust semver)
+readonly PART_SIMULATOR=(sim sim-heal sim-mistakes sim-space sim-standby sim-twice sim-found sim-quiet crash)
+
+# What some steps never read.
+readonly DOCUMENTS='docs *.md'
+readonly OUTSIDE_THE_CRATES="$DOCUMENTS bench charts conformance contrib dist fuzz tests"
 
 export CARGO_TERM_COLOR=never
 export RUST_BACKTRACE=1
@@ -33,10 +42,23 @@ readonly debug=$target/debug
 readonly tools=$target/ci/tools
 readonly TEST_TOTALS='test result: [a-zA-Z]+\. '
 
+# Prints what the results depend on besides the checkout, so that another compiler or kernel repeats all steps.
+describe_machine() {
+    uname -srm
+    echo "$(nproc) processors, user $EUID, shallow: $(git rev-parse --is-shallow-repository)"
+    cat /etc/os-release "${CARGO_HOME:-$HOME/.cargo}/config.toml" || true
+    go version || true
+    go env -changed || true
+    java -version || true
+    local tool
+    for tool in rustc cargo cc python3 node mvn micromamba; do "$tool" --version || true; done
+}
+
 # from_debian PROGRAM [PACKAGE]: installs a missing program, from the package of its name or from another. Only root installs.
 # Without the program, the step that needs it fails or says what it skips.
 from_debian() {
     local package=${2:-$1}
+    uses_program "$1" "$package"
     if command -v "$1" >/dev/null; then return; fi
     if ((EUID == 0)); then
         apt-get install --yes --quiet "$package" || { apt-get update --quiet && apt-get install --yes --quiet "$package"; } || true
@@ -68,7 +90,7 @@ from_conda() {
 
 # Checks.
 
-step toolchain 10m 'the Rust of rust-toolchain.toml is there, and so is room on the disk'
+step toolchain 10m 'the Rust of rust-toolchain.toml is there, and so is room on the disk' --always
 step_toolchain() {
     local needed_gb=15 free_gb
     # Rustup may be set to install nothing unasked.
@@ -102,7 +124,7 @@ step_workflow() {
     actionlint .github/workflows/*.yml
 }
 
-step deny 20m 'licences, sources, bans and advisories of the dependencies'
+step deny 20m 'licences, sources, bans and advisories of the dependencies' --always
 step_deny() {
     local version=0.19.0 checks=(bans licenses sources)
     if ! from_conda cargo-deny "$version"; then
@@ -117,25 +139,25 @@ step_deny() {
     cargo-deny --locked check --hide-inclusion-graph "${checks[@]}"
 }
 
-step lint 25m 'the code in Go, Python, JavaScript and shell'
+step lint 25m 'the code in Go, Python, JavaScript and shell' --computes --ignores "$DOCUMENTS"
 step_lint() {
     from_debian shellcheck
     bash .ci/lint
 }
 
-step clippy 40m 'clippy, with the features for tests'
+step clippy 40m 'clippy, with the features for tests' --computes
 step_clippy() { cargo clippy --locked --workspace --all-targets --all-features -- -D warnings; }
 
-step clippy-plain 15m 'clippy without features, which "portable" also covers'
+step clippy-plain 15m 'clippy without features, which "portable" also covers' --computes
 step_clippy_plain() { cargo clippy --locked --workspace --all-targets -- -D warnings; }
 
-step doc 10m 'rustdoc has no warnings'
+step doc 10m 'rustdoc has no warnings' --computes
 step_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps; }
 
-step portable 15m 'clippy for macOS and Windows' --totals 'portable: '
+step portable 15m 'clippy for macOS and Windows' --totals 'portable: ' --computes
 step_portable() { cargo xtask portable; }
 
-step oldest-rust 20m 'the oldest Rust that Cargo.toml promises compiles everything'
+step oldest-rust 20m 'the oldest Rust that Cargo.toml promises compiles everything' --computes
 step_oldest_rust() {
     local version
     version=$(sed -n 's/^rust-version = "\(.*\)"/\1.0/p' Cargo.toml)
@@ -150,7 +172,7 @@ step_oldest_rust() {
 
 # Tests. One build serves them and the programs in `tests`. `cargo xtask` would compile each of these with other features again.
 
-step build 25m 'the debug build of all programs and tests'
+step build 25m 'the debug build of all programs and tests' --always
 step_build() { cargo build --locked --workspace --all-targets; }
 
 install_for_tests() {
@@ -172,13 +194,13 @@ step_tests() {
     RUST_TEST_THREADS=$((2 * $(nproc))) ETCD_FRONT_DOOR_THREADS=1 cargo test --workspace --locked --no-fail-fast
 }
 
-step tests-threads 15m 'whole members with 32 front-door threads' --needs build --totals "$TEST_TOTALS"
+step tests-threads 15m 'whole members with 32 front-door threads' --needs build --totals "$TEST_TOTALS" --ignores "$DOCUMENTS"
 step_tests_threads() {
     install_for_tests
     ETCD_FRONT_DOOR_THREADS=32 cargo test --workspace --locked --no-fail-fast --test member
 }
 
-step client-features 20m 'the client without TLS, without the resolver, and without both' --needs build --totals "$TEST_TOTALS"
+step client-features 20m 'the client without TLS, without the resolver, and without both' --needs build --totals "$TEST_TOTALS" --computes
 step_client_features() {
     local feature
     for feature in tls resolver; do
@@ -188,18 +210,18 @@ step_client_features() {
     cargo test --locked --package plain-client --features alone
 }
 
-step quick-tests 30m 'the tests that start no servers' --totals "$TEST_TOTALS"
+step quick-tests 30m 'the tests of the crates that start no etcd process' --totals "$TEST_TOTALS"
 step_quick_tests() {
     cargo test --workspace --locked --no-fail-fast --exclude={etcd,client,proxy,raftexample,released,ui}
 }
 
-step raft-scripts 3m "etcd's scripts for the raft library" --needs build --totals ''
+step raft-scripts 3m "etcd's scripts for the raft library" --needs build --totals '' --waits --ignores "$DOCUMENTS"
 step_raft_scripts() { "$debug/raft-scripts"; }
 
-step peers 15m 'members of etcd as peers of the crates transport and raft' --needs build --totals 'peers: '
+step peers 15m 'members of etcd as peers of the crates transport and raft' --needs build --totals 'peers: ' --waits --ignores "$DOCUMENTS"
 step_peers() { "$debug/peers"; }
 
-step manual 15m "the commands of the manual's pages" --needs build --totals 'manual: '
+step manual 15m "the commands of the manual's pages" --needs build --totals 'manual: ' --waits
 step_manual() {
     install_for_tests
     from_debian curl
@@ -220,13 +242,14 @@ install_for_chart() {
     unpack_from_debian containerd busybox-static || true
 }
 
-step chart 75m 'the Helm chart and the recipe for kubeadm, on a real Kubernetes' --needs 'build release' --totals 'chart: '
+step chart 75m 'the Helm chart and the recipe for kubeadm, on a real Kubernetes' --needs 'build release' --totals 'chart: ' --waits
 step_chart() {
     install_for_chart
     "$debug/chart" --ours "$target/release/etcd"
 }
 
-step kube 45m 'real API servers with quotas, a full database, moves and takeovers' --needs 'build release' --totals 'kube: '
+step kube 45m 'real API servers with quotas, a full database, moves and takeovers' --needs 'build release' --totals 'kube: ' \
+    --waits --ignores "$DOCUMENTS"
 step_kube() {
     from_debian curl
     # Without micromamba, the test compiles the API server.
@@ -236,51 +259,52 @@ step_kube() {
 
 # Samples of the long suites.
 
-step chart-sample 15m 'the values of the Helm chart, and one pod on a real Kubernetes' --needs build --totals 'chart: '
+step chart-sample 15m 'the values of the Helm chart, and one pod on a real Kubernetes' --needs build --totals 'chart: ' --waits
 step_chart_sample() {
     install_for_chart
     "$debug/chart" --ours "$debug/etcd" --only objects
 }
 
-step conformance-sample 25m "etcd's tools, client library, JSON gateway and members" --needs build --totals 'conformance: '
+step conformance-sample 25m "etcd's tools, client library, JSON gateway and members" --needs build --totals 'conformance: ' --waits
 step_conformance_sample() {
     from_debian curl
     "$debug/conformance" --ours "$debug/etcd" cli gateway auth turns handover mixed-random spellings
 }
 
-step cases-sample 15m "taking over etcd's directories and clusters" --needs build --totals 'cases: '
+step cases-sample 15m "taking over etcd's directories and clusters" --needs build --totals 'cases: ' --waits
 step_cases_sample() {
     from_debian curl
     "$debug/cases" --ours "$debug/etcd" startup/openshift-pod operation/signals \
         takeover/{authentication-is-on,questions-about-users,restored-and-grown,restored-cluster}
 }
 
-step suite-sample 15m "three of etcd's own tests" --needs build --totals 'suite: '
+step suite-sample 15m "three of etcd's own tests" --needs build --totals 'suite: ' --waits
 step_suite_sample() { "$debug/suite" --ours "$debug/etcd" --etcdctl ours common TestKVPut TestTxnSucc TestLeaseGrantAndList; }
 
-step faults-sample 10m 'a leader is killed under load' --needs build --totals 'faults: '
+step faults-sample 10m 'a leader is killed under load' --needs build --totals 'faults: ' --waits
 step_faults_sample() { "$debug/faults" --ours "$debug/etcd" --story kill-leader; }
 
 # The long suites.
 
-step release 30m 'the release build'
+step release 30m 'the release build' --always
 step_release() { cargo build --locked --release --bin={etcd,etcdctl,etcdutl,raftexample}; }
 
-step cost 10m 'instructions, allocations, wake-ups and messages per request' --needs release --totals 'cost: '
+step cost 10m 'instructions, allocations, wake-ups and messages per request' --needs release --totals 'cost: ' --ignores "$DOCUMENTS"
 step_cost() {
     from_debian valgrind
     from_debian strace
     cargo xtask cost
 }
 
-step dist 20m 'the archive, the crates and the Debian package' --needs 'build release' --totals 'dist: '
+step dist 20m 'the archive, the crates and the Debian package' --needs 'build release' --totals 'dist: ' --waits
 step_dist() {
     from_debian mmdebstrap
     from_debian lintian
     "$debug/dist" --check --binaries "$target/release" archive crates deb
 }
 
-step conformance 90m "etcd's clients, tools, files and members" --needs 'build release' --totals 'conformance: '
+step conformance 90m "etcd's clients, tools, files and members" --needs 'build release' --totals 'conformance: ' \
+    --waits --ignores "$DOCUMENTS"
 step_conformance() {
     from_debian /usr/lib/postgresql/15/bin/initdb postgresql-15
     from_debian nghttp nghttp2-client
@@ -290,47 +314,47 @@ step_conformance() {
     "$debug/conformance" --all
 }
 
-step cases 40m "situations of etcd's users" --needs 'build release' --totals 'cases: '
+step cases 40m "situations of etcd's users" --needs 'build release' --totals 'cases: ' --waits --ignores "$DOCUMENTS"
 step_cases() {
     install_for_tests
     from_debian curl
     "$debug/cases"
 }
 
-step suite 55m "etcd's own tests" --needs 'build release' --totals 'suite: '
+step suite 55m "etcd's own tests" --needs 'build release' --totals 'suite: ' --waits --ignores "$DOCUMENTS"
 step_suite() { "$debug/suite"; }
 
-step faults 10m 'kills, cut links and failing disks' --needs 'build release' --totals 'faults: '
+step faults 10m 'kills, cut links and failing disks' --needs 'build release' --totals 'faults: ' --waits --ignores "$DOCUMENTS"
 step_faults() {
     install_for_tests
     "$debug/faults"
 }
 
-step robustness 20m "etcd's robustness suite" --needs 'build release' --totals 'robustness: '
+step robustness 20m "etcd's robustness suite" --needs 'build release' --totals 'robustness: ' --ignores "$DOCUMENTS"
 step_robustness() { "$debug/robustness" --last-release; }
 
 # The simulator. Each limit leaves time for its build.
 
-step sim 20m 'clusters under random faults' --totals ''
+step sim 20m 'clusters under random faults' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim() { cargo xtask sim --seeds 300; }
 
-step sim-heal 15m 'members that lose data and heal' --totals ''
+step sim-heal 15m 'members that lose data and heal' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_heal() { cargo xtask sim --heal --seeds 300; }
 
-step sim-mistakes 15m "an operator's mistakes" --totals ''
+step sim-mistakes 15m "an operator's mistakes" --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_mistakes() { cargo xtask sim --mistakes --seeds 300; }
 
-step sim-space 15m 'full databases and quotas by prefix' --totals ''
+step sim-space 15m 'full databases and quotas by prefix' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_space() { cargo xtask sim --space --seeds 300; }
 
-step sim-standby 15m 'moves and takeovers' --totals ''
+step sim-standby 15m 'moves and takeovers' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_standby() { cargo xtask sim --standby --seeds 1000; }
 
-step sim-twice 15m 'a seed gives the same run in two processes' --totals 'twice: '
+step sim-twice 15m 'a seed gives the same run in two processes' --totals 'twice: ' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_twice() { cargo xtask sim --twice 50; }
 
 # They repeat the finding as long as the simulator draws the same plan for them.
-step sim-found 15m 'seeds that have led to a fix'
+step sim-found 15m 'seeds that have led to a fix' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_found() {
     local seed
     for seed in 1082 12352 12635 19242 20750 24474 34938 39022; do
@@ -338,13 +362,13 @@ step_sim_found() {
     done
 }
 
-step sim-quiet 15m 'an hour without faults'
+step sim-quiet 15m 'an hour without faults' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_quiet() { cargo xtask sim --quiet-hour; }
 
-step crash 25m 'the disk states that a power failure can leave' --totals ''
+step crash 25m 'the disk states that a power failure can leave' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_crash() { cargo xtask crash --images 100000; }
 
-step semver 60m 'the public crates against each release' --totals 'semver: '
+step semver 60m 'the public crates against each release' --totals 'semver: ' --computes
 step_semver() {
     local version=0.51.0
     PATH=$tools/bin:$PATH

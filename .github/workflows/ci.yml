@@ -1,4 +1,5 @@
-# Calls .ci/run, which has all the logic. Changes get the default run; the long suites run each week and on request.
+# Calls .ci/run, which has all the logic. Changes get the default run. The long suites run each week and on request, with a job for
+# each part of `.ci/run --all`.
 name: CI
 
 on:
@@ -17,9 +18,31 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  ci:
+  plan:
     runs-on: ubuntu-latest
-    timeout-minutes: 300
+    timeout-minutes: 5
+    outputs:
+      parts: ${{ steps.parts.outputs.parts }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: parts
+        run: |
+          case $GITHUB_EVENT_NAME in
+            schedule | workflow_dispatch) parts=$(bash .ci/run --parts | jq --raw-input . | jq --slurp --compact-output .) ;;
+            *) parts='["default"]' ;;
+          esac
+          echo "parts=$parts" >>"$GITHUB_OUTPUT"
+
+  ci:
+    needs: plan
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.plan.outputs.parts) }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
     # The steps install packages of Debian 12 as root, and tests make their own network and mount namespaces.
     container:
       image: rust:1.95.0-bookworm
@@ -43,5 +66,12 @@ jobs:
           apt-get update --quiet
           apt-get install --yes --quiet python3-pip default-jdk-headless maven
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # Keeps the compiled dependencies, but none of our own crates. Each part has a cache of its own, since it builds other profiles.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.part }}
       - name: Run
-        run: bash .ci/run ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '--all' || '' }}
+        env:
+          PART: ${{ matrix.part }}
+        run: |
+          if [ "$PART" = default ]; then bash .ci/run; else bash .ci/run --part "$PART"; fi
