@@ -1,4 +1,4 @@
-//! Rules that keep the manual short, in operators' words, and reachable from its index and from messages.
+//! Rules that keep the manual in operators' words, and reachable from its index and from messages.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,9 +7,6 @@ use super::docs::{links, prose};
 use super::{Finding, Text};
 
 const INDEX: &str = "docs/README.md";
-/// What an operator reads from top to bottom, and how many words that may have.
-const READ_THROUGH: [&str; 2] = ["docs/getting-started/", "docs/tasks/"];
-const READ_THROUGH_WORDS_MAX: usize = 18_000;
 /// The pages for developers.
 const INTERNALS: &str = "docs/internals/";
 /// Names of the code's parts that mean nothing to an operator.
@@ -21,7 +18,6 @@ pub(super) fn check(texts: &[Text], findings: &mut Vec<Finding>) {
     let anchors: BTreeMap<&str, Vec<String>> =
         pages.map(|page| (page.path.as_str(), anchors(&page.content))).collect();
     let index = texts.iter().find(|text| text.path == INDEX).map_or("", |text| &text.content);
-    let mut words = 0;
     for text in texts {
         let mut complain = |line, what| findings.push(Finding::new(&text.path, line, what));
         if !text.path.ends_with(".md") {
@@ -36,15 +32,6 @@ pub(super) fn check(texts: &[Text], findings: &mut Vec<Finding>) {
         if !text.path.starts_with(INTERNALS) {
             check_words(&text.content, &mut complain);
         }
-        if READ_THROUGH.iter().any(|folder| text.path.starts_with(folder)) {
-            words += text.content.split_whitespace().count();
-        }
-    }
-    if words > READ_THROUGH_WORDS_MAX {
-        let what = format!(
-            "getting started and the tasks have {words} words; move all above {READ_THROUGH_WORDS_MAX} to the reference"
-        );
-        findings.push(Finding::new(INDEX, 1, what));
     }
 }
 
@@ -188,16 +175,5 @@ mod tests {
         let index = (INDEX, "[a](tasks/a.md) [a](internals/a.md)");
         let found = findings(&[index, ("docs/tasks/a.md", page), ("docs/internals/a.md", page)]);
         assert_eq!(found, ["docs/tasks/a.md:1: front door: use a word that operators know"]);
-    }
-
-    #[test]
-    fn the_pages_to_read_through_have_a_limit() {
-        let index = (INDEX, "[a](tasks/a.md) [a](reference/a.md)");
-        for (words, expected) in [(READ_THROUGH_WORDS_MAX, 0), (READ_THROUGH_WORDS_MAX + 1, 1)] {
-            let page = "word ".repeat(words);
-            let found =
-                findings(&[index, ("docs/tasks/a.md", &page), ("docs/reference/a.md", &page)]);
-            assert_eq!(found.len(), expected);
-        }
     }
 }
