@@ -118,12 +118,12 @@ record 'the step in the background ends with an interrupted run' flock --wait 12
 # The records. From here on the folder is a checkout of git, and each step notes in the file `ran` that it has run.
 git init --quiet
 printf '%s\n' /target /output /runner /ran /machine /pipe /lock /bin '*.ignored' >.gitignore
-mkdir bin docs src
+mkdir bin prose src
 echo 'a machine' >machine
 echo 'let seed = var("OWN_SEED");' >src/code.rs
 echo true >bin/tool
 chmod +x bin/tool
-touch docs/page.md src/committed.ignored
+touch prose/page.md src/committed.ignored
 PATH=$folder/bin:$PATH
 echo 'prose 2' >.ci/floor
 cat >.ci/steps.sh <<'STEPS'
@@ -136,19 +136,19 @@ describe_machine() { cat machine; }
 note() { echo "$performed" >>ran; }
 step build 1m 'makes files' --always
 step_build() { note; }
-step code 1m 'reads no documents' --needs build --ignores 'docs *.md'
+step code 1m 'reads no documents' --needs build --ignores 'prose *.md'
 step_code() { note; echo '!! a warning'; }
 step prose 1m 'reads everything' --totals ''
 step_prose() {
     note
     case ${MISHAP:-} in
         interrupt) kill -INT "$(<runner)"; sleep 600 ;;
-        edit) echo edited >>docs/page.md ;;
+        edit) echo edited >>prose/page.md ;;
         fail) false ;;
     esac
     echo '2 passed, 0 failed'
 }
-step tool 1m 'uses a program' --ignores docs
+step tool 1m 'uses a program' --ignores prose
 step_tool() { note; uses_program tool no-such-package; }
 STEPS
 commit() { git -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false commit --quiet --allow-empty --message test; }
@@ -177,7 +177,7 @@ commit && repeats 'a commit of the same files' build
 touch src/code.rs && repeats 'a new time of a file' build
 touch src/other.ignored && repeats 'an ignored file' build
 UNREAD=1 repeats 'a variable that nothing reads' build
-echo text >docs/page.md && repeats 'an edited document' 'build prose'
+echo text >prose/page.md && repeats 'an edited document' 'build prose'
 expect --status 0 '*with changes that are not committed*'
 touch src/README.md && repeats 'a new document beside the code' 'build prose tool'
 echo >>src/code.rs && repeats 'edited code' "$EVERY"
@@ -200,7 +200,7 @@ repeats 'a failure with the same inputs' 'build prose'
 echo >>src/code.rs
 MISHAP=interrupt expect --all 130 '*'
 repeats 'an interruption' 'build prose tool'
-echo text >>docs/page.md
+echo text >>prose/page.md
 MISHAP=edit expect --all 1 '*code *ok*prose *OUTDATED*tool *ok*'
 repeats 'an edit during the run' 'build prose'
 

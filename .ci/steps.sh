@@ -19,10 +19,10 @@ readonly DEFAULT=(
 readonly PARTS=(tests timed suites kubernetes compilers simulator)
 readonly PART_TESTS=("${CHECKS[@]}" build tests tests-threads)
 readonly PART_TIMED=(release cost robustness)
-readonly PART_SUITES=(raft-scripts peers manual faults cases conformance suite)
+readonly PART_SUITES=(raft-scripts peers manual known-bugs faults cases conformance suite)
 readonly PART_KUBERNETES=(kube chart dist)
 readonly PART_COMPILERS=(clippy lint doc portable clippy-plain client-features oldest-rust semver)
-readonly PART_SIMULATOR=(sim sim-heal sim-mistakes sim-space sim-standby sim-twice sim-found sim-quiet crash)
+readonly PART_SIMULATOR=(sim sim-heal sim-mistakes sim-space sim-standby sim-twice sim-found sim-quiet crash sim-known-bugs)
 
 # What some steps never read.
 readonly DOCUMENTS='docs *.md'
@@ -286,6 +286,15 @@ step_faults_sample() { "$debug/faults" --ours "$debug/etcd" --story kill-leader;
 
 # The long suites.
 
+step known-bugs 30m "the crates' tests and clusters with etcd find the known bugs" --needs build --totals 'known-bugs: ' --waits
+step_known_bugs() {
+    local list crates=()
+    for list in crates/*/known-bugs.txt; do
+        if [[ $list != crates/sim/* ]]; then crates+=("$(basename "$(dirname "$list")")"); fi
+    done
+    cargo xtask known-bugs "${crates[@]}"
+}
+
 step release 30m 'the release build' --always
 step_release() { cargo build --locked --release --bin={etcd,etcdctl,etcdutl,raftexample}; }
 
@@ -367,6 +376,9 @@ step_sim_quiet() { cargo xtask sim --quiet-hour; }
 
 step crash 25m 'the disk states that a power failure can leave' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_crash() { cargo xtask crash --images 100000; }
+
+step sim-known-bugs 30m 'the simulator finds the known bugs' --totals 'known-bugs: ' --computes --ignores "$OUTSIDE_THE_CRATES"
+step_sim_known_bugs() { cargo xtask known-bugs sim; }
 
 step semver 60m 'the public crates against each release' --totals 'semver: ' --computes
 step_semver() {

@@ -7,8 +7,6 @@
 
 mod cluster;
 mod known_bugs;
-mod known_bugs_mixed;
-mod known_bugs_sim;
 mod portable;
 mod programs;
 mod semver;
@@ -36,12 +34,7 @@ const USAGE: &str = "usage: cargo xtask TASK
   dist [...]          release archives, Debian packages and crates; `dist --help` has the options
   bench [...]         etcd and ours under the same load
   cost [--record]     instructions and allocations per request, against recorded limits
-  known-bugs CRATE [...]
-                      reintroduce past bugs into a crate, and check that its tests fail
-  known-bugs sim [--seeds N] [...]
-                      reintroduce past bugs, and check that the simulator finds them
-  known-bugs mixed [...]
-                      reintroduce past bugs, and check that the random test with etcd's members finds them
+  known-bugs [...]    put past bugs back, and check that a test, the simulator or a cluster with etcd finds each
   bench-raft [...]    our raft, Go's and the crate raft 0.7 at the same work
   sim [...]           whole clusters against faults, from seeds
   crash [...]         a member's disk after a power failure at each of its operations
@@ -50,9 +43,6 @@ const USAGE: &str = "usage: cargo xtask TASK
   raft-scripts [DIR]  replay etcd's raft scripts against the crate raft";
 
 fn main() -> ExitCode {
-    if let Some(code) = known_bugs::rustc_wrapper() {
-        return code;
-    }
     let args: Vec<String> = std::env::args().skip(1).collect();
     let task = args.first().map_or("help", String::as_str);
     let rest = args.get(1..).unwrap_or_default();
@@ -62,13 +52,7 @@ fn main() -> ExitCode {
         "portable" => portable::run(&root(), rest),
         "semver" => semver::run(&root(), rest),
         "cluster" => cluster::run(&root(), rest),
-        "known-bugs" | "mutants" if rest.first().is_some_and(|word| word == "sim") => {
-            known_bugs_sim::run(&root(), &rest[1..], &mut std::io::stdout())
-        }
-        "known-bugs" if rest.first().is_some_and(|word| word == "mixed") => {
-            known_bugs_mixed::run(&root(), &rest[1..], &mut std::io::stdout())
-        }
-        "known-bugs" | "mutants" => known_bugs::run(&root(), rest, &mut std::io::stdout()),
+        "known-bugs" => known_bugs::run(&root(), rest),
         "sim" | "crash" => sim::run(task, rest),
         "help" | "--help" | "-h" => {
             println!("{USAGE}");
@@ -93,6 +77,11 @@ fn main() -> ExitCode {
 fn root() -> PathBuf {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
     manifest.parent().unwrap_or(manifest).to_path_buf()
+}
+
+/// The folder in which cargo builds the workspace.
+fn target_dir() -> PathBuf {
+    root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
 /// The cargo that has started this program.

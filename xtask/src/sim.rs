@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::programs::{QUICK_RELEASE, set_profile};
-use crate::{known_bugs, root};
+use crate::{root, target_dir};
 
 /// Runs the simulator's program `sim` or `crash` with these arguments. Returns true if nothing has
 /// failed. `sim --twice N` is handled here: it checks that N seeds give the same runs in two processes.
 pub(crate) fn run(program: &str, arguments: &[String]) -> Result<bool, String> {
-    let path = build(program, false)?;
+    let path = build(program)?;
     if let [word, seeds] = arguments
         && word == "--twice"
         && program == "sim"
@@ -21,23 +21,18 @@ pub(crate) fn run(program: &str, arguments: &[String]) -> Result<bool, String> {
     status.map(|status| status.success()).map_err(|err| format!("{program}: {err}"))
 }
 
-/// Builds a program of the simulator, and returns its path. `with_bugs` is for [`crate::known_bugs_sim`].
-pub(crate) fn build(program: &str, with_bugs: bool) -> Result<PathBuf, String> {
-    let target = known_bugs::target_dir(&root());
-    let target = if with_bugs { target.join("known-bugs") } else { target };
+/// Builds a program of the simulator, with the switches of the known bugs, and returns its path.
+pub(crate) fn build(program: &str) -> Result<PathBuf, String> {
     let mut cargo = crate::cargo();
     cargo.current_dir(root()).args(["build", "--quiet", "--locked"]);
-    cargo.args(["-p", "sim", "--bin", program]).env("CARGO_TARGET_DIR", &target);
+    cargo.args(["-p", "sim", "--bin", program, "--features", "known-bugs/switches"]);
     let with_checks = ["opt-level=2", "debug-assertions=true"];
     set_profile(&mut cargo, "sim", &[QUICK_RELEASE, &with_checks].concat());
-    if with_bugs {
-        known_bugs::put_back_all(&mut cargo)?;
-    }
     let status = cargo.status().map_err(|err| format!("cargo: {err}"))?;
     if !status.success() {
         return Err("the simulator can't be built".to_owned());
     }
-    Ok(target.join("sim").join(program))
+    Ok(target_dir().join("sim").join(program))
 }
 
 /// Runs the same seeds in two processes at the same time, and compares their traces.

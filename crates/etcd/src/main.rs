@@ -61,10 +61,6 @@ const EXIT_PANIC: i32 = 2;
 fn main() -> ExitCode {
     tune_allocator();
     platform::raise_descriptor_limit();
-    #[cfg(known_bug)]
-    if let Ok(name) = std::env::var("KNOWN_BUG") {
-        assert!(known_bugs::put_back(&name), "no bug was chosen before");
-    }
     #[cfg(feature = "failpoints")]
     if let Err(err) = start_failpoints() {
         println!("{err}");

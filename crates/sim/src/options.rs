@@ -27,7 +27,7 @@ pub(crate) const USAGE: &str =
   --standby        short runs with a second site: moves and takeovers, with an operator's mistakes
   --mistakes       short runs with an operator's mistakes, each with self-healing and without
   --quiet-hour     measure the CPU cost of simulating three idle members for an hour
-  --known-bug NAME reintroduce a bug; only in a build with `--cfg known_bug`";
+  --known-bug NAME reintroduce a bug; only in the builds of `cargo xtask sim` and of the tests";
 
 /// What to run.
 #[derive(Debug)]
